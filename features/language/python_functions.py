@@ -8,7 +8,8 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import chdir
 from dataclasses import replace
 from datetime import timedelta
-from functools import cached_property, update_wrapper
+from functools import update_wrapper
+from pathlib import Path
 from typing import Any, overload
 
 from tondo.features.durations import is_duration
@@ -24,7 +25,7 @@ from tondo.features.language.python_signatures import (
 )
 from tondo.features.user_code.bundles import FILES, Bundle
 from tondo.features.user_code.capture import capture
-from tondo.features.user_code.capture.resources import check_requirements
+from tondo.features.user_code.capture.resources import check_requirements, collect_files
 from tondo.features.user_code.locations import bundle_folder
 from tondo.features.user_code.specs import (
     DEFAULT_MEMORY,
@@ -36,6 +37,7 @@ from tondo.features.user_code.specs import (
 from tondo.features.values.checks import require_duration
 
 _MIN_MEMORY = 32_000_000
+_SMALL_FILE_BYTES = 16_384
 
 
 class PythonFunction(DeclaredFunction):
@@ -56,6 +58,7 @@ class PythonFunction(DeclaredFunction):
         super().__init__(declared.function, declared.load, declared.files, declared.requirements)
         update_wrapper(self, self.function, updated=())
         self._examples, self._scope = examples, scope
+        self._loaded: tuple[dict[str, object], Any] | None = None
         self.__signature__ = _public_signature(declared)
         if returns is None:
             results = read_results(
@@ -73,7 +76,7 @@ class PythonFunction(DeclaredFunction):
         for value in values:
             reject_incomplete_when(value)
         if not any(isinstance(value, Operand) for value in values):
-            return self.function(*self._loaded, *args, **options)
+            return self.function(*self._load_result(), *args, **options)
         with error_context(f"function {self._spec.name}"):
             try:
                 bound = self.__signature__.bind(*args, **options)
@@ -117,14 +120,25 @@ class PythonFunction(DeclaredFunction):
             constants=constants,
         )
 
-    @cached_property
-    def _loaded(self) -> tuple[Any, ...]:
-        """The result of ``load`` in this process, as the leading arguments of a direct call."""
+    def _load_result(self) -> tuple[Any, ...]:
+        """Returns the result of ``load`` for the current files, as leading arguments."""
         if self.load is None:
             return ()
-        folder = bundle_folder(self._capture({}).digest) / FILES
-        with chdir(folder):
-            return (self.load(folder) if inspect.signature(self.load).parameters else self.load(),)
+        files = collect_files(self.files, self.function)
+        versions = {name: _file_version(file) for name, file in files.items()}
+        if self._loaded is None or self._loaded[0] != versions:
+            folder = bundle_folder(self._capture({}).digest) / FILES
+            arguments = [folder] if inspect.signature(self.load).parameters else []
+            with chdir(folder):
+                self._loaded = versions, self.load(*arguments)
+        return (self._loaded[1],)
+
+
+def _file_version(file: Path) -> object:
+    status = file.stat()
+    if status.st_size <= _SMALL_FILE_BYTES:  # it can change within the resolution of timestamps
+        return file.read_bytes()
+    return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
 
 
 def _check_constant(name: str, value: Any) -> Any:

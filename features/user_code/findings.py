@@ -20,6 +20,12 @@ _STATE_HINT = (
     "The result must depend only on the arguments. Keep no state between calls, and seed random "
     "numbers from the arguments."
 )
+_NORMALIZATIONS = {
+    "key_order": "returns a dict with unsorted keys, but other functions, keys() and values() get "
+    "them sorted",
+    "result_zone": "returns a time in another zone, but expressions and other functions get it "
+    "in UTC",
+}
 HINTS = {
     "always_fails": "Fix the function. If it does not apply to a row, return None.",
     "batch": "A request is a batch of one row, so each result must depend only on its row. For a "
@@ -34,6 +40,7 @@ HINTS = {
     ".where() or when().",
     "files": "Add them to files=, so that every machine has the same version.",
     "hash_seed": "Use zlib.crc32() or hashlib instead of hash(), and sort a set before iterating.",
+    "key_order": "Return dict(sorted(result.items())), or if the order matters, a list.",
     "leak": "Do not keep data between calls, or bound it, as with functools.lru_cache. The process "
     "is restarted whenever it nears its memory limit.",
     "memory": "Use less memory, or raise memory=.",
@@ -44,6 +51,8 @@ HINTS = {
     "process": _STATE_HINT + " In load=, use a fixed seed.",
     "programs": "Every machine needs the same version of them. Prefer a package in requirements=.",
     "repeat": _STATE_HINT,
+    "result_zone": "Return astimezone(UTC), and name the zone where the time is read, or return "
+    "the local hour or date itself.",
     "rounding": "Only the last digits differ, which is typical of matrix products and padding. "
     "Compute row by row (batch_size=1), or in a derived table.",
     "time_zone": "Functions always run in UTC. Name the zone, as in astimezone(ZoneInfo(…)).",
@@ -86,6 +95,12 @@ def dependency_findings(spec: FunctionSpec, observations: Observations) -> Itera
     ):
         if names:
             yield finding(kind, f"function {spec.name} {action}: {', '.join(map(repr, names))}")
+
+
+def normalization_findings(spec: FunctionSpec, observations: Observations) -> Iterator[Finding]:
+    """Yields a warning for each way in which stored results differ from the returned objects."""
+    for kind in observations.normalizations:
+        yield finding(kind, f"function {spec.name} {_NORMALIZATIONS[kind]}")
 
 
 def format_call(spec: FunctionSpec, dtypes: Sequence[DType], row: Sequence[Any]) -> str:

@@ -83,6 +83,9 @@ class Observations:
         programs: Programs that it started.
         missing_files: Paths that it looked for, but that do not exist.
         variables: Environment variables that it read, but that are not set.
+        clock_lines: The lines of its code that read the clock, as ``file:line``.
+        pickled_modules: The modules that its pickles refer to.
+        normalizations: How its results were changed: "result_zone" or "key_order".
     """
 
     read_clock: bool = False
@@ -91,6 +94,9 @@ class Observations:
     programs: Sequence[str] = ()
     missing_files: Sequence[str] = ()
     variables: Sequence[str] = ()
+    clock_lines: Sequence[str] = ()
+    pickled_modules: Sequence[str] = ()
+    normalizations: Sequence[str] = ()
 
 
 class CallInterrupted(Exception):
@@ -190,6 +196,7 @@ class FunctionProcess(SupervisedProcess):
         if "error" in reply:
             self.end()
             _, message, traceback = reply["error"]
+            hint = _pickle_hint(message, self.observations.pickled_modules) or hint
             raise FunctionUnavailable(
                 f"{self._label} failed to load: it {message}\n{traceback}", hint
             )
@@ -246,6 +253,25 @@ def _failure_kind(error: ProcessEnded) -> FailureKind:
     if isinstance(error, ProcessTimedOut):
         return "timeout"
     return "memory" if isinstance(error, MemoryExceeded) else "crash"
+
+
+def _pickle_hint(message: str, modules: Sequence[str]) -> str | None:
+    """Explains a load error about code that a pickle names but does not contain."""
+    for module in modules:
+        package = module.partition(".")[0]
+        if f"'{package}'" not in message:
+            continue
+        if package == "__main__" or package.startswith("_tondo_project_"):
+            return (
+                "The pickle refers to code in the script that saved it. Move that code to "
+                "helpers.py, save the pickle again, and add `import helpers` inside load."
+            )
+        if "ModuleNotFoundError" in message:
+            return (
+                f"The pickle refers to {module}. If that is part of your project, add "
+                f"`import {module}` inside load. Otherwise, add its package to requirements=."
+            )
+    return None
 
 
 def _anonymous_file() -> IO[bytes]:

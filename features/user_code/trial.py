@@ -12,11 +12,13 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 import numpy as np
+import orjson
 import pyarrow as pa
 
 from tondo.features.durations import SECOND
-from tondo.features.user_code.bundles import CODE
+from tondo.features.user_code.bundles import CODE, MANIFEST
 from tondo.features.user_code.calls import as_arguments
+from tondo.features.user_code.clock_calls import unreached_clock_calls
 from tondo.features.user_code.distinct_rows import (
     Positions,
     are_identical,
@@ -29,6 +31,7 @@ from tondo.features.user_code.findings import (
     format_call,
     format_difference,
     is_rounding_difference,
+    normalization_findings,
 )
 from tondo.features.user_code.locations import bundle_folder
 from tondo.features.user_code.messages import ColumnResults, concatenate, to_rows
@@ -71,6 +74,7 @@ class TrialReport:
     refusals: list[Finding] = field(default_factory=list)
     warnings: list[Finding] = field(default_factory=list)
     row_count: int = 0
+    pickled_modules: set[str] = field(default_factory=set)
 
 
 class _Refused(Exception):
@@ -120,6 +124,7 @@ class _Trial:
         self._process: FunctionProcess | None = None
         self._conditions, self._restarts, self._read_clock = _NORMAL, 0, False
         self._seconds_per_row = 0.0
+        self._clock_lines: set[str] = set()
 
     def run(self) -> None:
         self._start_process(_NORMAL)
@@ -135,6 +140,7 @@ class _Trial:
         self._check_failures()
         self._check_memory_growth()
         self._check_other_processes()
+        self._check_unreached_clock()
 
     def check_generated_rows(self, arrays: list[pa.Array]) -> None:
         """Replaces the sample, and reuses the last process, so it must be the last check."""
@@ -158,8 +164,13 @@ class _Trial:
     def end_process(self) -> None:
         if self._process is not None:
             self._process.end()
-            for warning in dependency_findings(self._spec, self._process.observations):
+            observations = self._process.observations
+            self.report.pickled_modules.update(observations.pickled_modules)
+            for warning in dependency_findings(self._spec, observations):
                 self._warn(warning)
+            if self._conditions == _NORMAL:  # otherwise, the local zone may not be UTC
+                for warning in normalization_findings(self._spec, observations):
+                    self._warn(warning)
 
     def _start_process(self, conditions: TrialConditions) -> None:
         self.end_process()
@@ -212,6 +223,7 @@ class _Trial:
         arrays = [array.take(rows) for array in self._arrays]
         results = self._process.call_columns(arrays, step=step, exact=exact)
         self._read_clock |= self._process.observations.read_clock
+        self._clock_lines.update(self._process.observations.clock_lines)
         return results
 
     def _refusal(self, failure: RowFailure, rows: Positions) -> _Refused:
@@ -337,6 +349,13 @@ class _Trial:
         for shift_s in _CLOCK_SHIFTS_S:
             if self._read_clock and time.monotonic() < deadline:
                 self._require_equal_in("clock", replace(_NORMAL, clock_shift_s=shift_s))
+
+    def _check_unreached_clock(self) -> None:
+        folder = bundle_folder(self._spec.digest)
+        entry = orjson.loads((folder / MANIFEST).read_bytes())["entry"].partition(":")[2]
+        for call in unreached_clock_calls(folder / CODE, entry, self._clock_lines):
+            message = f"function {self._spec.name} calls {call} on a branch that no sample row took"
+            self._warn(finding("clock", message))
 
     def _require_equal_in(self, kind: str, conditions: TrialConditions) -> None:
         if difference := self._compare_in(kind, conditions):

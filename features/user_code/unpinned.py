@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import sys
+from collections.abc import Iterable
 from functools import cache
 from importlib.metadata import packages_distributions
 
@@ -18,9 +19,9 @@ _PROVIDED = frozenset({"numpy", "pandas", "pyarrow"})
 _installed_packages = cache(packages_distributions)
 
 
-def missing_pins(digest: str) -> list[str]:
+def missing_pins(digest: str, pickled_modules: Iterable[str] = ()) -> list[str]:
     """Returns requirements for the libraries that the code would take from this installation."""
-    folder, modules = bundle_folder(digest), set[str]()
+    folder, modules = bundle_folder(digest), {name.partition(".")[0] for name in pickled_modules}
     for file in (folder / CODE).rglob("*.py"):
         for node in ast.walk(ast.parse(file.read_bytes())):
             if isinstance(node, ast.Import):

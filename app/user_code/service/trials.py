@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from functools import cache, partial
+from functools import cache, cached_property, partial
 from importlib.metadata import version
 from pathlib import Path
 from typing import Any
@@ -23,6 +23,7 @@ from tondo.app.catalog.definitions import extract_definitions
 from tondo.app.catalog.resources import Resource
 from tondo.app.installation.compose import Platform
 from tondo.app.projects.service.permissions import check_source_readable
+from tondo.app.user_code.service.key_order import functions_read_in_order
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.user_code import functions_in
@@ -132,6 +133,10 @@ class _Trials:
                 if not any(warning.endswith(text) for warning in self.warnings):
                     self.warnings.append(f"{site.label}: {text}")
 
+    @cached_property
+    def _functions_read_in_order(self) -> set[FunctionSpec]:
+        return functions_read_in_order(self._library.definitions())
+
     def _try_call(self, site: CallSite) -> TrialReport:
         spec, dtypes = spec_of(site.call), site.dtypes()
         if dtypes is None:
@@ -148,7 +153,11 @@ class _Trials:
         except FunctionUnavailable as error:  # another function computes its arguments
             return TrialReport([Finding("load", error.what, error.hint)])
         trial_id = _trial_id(spec, dtypes, sample)
-        report = self._unless_passed(trial_id, partial(_run_trial, spec, dtypes, sample))
+        order_matters = spec in self._functions_read_in_order
+        report = self._unless_passed(
+            trial_id + "-ordered" * order_matters,
+            partial(_run_trial, spec, dtypes, sample, order_matters),
+        )
         if not report.refusals and (original := find_original(spec.digest)):
 
             def compare() -> TrialReport:
@@ -173,12 +182,15 @@ class _Trials:
         return report
 
 
-def _run_trial(spec: FunctionSpec, dtypes: Sequence[DType], sample: Sample) -> TrialReport:
+def _run_trial(
+    spec: FunctionSpec, dtypes: Sequence[DType], sample: Sample, order_matters: bool
+) -> TrialReport:
     if sample.is_generated:
         report = _for_generated_rows(spec, try_function(spec, dtypes, sample.columns))
     else:
         report = try_function(spec, dtypes, sample.columns, generated_columns(spec, dtypes))
-    if not report.refusals and (pins := missing_pins(spec.digest)):
+    report.warnings = [w for w in report.warnings if order_matters or w.kind != "key_order"]
+    if not report.refusals and (pins := missing_pins(spec.digest, report.pickled_modules)):
         message = f"function {spec.name} uses libraries whose versions are not stored with it"
         report.warnings.append(
             Finding("unpinned", message, f"Add requirements={json.dumps(pins)}.")
@@ -232,4 +244,6 @@ def _for_generated_rows(spec: FunctionSpec, report: TrialReport) -> TrialReport:
             )
             yield replace(each, hint=f"{each.hint} {hint}") if depends_on_rows else each
 
-    return TrialReport([*explain(report.refusals)], [*explain(report.warnings)], report.row_count)
+    return replace(
+        report, refusals=[*explain(report.refusals)], warnings=[*explain(report.warnings)]
+    )

@@ -133,7 +133,15 @@ class SideEffectScanner:
                     return f"{path}()"
         return ""
 
+    def _exported_names(self, module: str) -> list[str]:
+        variables = getattr(sys.modules.get(module), "__dict__", {})
+        names = self.modules.get(module) or variables
+        return [*variables.get("__all__", (name for name in names if not name.startswith("_")))]
+
     def _member(self, owner: str, name: str) -> str:
+        variables = getattr(sys.modules.get(owner), "__dict__", {})
+        if name in sys.modules and variables.get(name) is sys.modules[name]:
+            return name  # a module that another has imported, as in os.sys.path
         return self.modules.get(owner, {}).get(name, f"{owner}.{name}")
 
     def _import(self, node: ast.Import | ast.ImportFrom, block: _Block) -> None:
@@ -151,7 +159,7 @@ class SideEffectScanner:
                 self._scan_module(f"{module}.{alias.name}")
                 names = [alias.name]
                 if alias.name == "*":
-                    names = [*(self.modules.get(module) or dir(sys.modules.get(module)))]
+                    names = self._exported_names(module)
                 for name in names:
                     block.names[alias.asname or name] = self._member(module, name)
 

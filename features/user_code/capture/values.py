@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import math
 import re
+import sys
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta, timezone
@@ -110,7 +111,20 @@ class ValueWriter:
                 items = [np.nan if is_nan(item) else item for item in items]
             array = self._call(np.array, items, value.dtype.str)
             return f"{array}.reshape({value.shape})" if kind is np.ndarray else f"{array}[0]"
-        return None
+        return self._write_pandas_time(value)
+
+    def _write_pandas_time(self, value: Any) -> str | None:
+        pd = sys.modules.get("pandas")
+        if pd is None or type(value) not in (pd.Timestamp, pd.Timedelta, type(pd.NaT)):
+            return None
+        if value is pd.NaT:
+            return f"{self.write(pd)}.NaT"
+        # NumPy's form keeps the unit and the nanoseconds, and is in UTC.
+        text = f"{self.write(pd)}.{type(value).__name__}({self.write(value.asm8)})"
+        if (zone := getattr(value, "tzinfo", None)) is None:
+            return text
+        zone = getattr(zone, "zone", None) or zone  # the name of a pytz zone
+        return f"{text}.tz_localize('UTC').tz_convert({self.write(zone)})"
 
     def _call(self, function: Any, /, *args: Any, **options: Any) -> str:
         keywords = (f"{name}={self.write(value)}" for name, value in options.items())

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from .shifted_clock import shift_clock
+from .values import normalizations
 
 _SYSTEM_FOLDERS = ("/dev", "/proc", "/sys", "/usr/lib", "/usr/share/zoneinfo")
 _IGNORED_CALLERS = ("<frozen importlib", os.path.join(os.path.dirname(os.__file__), "logging", ""))
@@ -28,6 +29,8 @@ class Observer:
         self._code_folder, self._read_clock = code_folder, False
         self._examples: dict[str, dict[str, None]] = {kind: {} for kind in _KINDS}
         self._created_files: set[str] = set()
+        self._clock_lines: set[str] = set()
+        self._pickled_modules: set[str] = set()
         libraries = [
             *os.environ.get("PYTHONPATH", "").split(os.pathsep),
             os.path.dirname(os.__file__),
@@ -49,7 +52,13 @@ class Observer:
             gc.freeze()  # the loaded libraries would make every collection slow
         gc.collect()
         examples = {kind: list(names)[:_MAX_EXAMPLES] for kind, names in self._examples.items()}
-        return {"read_clock": self._read_clock, **examples}
+        return {
+            "read_clock": self._read_clock,
+            "clock_lines": sorted(self._clock_lines),
+            "pickled_modules": sorted(self._pickled_modules),
+            "normalizations": sorted(normalizations),
+            **examples,
+        }
 
     def _watch_variables(self) -> None:
         environment_type: Any = type(os.environ)
@@ -86,10 +95,18 @@ class Observer:
 
     def _on_clock_read(self) -> None:
         self._read_clock = self._read_clock or self._is_caused_by_function()
+        frame: Any = sys._getframe()
+        while frame and not frame.f_code.co_filename.startswith(self._code_folder):
+            frame = frame.f_back
+        if frame:
+            file = frame.f_code.co_filename.removeprefix(self._code_folder + os.sep)
+            self._clock_lines.add(f"{file}:{frame.f_lineno}")
 
     def _on_event(self, event: str, args: tuple[Any, ...]) -> None:
         if event == "open" and not isinstance(args[0], int):
             self._on_open(os.fsdecode(args[0]), args[2])
+        elif event == "pickle.find_class" and self._is_caused_by_function():
+            self._pickled_modules.add(args[0])
         elif event == "sqlite3.connect" and args[0] not in ("", ":memory:"):
             self._on_open(os.fsdecode(args[0]), os.O_RDONLY)
         elif event in ("socket.connect", "socket.sendto"):

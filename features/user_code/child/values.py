@@ -16,6 +16,8 @@ Converter = Callable[[Any], Any]
 _EPOCH, _MICROSECOND = datetime(1970, 1, 1, tzinfo=UTC), timedelta(microseconds=1)
 _MIN_INT, _MAX_INT = -(2**63), 2**63 - 1
 _PLAIN_TYPES = {"bool": bool, "float": float, "int": int, "str": str}
+normalizations: set[str] = set()
+"""The ways in which results were changed so far, which a trial reports."""
 
 
 class WrongResult(Exception):
@@ -108,8 +110,10 @@ def _is_unicode(text: str) -> bool:
 def _check_time(value: Any) -> Any:
     if not isinstance(value, datetime) or value != value:  # pandas' NaT is a datetime
         return _check_foreign(value, "time")
-    if value.utcoffset() is None:
+    if (offset := value.utcoffset()) is None:
         raise WrongResult(f"returned the time {value.isoformat()!r} without a time zone")
+    if offset:
+        normalizations.add("result_zone")
     return (value - _EPOCH) // _MICROSECOND
 
 
@@ -124,7 +128,9 @@ def _check_map(item_type: str, value: Any) -> Any:
     if not isinstance(value, Mapping) or not all(isinstance(key, str) for key in value):
         return _check_foreign(value, f"map<str,{item_type}>")
     check = result_checker(item_type)
-    return {_check_str(key): check(value[key]) for key in sorted(value)}
+    if (keys := sorted(value)) != list(value):
+        normalizations.add("key_order")
+    return {_check_str(key): check(value[key]) for key in keys}
 
 
 def _check_foreign(value: Any, dtype: str) -> Any:
