@@ -21,7 +21,7 @@ def bundle_variables(digest: str) -> dict[str, str]:
     """Unpacks and installs a bundle here, and returns the environment for ``activate_bundle``."""
     folder = bundle_folder(digest)
     variables = {**store_variables(), _FOLDER_VARIABLE: str(folder), "TZ": "UTC"}
-    if packages := install_requirements(_read_manifest(folder)["requirements"]):
+    if packages := install_requirements(_read_manifest(folder)["requirements"], inherits_path=True):
         # Ray imports some packages before its setup hook runs.
         paths = (str(packages), os.environ.get("PYTHONPATH"))
         variables["PYTHONPATH"] = os.pathsep.join(filter(None, paths))
@@ -34,7 +34,7 @@ def activate_bundle() -> str:
     if not os.access(folder, os.R_OK):  # on another node
         folder = bundle_folder(folder.name)
     manifest = _read_manifest(folder)
-    packages = install_requirements(manifest["requirements"])
+    packages = install_requirements(manifest["requirements"], inherits_path=True)
     sys.path[:0] = [str(path) for path in (folder / CODE, packages) if path]
     os.chdir(folder / FILES)
     return str(manifest["entry"])

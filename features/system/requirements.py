@@ -3,26 +3,33 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 import shutil
 import subprocess
 import sys
 import tempfile
 from collections.abc import Sequence
-from contextlib import suppress
-from importlib.metadata import PackageNotFoundError, version
+from functools import cache
+from importlib.metadata import distributions
 from pathlib import Path
 
 from tondo.features.errors import BadInput
+from tondo.features.system.supervised_process import child_environment
 
 
-def install_requirements(requirements: Sequence[str], owner: str = "function") -> Path | None:
+def install_requirements(
+    requirements: Sequence[str], owner: str = "function", *, inherits_path: bool = False
+) -> Path | None:
     """Installs requirements and returns the folder to prepend to the import path.
 
-    Returns None if they are already installed. The folder is created atomically in the user's
-    cache. Raises BadInput if installation fails, with a hint that names the kind of ``owner``.
+    Returns None if a new interpreter has them, whatever this process can import. With
+    ``inherits_path``, the child keeps ``PYTHONPATH``, which must not hide them behind other
+    versions. The folder is created atomically in the user's cache. Raises BadInput if installation
+    fails, with a hint that names the kind of ``owner``.
     """
-    if all(map(_is_installed, requirements)):
+    inherited = os.environ.get("PYTHONPATH", "") if inherits_path else ""
+    if all(_is_installed(each, path) for each in requirements for path in {"", inherited}):
         return None
     cache_key = "\n".join((*sorted(requirements), sys.version))
     folder = _cache_folder() / hashlib.sha256(cache_key.encode()).hexdigest()[:16]
@@ -39,12 +46,23 @@ def install_requirements(requirements: Sequence[str], owner: str = "function") -
     return folder
 
 
-def _is_installed(requirement: str) -> bool:
+def _is_installed(requirement: str, python_path: str) -> bool:
     """Returns whether a package is installed, at the pinned version if there is one."""
     name, _, pinned_version = requirement.partition("==")
-    with suppress(PackageNotFoundError, ValueError):
-        return pinned_version in ("", version(name).partition("+")[0])
+    path = [*filter(None, python_path.split(os.pathsep)), *_default_import_path()]
+    for package in distributions(name=name, path=path) if name else ():
+        return pinned_version in ("", package.version.partition("+")[0])
     return False
+
+
+@cache
+def _default_import_path() -> tuple[str, ...]:
+    """Asks a new interpreter, since ``sys.path`` does not tell where its entries came from."""
+    command = [sys.executable, "-P", "-c", "import json, sys; print(); print(json.dumps(sys.path))"]
+    result = subprocess.run(command, env=child_environment(None), capture_output=True, check=False)
+    if result.returncode:
+        raise OSError(f"{sys.executable} exited with status {result.returncode}")
+    return tuple(json.loads(result.stdout.splitlines()[-1]))
 
 
 def _cache_folder() -> Path:
