@@ -79,15 +79,17 @@ def error_remarks(
     total_label: str,
     effect: str = "These values are null even after fill_null(), and their online state is error",
     failures: FailureExamples | None = None,
+    recompute_hint: str = "",
 ) -> list[str]:
     """Returns warnings about values that could not be computed, grouped by cause.
 
-    ``total_label`` is a formatted row count, such as "9 rows".
+    ``total_label`` is a formatted row count, such as "9 rows". ``recompute_hint`` replaces the
+    advice about the data where a function may have failed.
     """
     groups: dict[tuple[tuple[str, ...], str], dict[str, int]] = {}
     unreported = dict(failures or {})
     for ref, count in errors.items():
-        groups.setdefault((causes[ref], _error_hint(causes[ref])), {})[ref] = count
+        groups.setdefault((causes[ref], _error_hint(causes[ref], recompute_hint)), {})[ref] = count
     return [
         f"Some values could not be computed: {_format_counts(counts, total_label)}. "
         f"{'Possible causes' if len(reasons) > 1 else 'Cause'}: {'; '.join(reasons)}. {effect}. "
@@ -113,11 +115,14 @@ def function_failure_cause(function_name: str) -> str:
     return f"a failure of the function {function_name}"
 
 
-def key_failure_remarks(views: Iterable[FeatureView], failures: FailureExamples) -> list[str]:
+def key_failure_remarks(
+    views: Iterable[FeatureView], failures: FailureExamples, recompute_hint: str = ""
+) -> list[str]:
     """Warns about failed functions that compute the keys of events, which no error count shows."""
     remarks = (
         f"The key of {view.name} uses a function that failed. An event whose key cannot be "
-        f"computed belongs to no entity.{_EXAMPLE_PREFIX}{failures[spec_of(call).name]}"
+        f"computed belongs to no entity.{' ' * bool(recompute_hint)}{recompute_hint}"
+        f"{_EXAMPLE_PREFIX}{failures[spec_of(call).name]}"
         for view in views
         for part in view.key.values()
         if isinstance(part, Expr)
@@ -127,9 +132,11 @@ def key_failure_remarks(views: Iterable[FeatureView], failures: FailureExamples)
     return list(dict.fromkeys(remarks))
 
 
-def _error_hint(causes: Collection[str]) -> str:
+def _error_hint(causes: Collection[str], recompute_hint: str) -> str:
     hints = []
-    if any(isinstance(cause, _EventFailure) for cause in causes):
+    if recompute_hint and any(cause.startswith(function_failure_cause("")) for cause in causes):
+        hints.append(recompute_hint)
+    elif any(isinstance(cause, _EventFailure) for cause in causes):
         hints.append("Correct the data, or filter out these events with .where().")
     elif not all(isinstance(cause, SizeLimit) for cause in causes):
         hints.append("Correct the data, or handle these values with when().")

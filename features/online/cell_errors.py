@@ -78,10 +78,18 @@ class CellErrors:
         """Summarizes the errors and their causes. ``entities`` is the number of cells counted."""
         noun = "entity" if entities == 1 else "entities"
         total_label = f"{entities:,} {'updated ' if is_incremental else ''}{noun}"
-        remarks = error_remarks(
-            _error_causes(view), self.counts, total_label, failures=self.failures
+        hint = (
+            "A function's failures are stored. After fixing the cause, recompute them with "
+            f"`tondo features materialize {view.name} --full`."
         )
-        return remarks + key_failure_remarks([view], self.failures)
+        remarks = error_remarks(
+            _error_causes(view),
+            self.counts,
+            total_label,
+            failures=self.failures,
+            recompute_hint=hint,
+        )
+        return remarks + key_failure_remarks([view], self.failures, hint)
 
 
 def _calls_function_when_read(view: FeatureView, name: str) -> bool:

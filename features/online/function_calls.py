@@ -38,7 +38,7 @@ _log = logging.getLogger("tondo.features")
 class CallFailure:
     """The reason that a call has no result."""
 
-    kind: FailureKind | Literal["overload", "unavailable"]
+    kind: FailureKind | Literal["overload"]
     message: str
     traceback: str = ""
 

@@ -22,6 +22,7 @@ from tondo.features.offline.join import pin_snapshots, thread_runner
 from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake
 from tondo.features.offline.outputs import nested_scratch_dir
 from tondo.features.offline.staged_join import StageRunner, collecting_failures
+from tondo.features.online.broken_functions import broken_function_error, counting_calls
 from tondo.features.online.cell_errors import CellErrors
 from tondo.features.online.full_load import cells_before_cut, chunks_before_cut, write_full_tail
 from tondo.features.online.incremental import (
@@ -33,6 +34,7 @@ from tondo.features.online.placement import PlacedStore
 from tondo.features.online.store import OnlineStore, TailSummary, Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.system.progress import ProgressCallback
+from tondo.features.user_code.call_counts import count_calls
 
 StartHeadsCallback = Callable[[Version], None]
 RETAINED_VERSIONS = 2
@@ -86,6 +88,7 @@ def materialize(
         BadInput: If ``cut`` is in the future.
         NotFound: If the source table does not exist.
         Conflict: If the view was materialized concurrently.
+        FunctionUnavailable: If a function cannot run, or would replace a version with only errors.
     """
     if cut > now:
         raise BadInput(
@@ -121,10 +124,13 @@ def materialize(
                 full_load_reason = str(reason)
         if updated_keys is None:
             errors = CellErrors()
-            with nested_scratch_dir(scratch) as folder:
-                run = collecting_failures(run, errors.failures)
+            with nested_scratch_dir(scratch) as folder, count_calls() as calls:
+                run = counting_calls(collecting_failures(run, errors.failures), calls)
                 cells = cells_before_cut(view, lake, snapshot, cut, folder, run, progress)
                 keys = write_full_tail(view, cells, store, version, errors)
+            if versions and (error := broken_function_error(calls, errors.failures)):
+                store.drop(version)
+                raise error
             remarks = errors.remarks(view, keys, is_incremental=False)
         if start_heads is not None and partition_count:
             start_heads(version)

@@ -15,6 +15,7 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
+from tondo.features.user_code.call_counts import record_calls
 from tondo.features.user_code.column_run import ColumnRun
 from tondo.features.user_code.distinct_rows import (
     are_identical,
@@ -56,6 +57,7 @@ def call_row(spec: FunctionSpec, dtypes: tuple[DType, ...], values: Sequence[Any
     else:
         key = spec, dtypes, repr(values)
         result = shared[key] = shared.get(key) or call_rows(spec, dtypes, [values])[0]
+    record_calls(spec, 1, isinstance(result, RowFailure))
     if isinstance(result, RowFailure):
         record_failure(spec.name, result)
         raise FunctionFailed(result)
@@ -89,6 +91,7 @@ def call_columns(
         results = _compute_shared(spec, dtypes, arguments, shared.setdefault((spec, dtypes), []))
     if SPOT_CHECKS.get():
         spot_check(spec, dtypes, arguments, results, time.monotonic() - start_time)
+    record_calls(spec, len(arguments[0]), len(results.failures))
     if results.failures:
         record_failure(spec.name, next(iter(results.failures.values())))
     return results.arrays, results.error_mask()

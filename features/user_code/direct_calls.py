@@ -49,7 +49,7 @@ from tondo.features.values.dtypes import DType
 _MIN_ROWS, _MAX_ROWS, _PASS_S = 16, 200, 0.3
 _GRACE_S = 5.0
 """How much longer than the captured function the original may take. A fork can deadlock."""
-_SETUP_ERRORS = ("ImportError", "ModuleNotFoundError", "RuntimeError", "OSError")
+_SETUP_ERRORS = ("RuntimeError", "OSError")
 """Exceptions which suggest that the original cannot run in a fork of this process."""
 
 
@@ -73,7 +73,9 @@ def compare_with_original(
     if all(isinstance(result, RowFailure) for result in direct):
         return None
     for row, first, second in zip(rows, direct, captured, strict=False):
-        if isinstance(first, RowFailure) and any(name in first.message for name in _SETUP_ERRORS):
+        if isinstance(first, RowFailure) and (
+            first.kind == "unavailable" or any(name in first.message for name in _SETUP_ERRORS)
+        ):
             continue
         if differ_clearly(first, second):
             subscript, left, right = format_difference(spec, first, second)

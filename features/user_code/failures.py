@@ -10,7 +10,8 @@ from typing import Literal
 
 from tondo.features.errors import Unavailable, ValueStateError
 
-FailureKind = Literal["exception", "type", "timeout", "memory", "crash"]
+FailureKind = Literal["exception", "type", "timeout", "memory", "crash", "unavailable"]
+"""A failed import is "unavailable": a fault of the environment, and not of the row."""
 FailureExamples = dict[str, str]
 """One failure with its traceback, by the name of the function."""
 _examples: ContextVar[FailureExamples | None] = ContextVar("failure_examples", default=None)
@@ -35,7 +36,7 @@ class RowFailure:
     @property
     def ended_process(self) -> bool:
         """Whether the function hung, crashed or ran out of memory."""
-        return self.kind not in ("exception", "type")
+        return self.kind in ("timeout", "memory", "crash")
 
 
 class FunctionFailed(ValueStateError):

@@ -7,7 +7,7 @@ import os
 import struct
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any
@@ -115,7 +115,7 @@ class FunctionProcess(SupervisedProcess):
 
     It caches and retries nothing, and has a new random state. With ``trial``, it runs under those
     conditions, prints nothing, and ``call_columns`` updates ``observations``. Raises
-    FunctionUnavailable if the function cannot be loaded.
+    FunctionUnavailable if the function cannot be loaded, and later if one of its imports fails.
     """
 
     def __init__(
@@ -138,6 +138,7 @@ class FunctionProcess(SupervisedProcess):
         """Computes a few rows with little overhead. Raises CallInterrupted."""
         frame = self._request([messages.encode_rows(self.spec, self.dtypes, rows)])
         results, self.needs_restart = messages.decode_rows(self.spec, frame)
+        self._check_imports(results)
         return results
 
     def call_columns(
@@ -152,7 +153,18 @@ class FunctionProcess(SupervisedProcess):
         reply, buffers = unpack(self._request(request))
         self.needs_restart = "needs_restart" in reply
         self.observations = Observations(**reply.get("observations", {}))
-        return messages.decode_columns(self.spec, reply, buffers)
+        results = messages.decode_columns(self.spec, reply, buffers)
+        self._check_imports(results.failures.values())
+        return results
+
+    def _check_imports(self, results: Iterable[RowResult]) -> None:
+        for result in results:
+            if isinstance(result, RowFailure) and result.kind == "unavailable":
+                reason = str(result).removeprefix(f"{self._label} ")
+                raise FunctionUnavailable(
+                    f"{self._label} failed to import a module: it {reason}",
+                    "Check the function's imports and requirements=.",
+                )
 
     def _start(self, trial: TrialConditions | None) -> dict[str, Any]:
         """Starts the interpreter, and returns the message that makes it load the function."""

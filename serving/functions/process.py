@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from tondo.features.errors import FeatureError, is_transient
 from tondo.features.online.read_functions import TypedFunction
 from tondo.features.system.supervised_process import ProcessInterrupted
 from tondo.features.user_code.failures import FunctionUnavailable
+from tondo.features.user_code.messages import RowResult
 from tondo.features.user_code.process import FunctionProcess
 
 Watcher = Callable[[range | None], None]
@@ -32,6 +33,9 @@ class WatchedProcess(FunctionProcess):
             if self._was_interrupted or is_transient(error.__context__):
                 raise
             raise FunctionRefused(error.what, error.hint) from None
+
+    def _check_imports(self, results: Iterable[RowResult]) -> None:
+        """Leaves such calls "unavailable", so that a rare branch does not fail other requests."""
 
     def _check_limits(self) -> None:
         try:

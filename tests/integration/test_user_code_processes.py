@@ -214,3 +214,24 @@ def test_busy_function_and_its_children_die_with_a_parent_that_forked(mechanism:
         parent.kill()
         wait_until(lambda: all(map(has_ended, pids)), 30, "the processes have ended")
         assert not has_ended(pid_in_fork)
+
+
+@pytest.mark.parametrize("container", ["value", "list"])
+@pytest.mark.parametrize("module", [None, "raise OSError('no libgeos')", "def ("])
+def test_a_failed_import_is_not_blamed_on_a_row(
+    tmp_path: Path, module: str | None, container: str
+) -> None:
+    if module:
+        (tmp_path / "geo_lib.py").write_text(module)
+    spec = per_row(f"x or sys.path.append({str(tmp_path)!r}) or exec('import geo_lib')", container)
+    with pytest.raises(FunctionUnavailable, match="failed to import"):
+        compute_columns(spec, INT, [pa.array([1, 0])])
+    with pytest.raises(FunctionUnavailable, match="geo_lib"):
+        call_row(spec, INT, [0])
+    assert call_row(spec, INT, [1]) == (1,)
+
+
+def test_a_failed_import_may_be_caught() -> None:
+    spec = spec_from_source(r"exec('try: import geo_lib\nexcept ImportError: 1 / x') or x")
+    result, failure = call_rows(spec, INT, [[1], [0]])
+    assert (result, failure.kind) == ((1,), "exception")

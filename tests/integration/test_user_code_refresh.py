@@ -100,3 +100,29 @@ def test_an_unavailable_function_leaves_the_current_version(tmp_path: Path) -> N
     switch.set("")
     table.refresh(3)
     assert table.values() == [12]
+
+
+def test_a_function_that_fails_for_every_row_replaces_no_version(tmp_path: Path) -> None:
+    path = str(tmp_path / "limit")
+
+    @f.function
+    def checked(n: int) -> int:
+        if n >= int(Path(path).read_text()):
+            raise ValueError(n)
+        return n
+
+    def reload(limit: int) -> tuple[str, ...]:
+        Path(path).write_text(str(limit))
+        cut = table.cut
+        return materialize(table.view, table.lake, table.store, cut, now=cut, full=True).remarks
+
+    Path(path).write_text("30")
+    table = Table(total=f.sum(checked(N)))
+    table.refresh(*range(30))
+    with pytest.raises(FunctionUnavailable, match="raised ValueError and worked for no row"):
+        reload(0)
+    assert table.values() == [435]
+    (remark,) = reload(1)
+    assert "tondo features materialize v --full" in remark
+    assert "Correct the data" not in remark
+    assert (reload(30), table.values()) == ((), [435])

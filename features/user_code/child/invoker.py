@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from array import array
 from collections.abc import Callable, Mapping
+from opcode import opmap
 from typing import Any
 
 from . import containers
@@ -39,7 +40,19 @@ def describe_error(
         entries = traceback.format_exception(type(error), error, frames)
         trace = "".join(entry[: 2 * _MAX_MESSAGE_LENGTH] for entry in entries)
         trace = _printable(trace.replace(code_folder + os.sep, "")[-_MAX_TRACEBACK_LENGTH:])
-    return ["exception", message, trace.rstrip()]
+    return ["unavailable" if _is_from_import(error) else "exception", message, trace.rstrip()]
+
+
+def _is_from_import(error: BaseException) -> bool:
+    """Whether a module is missing, or raised any exception while it was imported."""
+    entry = error.__traceback__
+    while entry is not None:
+        code = entry.tb_frame.f_code
+        is_statement = entry.tb_lasti >= 0 and code.co_code[entry.tb_lasti] == opmap["IMPORT_NAME"]
+        if is_statement or code.co_filename.startswith("<frozen importlib"):
+            return True
+        entry = entry.tb_next
+    return isinstance(error, ImportError)
 
 
 def _printable(text: str) -> str:
