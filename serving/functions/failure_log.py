@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import re
-from collections import defaultdict, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from time import monotonic
@@ -13,7 +13,7 @@ from tondo.features.online.function_calls import CallFailure
 
 WINDOW_S = 600
 BURST_LINES, _LINES_PER_S = 200, 2.0
-_MAX_COUNT = 1_000
+_MAX_COUNT, _MAX_REASONS = 1_000, 5
 _EXCEPTION_TYPE = re.compile(r"raised \w+")
 _FRAME = re.compile(r'^  File ".*", line \d+, in \S+$', re.MULTILINE)
 _log = logging.getLogger("tondo.serving")
@@ -40,7 +40,7 @@ class FailureLog:
 
     def __init__(self, resource: str) -> None:
         self._resource = resource
-        self._recent = deque[tuple[float, str, str]](maxlen=_MAX_COUNT)
+        self._recent = defaultdict[str, deque[tuple[float, str]]](lambda: deque(maxlen=_MAX_COUNT))
         # One budget per cause, so that a flood of one error does not hide another.
         self._budgets = defaultdict[tuple[str, str], _LineBudget](_LineBudget)
 
@@ -49,13 +49,13 @@ class FailureLog:
         failure = failures[0]
         reason = failure.message.removeprefix(f"function {name} ")
         details = failure.traceback or failure.message
-        if failure.kind in ("exception", "type"):
+        exception_type = _EXCEPTION_TYPE.match(reason)
+        if exception_type or failure.kind in ("exception", "type"):
             # The rest of the message may quote the row, and erasure does not rewrite statuses.
-            exception_type = _EXCEPTION_TYPE.match(reason)
             reason = exception_type[0] if exception_type else "returned an invalid value"
             if hides_values:
                 details = "\n".join([*_FRAME.findall(details), reason])
-        self._recent.append((monotonic(), name, reason))
+        self._recent[name].append((monotonic(), reason))
         budget = self._budgets[name, reason if failure.kind == "exception" else failure.kind]
         if not budget.try_spend():
             return
@@ -65,15 +65,23 @@ class FailureLog:
         _log.error("function %r failed: %s", name, reason, extra=context)
 
     def summary(self) -> str:
-        """Describes the function that failed last, or returns "" if none has failed recently."""
+        """Describes each failing function and its reasons, or returns "" if there is none."""
         cutoff = monotonic() - WINDOW_S
-        recent = [(name, reason) for at, name, reason in [*self._recent] if at > cutoff]
-        if not recent:
-            return ""
-        name, reason = recent[-1]
-        count = sum(other == name for other, _ in recent)
-        amount = f"at least {count:,}" if len(recent) == _MAX_COUNT else str(count)
-        return (
-            f"function {name!r} failed in {amount} request{'s' * (count > 1)} in "
-            f"{WINDOW_S // 60} minutes: {reason} (see tondo logs)"
-        )
+        summaries = [
+            _summarize(name, reasons)
+            for name, failures in sorted(self._recent.copy().items())
+            if (reasons := Counter(reason for at, reason in [*failures] if at > cutoff))
+        ]
+        return f"{'; '.join(summaries)} (see tondo logs)" if summaries else ""
+
+
+def _summarize(name: str, reasons: Counter[str]) -> str:
+    count, common = reasons.total(), dict(reasons.most_common(_MAX_REASONS))
+    if other_count := count - sum(common.values()):
+        common["other reasons"] = other_count
+    causes = (f"{reason} ({n})" if len(common) > 1 else reason for reason, n in common.items())
+    amount = f"at least {count:,}" if count == _MAX_COUNT else str(count)
+    return (
+        f"function {name!r} failed in {amount} request{'s' * (count > 1)} in "
+        f"{WINDOW_S // 60} minutes: {', '.join(causes)}"
+    )

@@ -24,6 +24,7 @@ from tests.support.serving.tables import ARROW, stream
 from tests.unit.conftest import json_lines
 from tondo.app.cluster.service.replica import create_replica
 from tondo.app.data.service.online import read_online_features
+from tondo.app.diagnostics.commands.logs import _format_message
 from tondo.app.diagnostics.service.log_owners import subject_of_line
 from tondo.app.installation.compose import open_platform
 from tondo.examples.bench.synthetic_replicas import write_model
@@ -47,6 +48,8 @@ def misbehave(text):
     command, _, argument = text.partition(" ")
     if command == "raise":
         raise ValueError(f"bad {argument}")
+    if command == "import":
+        raise ModuleNotFoundError(argument)
     if command == "crash":
         os._exit(3)
     if command == "hang":
@@ -413,3 +416,37 @@ def test_a_replica_runs_no_project_code_and_imports_only_what_it_needs(model, ki
     assert not [name for name in (*folders, "captured_code", __file__) if name in files]
     for module in ("serving/functions/pool.py", "user_code/calls.py"):
         assert (module in files) == (kind == "row")
+
+
+def test_a_failed_import_affects_only_its_request(server, model):
+    server.serve(model("m", "row"))
+    assert server.predict("m", "import secret").json()["degradation"]["level"] > 0
+    assert server.predict("m", "fine").json()["degradation"]["level"] == 0
+    (status,) = server.replica.slots.status()
+    assert "raised ModuleNotFoundError (see" in status.reason
+
+
+def test_the_summary_has_every_function_and_reason():
+    log = FailureLog("ModelFamily/m")
+    for name, kind in [("g", "KeyError")] * 2 + [("g", "OSError")] + [("h", "OSError")] * 1_001:
+        failure = CallFailure("exception", f"function {name} raised {kind}: ada")
+        log.record(name, [failure], hides_values=False)
+    assert log.summary() == (
+        "function 'g' failed in 3 requests in 10 minutes: raised KeyError (2), raised OSError (1); "
+        "function 'h' failed in at least 1,000 requests in 10 minutes: raised OSError "
+        "(see tondo logs)"
+    )
+
+
+@pytest.mark.parametrize(
+    ("reason", "error", "suffix"),
+    [
+        ("raised ValueError", "Traceback\nValueError: boom", ": boom"),
+        ("raised Error", "Traceback\nbinascii.Error: boom", ": boom"),
+        ("exited (signal 6)", "function g exited (signal 6)", ""),
+        ("cannot start", "OSError: full", ": OSError: full"),
+    ],
+)
+def test_a_log_line_names_its_cause_once(reason, error, suffix):
+    text = f"function 'g' failed: {reason}"
+    assert _format_message({"text": text, "about": {"error": error}}) == text + suffix

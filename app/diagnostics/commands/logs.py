@@ -71,4 +71,10 @@ def _format_error(fields: Mapping[str, Any]) -> str:
 def _format_message(row: LogEntry) -> str:
     """Returns an entry's message, followed by the cause and hint from its traceback, if any."""
     error = str(row["about"].get("error", "")).strip().replace("\nHint: ", ". ").splitlines()
-    return ": ".join([row["text"], *error[-1:]])
+    text, cause = row["text"], "".join(error[-1:])
+    reason = text.rpartition(": ")[2]
+    kind, separator, detail = cause.partition(": ")
+    if reason == f"raised {kind.rpartition('.')[2]}":
+        return f"{text}{separator}{detail}"
+    is_repeated = reason != text and cause.endswith(reason)
+    return f"{text}: {cause}" if cause and not is_repeated else text
