@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 
 import tondo.features as f
-from tests.support.features.function_streams import CLICKS, START, USER, Switch, plan_of
+from tests.support.features.function_streams import CLICKS, RAISES, START, USER, Switch, plan_of
 from tondo.features.batch.view_test import events_table
+from tondo.features.definitions.mistakes.drafts import draft_warnings
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.text_constants import view_constant_remarks
@@ -126,3 +127,19 @@ def test_a_function_that_fails_for_every_row_replaces_no_version(tmp_path: Path)
     assert "tondo features materialize v --full" in remark
     assert "Correct the data" not in remark
     assert (reload(30), table.values()) == ((), [435])
+
+
+def test_features_that_never_recover_from_a_failure_get_a_warning(tmp_path: Path) -> None:
+    double = Switch(tmp_path).double
+    result = double(f.when(N == 2, RAISES, N))
+    table = Table(
+        oldest=f.first(result),
+        newest=f.last(result),
+        windowed=f.last(result).over(f.events(1)),
+        outside=double(f.last(N)),
+    )
+    table.refresh(1, 2, 3)
+    assert [value is None for value in table.values()] == [True, True, False, False]
+    oldest, newest = draft_warnings([table.view])
+    assert "oldest has no window" in oldest
+    assert ".over(events(1))" in newest

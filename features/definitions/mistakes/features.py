@@ -19,6 +19,7 @@ from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
 from tondo.features.language.functions.casts import CAST_OPS
 from tondo.features.language.functions.registry import FUNCTIONS
 from tondo.features.language.previous import uses_previous
+from tondo.features.language.python_calls import calls_python
 from tondo.features.values.naming import short_name
 
 _COMPARISON_OPS = frozenset({"eq", "ne", "lt", "le", "gt", "ge", "is_in"})
@@ -59,7 +60,11 @@ def definition_warnings(definitions: Sequence[tuple[str, object]]) -> Iterator[s
             for name, feature in definition.features.items():
                 yield from (f"{address}: {name} {text}" for text in feature_problems(feature))
         if isinstance(definition, FeatureView):
-            warnings = (*_boolean_count_warnings(definition), *_quoted_column_warnings(definition))
+            warnings = (
+                *_boolean_count_warnings(definition),
+                *_quoted_column_warnings(definition),
+                *_lasting_error_warnings(definition),
+            )
             yield from (f"{address}: {text}" for text in dict.fromkeys(warnings))
         yield from (f"{address}: {text}" for text in _option_problems(definition))
         yield from (f"{address}: {text}" for text in _key_problems(definition, views))
@@ -83,6 +88,20 @@ def _boolean_count_warnings(view: FeatureView) -> Iterator[str]:
                 f"{name} also counts events where {flag.name} is false. To count only true values, "
                 f"use count().where(col({flag.name!r})). To count true and false values, add "
                 ".is_not_null() to the column."
+            )
+
+
+def _lasting_error_warnings(view: FeatureView) -> Iterator[str]:
+    for name, feature in feature_aggregations(view):
+        if feature.kind not in ("first", "last") or feature.window or feature.event_count:
+            continue
+        if feature.of is not None and calls_python(feature.of):
+            is_newest = feature.kind == "last" and feature.group is None and not feature.is_distinct
+            window = f"events({feature.k or 1})" if is_newest else "days(365)"
+            yield (
+                f"{name} has no window, so it stays an error once its function fails for any of "
+                f"an entity's events. Add a window, such as .over({window}), or call the function "
+                f"on the result of {feature.kind}()."
             )
 
 
