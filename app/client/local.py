@@ -137,7 +137,7 @@ class Store(Installation):
         home = self._platform.home.root
         with (
             prepare_input_files(operation, files or {}, home) as paths,
-            progress(title) as on_progress,
+            progress(title, is_timed=operation.name == "derive") as on_progress,
         ):
             if paths:
                 arguments["request"] = {**arguments["request"], **paths}

@@ -86,7 +86,7 @@ class Remote(Installation):
             raise BadInput(f"folder {Path(out).absolute().parent} not found", "Create it first.")
         upload_code(self._connection, arguments.get("request"))
         with (
-            progress(title) as on_progress,
+            progress(title, is_timed=operation.name == "derive") as on_progress,
             self._upload_inputs(operation, files or {}) as upload_ids,
         ):
             if upload_ids:

@@ -16,15 +16,17 @@ _MIN_LOG_INTERVAL_S, _LOG_INTERVAL_FRACTION = 10.0, 0.05
 
 
 @contextmanager
-def progress(title: str, *, in_logs: bool = False) -> Iterator[ProgressCallback]:
+def progress(
+    title: str, *, in_logs: bool = False, is_timed: bool = False
+) -> Iterator[ProgressCallback]:
     """Yields a progress callback that draws a progress bar if stderr is a terminal.
 
     Without a terminal, the callback is silent unless ``in_logs`` is set. In that case it logs each
-    new step, with periodic updates during long steps.
+    new step, with periodic updates during long steps. ``is_timed`` also logs, with elapsed times.
     """
     # Bars from several threads would overwrite each other.
     if not sys.stderr.isatty() or threading.current_thread() is not threading.main_thread():
-        yield ProgressLogger(title) if in_logs else ignore_progress
+        yield ProgressLogger(title, is_timed=is_timed) if in_logs or is_timed else ignore_progress
         return
     from rich.console import Console
     from rich.progress import BarColumn, Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
@@ -82,9 +84,15 @@ class EtaEstimator:
 
 
 class ProgressLogger:
-    """A progress callback that prints plain log lines. ``clock`` returns the time in seconds."""
+    """A progress callback that prints plain log lines. ``clock`` returns the time in seconds.
 
-    def __init__(self, title: str, clock: Callable[[], float] = time.monotonic) -> None:
+    With ``is_timed``, lines show the elapsed time, and an unchanged update is printed again.
+    """
+
+    def __init__(
+        self, title: str, clock: Callable[[], float] = time.monotonic, *, is_timed: bool = False
+    ) -> None:
+        self._timed_since = clock() if is_timed else None
         self._title, self._clock, self._estimate_eta = title, clock, EtaEstimator(clock)
         self._step, self._started_at, self._printed_at = "", 0.0, 0.0
         self._last_update = ("", 0, 0)
@@ -96,6 +104,8 @@ class ProgressLogger:
             self._clock(),
             _step_name(message),
         )
+        if self._timed_since is not None:
+            message = f"{message}, {_format_seconds(now - self._timed_since)} elapsed"
         update = (message, completed_count, total)
         if step != self._step:
             self._step, self._started_at = step, now

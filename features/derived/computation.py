@@ -50,6 +50,7 @@ class Computation:
         ranges: Ranges | None,
         start: int | None,
         now: int,
+        on_recompute: Callable[[], None] = lambda: None,
     ) -> None:
         self.now = now
         self.ranges = ranges
@@ -58,6 +59,7 @@ class Computation:
         self._pinned_inputs = inputs
         self._workspace = workspace
         self._start = start
+        self._on_recompute = on_recompute
         self.inputs = self._select_inputs(ranges, lookback_of(source))
         if source.schema is None:
             source = source.with_schema(result_schema(source, engine.describe(self.inputs)))
@@ -79,6 +81,7 @@ class Computation:
         replacements: Mapping[str, RowFiles] | None = None,
     ) -> RowFiles:
         """Runs the code again, into temporary files."""
+        self._on_recompute()
         lookback = lookback_of(self.source) if lookback is None else int(lookback)
         output = replace(
             self._output,

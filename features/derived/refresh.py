@@ -20,6 +20,7 @@ from tondo.features.derived.ranges import complement, since
 from tondo.features.derived.recomputation import History, RowFiles
 from tondo.features.derived.scope import RunScope, affected_days, limit_to_retention
 from tondo.features.derived.sql import SqlEngine
+from tondo.features.derived.stages import Stages
 from tondo.features.derived.state import DerivedState, read_state, require_derived
 from tondo.features.derived.workspace import Workspace
 from tondo.features.durations import DAY
@@ -29,13 +30,11 @@ from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.iceberg.files import translate_storage_errors
 from tondo.features.offline.lake import Lake
 from tondo.features.system.clock import Clock, SystemClock
-from tondo.features.system.progress import ProgressCallback
+from tondo.features.system.progress import ProgressCallback, ignore_progress
 from tondo.features.values.dtypes import DType
 
 if TYPE_CHECKING:
     from tondo.features.derived.leaks.report import LeakReport
-
-_STEPS = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,13 +104,9 @@ def derive(
         scope = refresh.plan()
         if scope.ranges == ():
             return refresh.skip(scope, summary or {})
-        report_step = progress or (lambda task, done, total: None)
-        report_step(f"derive {source.name}", 0, _STEPS)
-
-        def report_status(status: str) -> None:
-            report_step(status or f"derive {source.name}", 0, 0)
-
-        with closing(start_engine(source, cluster, report_status)) as engine:
+        stages = Stages(source.name, progress or ignore_progress)
+        stages.start_computation()
+        with closing(start_engine(source, cluster, stages.report_status)) as engine:
             run = Computation(
                 refresh.with_known_schema(),
                 engine,
@@ -120,17 +115,15 @@ def derive(
                 ranges=scope.ranges,
                 start=scope.start,
                 now=refresh.now,
+                on_recompute=stages.start_check_run,
             )
-            report_step(f"derive {source.name}", 1, _STEPS)
             publishing.check_ids(lake, run, scope.replaced)
             leak_report = _check_leaks(run, refresh.history(run.source, scope)) if check else None
-        report_step(f"derive {source.name}", 2, _STEPS)
+        stages.start_commit()
         update = publishing.plan_update(lake, run, scope.replaced, may_append=refresh.may_append)
         if before_commit is not None:
             before_commit(run.source, update.added_rows, update.new_bytes())
-        report = refresh.commit(run, scope, update, leak_report, summary or {})
-        report_step(f"derive {source.name}", _STEPS, _STEPS)
-        return report
+        return refresh.commit(run, scope, update, leak_report, summary or {})
 
 
 def infer_schema(lake: Lake, source: Source) -> dict[str, DType]:

@@ -109,6 +109,7 @@ def test_a_chain_is_derived_in_order_and_readers_learn_when_it_is_behind(
     run = tondo("features", "derive", "sales", "baskets")
     assert run.out.count("28 rows: recomputed") == 2, run
     assert "tondo features materialize selling" in run.err
+    assert all(text in run.err for text in ("computing sales, ", "committing sales, ", "elapsed"))
     lake_service.maintain(later, later.library(), None, False, lambda *_: None)
     assert "behind" not in str(shop.store.materialize("selling"))
     assert shop.online() == revenue(shop.lines)
@@ -306,5 +307,6 @@ def test_a_job_reports_through_files_and_logs_no_row(
     )
     with pytest.raises(LeakFound, match="total="):
         derive_in_job(shop.platform, cluster, TableRun("sales"), print)
+    assert "leak check of sales: run 1, " in runs[-1].stderr
     assert "total=" not in runs[-1].stdout + runs[-1].stderr
     assert not any(job_folders(shop.platform.home).iterdir())

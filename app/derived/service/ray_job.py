@@ -7,7 +7,6 @@ import shutil
 import sys
 from contextlib import nullcontext, suppress
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from secrets import token_hex
 
@@ -28,6 +27,7 @@ from tondo.app.installation.jobs.submitters import (
     submitter_variables,
 )
 from tondo.app.runs.service.training_quota import job_admission
+from tondo.app.terminal.progress import ProgressLogger
 from tondo.features.derived.leaks import report  # noqa: F401  read_error must know its errors
 from tondo.features.derived.resource_watch import WAITING
 from tondo.features.system.progress import ProgressCallback
@@ -98,8 +98,14 @@ def main(home: str, job_id: str, options: str) -> int:
     """Runs the job, and returns its exit code."""
     platform = platform_at(Path(home))
     folder, run = job_folders(platform.home) / job_id, TableRun(**orjson.loads(options))
+    log_progress = ProgressLogger(f"derive {run.source}", is_timed=True)
+
+    def report_progress(step: str, completed_count: int, total: int) -> None:
+        files.write_progress(folder, step, completed_count, total)
+        log_progress(step, completed_count, total)
+
     try:
-        result = derive_table(platform, run, partial(files.write_progress, folder))
+        result = derive_table(platform, run, report_progress)
     except Exception as error:
         files.write_error(folder, error)  # not to the log, which an erasure cannot clean
         return 1
