@@ -27,8 +27,8 @@ NUMBERS = {
 }
 NOT_DIRECT = {
     26: "A label that sums the following week: a label is one later value, not an aggregate.",
-    44: "Editing the maps and records of a request: there are no records or Python functions.",
-    69: "A sentence model's embedding: features store vectors, but do not run models.",
+    44: "Editing the maps and records of a request: needs a Python function of their JSON.",
+    69: "A sentence model's embedding: needs a Python function or a derived table.",
     78: "A graph network's embedding: as for 69.",
     122: "The mean size of the orders with an item: a line does not see the rest of its order.",
     123: "The lengths of an item's runs of consecutive orders: needs state from event to event.",
