@@ -37,7 +37,7 @@ from tondo.app.diagnostics.service.dashboards import load_metric_descriptions
 SAMPLE = re.compile(r"^(?:ray_)?((?:tondo|serve)_\w+)(?:\{(.*)\})? (\S+)$", re.MULTILINE)
 LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 PARTS = re.compile(r"_(bucket|sum|count)$")
-RARE = re.compile(r"tondo_(llm_|refused_|degraded_|fallbacks_|haproxy_)")
+RARE = re.compile(r"tondo_(llm_|refused_|degraded_|fallbacks_|function_|haproxy_)")
 """Metrics of language models, which have tests of their own, and of what should not happen."""
 RAYS = {"Component", "NodeAddress", "SessionName", "Version", "WorkerId"}
 RAYS |= {f"otel_scope_{name}" for name in ("name", "schema_url", "version")}
