@@ -7,12 +7,13 @@ from typing import Literal
 import pyarrow as pa
 
 from tondo.features.derived.leaks.cuts import choose_cuts
+from tondo.features.derived.leaks.gaps import choose_gap_cuts
 from tondo.features.derived.leaks.hints import suggest_fix
 from tondo.features.derived.leaks.lookback import check_lookback
 from tondo.features.derived.leaks.messages import leak_error, nondeterminism_error, superseded_note
 from tondo.features.derived.leaks.replay import RecomputationFailed, Replay, Selection
 from tondo.features.derived.leaks.report import LeakReport
-from tondo.features.derived.leaks.scouts import find_suspects
+from tondo.features.derived.leaks.scouts import find_suspects, scout_joined_inputs
 from tondo.features.derived.leaks.withdrawn import check_withdrawn_rows
 from tondo.features.derived.recomputation import History, Recomputation
 
@@ -25,8 +26,11 @@ def check_derivation(run: Recomputation, history: History | None) -> LeakReport:
     Raises LeakFound, NotDeterministic or LookbackTooShort.
     """
     assert run.source.derived is not None
-    replay, inputs = Replay(run), dict(run.inputs)
+    replay, inputs = Replay(run, history), dict(run.inputs)
     cuts = replay.read(choose_cuts, inputs, run.output, replay.profile, find_suspects(replay))
+    cuts += replay.read(choose_gap_cuts, inputs, run.output, replay.profile)
+    cuts += scout_joined_inputs(replay)
+    cuts = sorted({cut for cut in cuts if cut < replay.profile.last_arrival})
     compared: dict[int, int] = {}
     withdrawn: dict[int, pa.Table] = {}
     failures = []

@@ -13,6 +13,7 @@ import pyarrow as pa
 
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.database import quote
+from tondo.features.derived.leaks.nudges import NudgedResults
 from tondo.features.derived.leaks.tables import (
     Database,
     Row,
@@ -40,11 +41,13 @@ class Equality:
     Attributes:
         unordered: List columns whose order is ignored.
         ignored: Columns that are not compared.
+        keys: Columns from the inputs, which tell apart rows with the same times.
     """
 
     tolerances: Mapping[str, Tolerance]
     unordered: frozenset[str] = frozenset()
     ignored: frozenset[str] = frozenset()
+    keys: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,10 +84,16 @@ class Difference:
         return list(dict.fromkeys(name for each in self.examples for name in each.columns))
 
 
-def compare_results(expected: RowFiles, recomputed: RowFiles, equality: Equality) -> Difference:
+def compare_results(
+    expected: RowFiles,
+    recomputed: RowFiles,
+    equality: Equality,
+    nudged: NudgedResults | None = None,
+) -> Difference:
     """Compares two results of the same source, regardless of the order of their rows."""
     sql = _RowSql(expected.source, equality)
-    with open_tables({}, expected=expected, recomputed=recomputed) as db:
+    bounds = {"up": nudged.up, "down": nudged.down} if nudged else {}
+    with open_tables({}, expected=expected, recomputed=recomputed, **bounds) as db:
         compared = _select_buckets(db, sql)
         if not fetch_value(db, "SELECT count(*) FROM selected"):
             return Difference(compared)
@@ -96,11 +105,13 @@ def compare_results(expected: RowFiles, recomputed: RowFiles, equality: Equality
                 WHERE {_BUCKET} IN (SELECT bucket FROM selected)"""
             )
         _remove_matches(db, sql)
+        if nudged:
+            _remove_ties(db, sql, nudged.columns)
         scalars = ", ".join(quote(name) for name, dtype in sql.columns.items() if "<" not in dtype)
         return Difference(
             compared=compared,
             missing=fetch_value(db, "SELECT count(*) FROM missing"),
-            examples=_find_examples(db, sql, expected.source),
+            examples=_find_examples(db, sql, expected.source, equality.keys),
             extra=fetch_value(db, "SELECT count(*) FROM extra"),
             extra_rows=fetch_table(
                 db,
@@ -172,25 +183,18 @@ def _select_buckets(db: Database, sql: _RowSql) -> int:
 
 
 def _remove_matches(db: Database, sql: _RowSql) -> None:
-    def remove(matches: str) -> None:
-        db.execute(
-            f"""CREATE OR REPLACE TEMP TABLE matches AS {matches};
-            DELETE FROM missing WHERE __row IN (SELECT first_row FROM matches);
-            DELETE FROM extra WHERE __row IN (SELECT second_row FROM matches)"""
-        )
-
     def match_by_rank(group: str, order: str, condition: str) -> str:
         ranked = f"SELECT *, row_number() OVER (PARTITION BY {group} ORDER BY {order}) AS __rank"
         return f"""SELECT a.__row AS first_row, b.__row AS second_row FROM ({ranked} FROM missing) a
             JOIN ({ranked} FROM extra) b USING ({group}, __rank) WHERE {condition}"""
 
-    remove(match_by_rank("__hash", "__row", "true"))
+    _remove_pairs(db, match_by_rank("__hash", "__row", "true"))
     if not sql.floats or not fetch_value(db, "SELECT count(*) FROM missing"):
         return
     close = " AND ".join(map(sql.equal, sql.floats))
     # Noise can reorder rows that differ only in floats, but hardly in every column.
     for name in sql.floats:
-        remove(match_by_rank("__exact", sql.value(name), close))
+        _remove_pairs(db, match_by_rank("__exact", sql.value(name), close))
         pairs = fetch_value(
             db,
             """SELECT sum(a.n * b.n) FILTER (a.n * b.n > 1)
@@ -201,15 +205,56 @@ def _remove_matches(db: Database, sql: _RowSql) -> None:
             return
     if pairs <= _CROSS_MATCHES:
         # Among rows that are all close to each other, the nth of one side takes the other's nth.
-        remove(
+        _remove_pairs(
+            db,
             f"""SELECT a.__row AS first_row, b.__row AS second_row
             FROM missing a JOIN extra b USING (__exact) WHERE {close}
             QUALIFY row_number() OVER (PARTITION BY a.__row ORDER BY b.__row)
-                = row_number() OVER (PARTITION BY b.__row ORDER BY a.__row)"""
+                = row_number() OVER (PARTITION BY b.__row ORDER BY a.__row)""",
         )
 
 
-def _find_examples(db: Database, sql: _RowSql, source: Source) -> tuple[Mismatch, ...]:
+def _remove_ties(db: Database, sql: _RowSql, columns: frozenset[str]) -> None:
+    """Matches rows whose differing values are those that the two nudges produce."""
+    exact = [sql.equal(name) for name in sql.columns if name not in {*columns, *sql.floats}]
+    same_row = " AND ".join(exact)
+    names = [name for name in sql.columns if name in {*columns, *sql.floats}]
+    for table in ("missing", "extra"):
+        # The side is 1 or -1 if only one of the nudges produces the value.
+        sides = ", ".join(
+            f"coalesce(sum(DISTINCT b.__side) FILTER ({sql.equal(name)}), 0)" for name in names
+        )
+        db.execute(
+            f"""CREATE TEMP TABLE {table}_ties AS FROM {table} JOIN (
+                SELECT a.__row, [{sides}] AS __sides FROM {table} a
+                JOIN (SELECT *, 1 AS __side FROM up UNION ALL SELECT *, -1 FROM down) b
+                ON {same_row} GROUP BY 1) USING (__row)
+            WHERE list_has_any(__sides, [1, -1])"""
+        )
+    explained = " AND ".join(
+        f"({sql.equal(name)} OR a.__sides[{index}] * b.__sides[{index}] = -1)"
+        for index, name in enumerate(names, 1)
+    )
+    _remove_pairs(
+        db,
+        f"""SELECT a.__row AS first_row, b.__row AS second_row
+        FROM missing_ties a JOIN extra_ties b ON {same_row} WHERE {explained}
+        QUALIFY row_number() OVER (PARTITION BY a.__row ORDER BY b.__row)
+            = row_number() OVER (PARTITION BY b.__row ORDER BY a.__row)""",
+    )
+
+
+def _remove_pairs(db: Database, matches: str) -> None:
+    db.execute(
+        f"""CREATE OR REPLACE TEMP TABLE matches AS {matches};
+        DELETE FROM missing WHERE __row IN (SELECT first_row FROM matches);
+        DELETE FROM extra WHERE __row IN (SELECT second_row FROM matches)"""
+    )
+
+
+def _find_examples(
+    db: Database, sql: _RowSql, source: Source, keys: tuple[str, ...]
+) -> tuple[Mismatch, ...]:
     """Pairs missing rows with the most similar extra row that has their id or their times."""
     if not fetch_value(db, "SELECT count(*) FROM missing"):
         return ()
@@ -217,6 +262,8 @@ def _find_examples(db: Database, sql: _RowSql, source: Source) -> tuple[Mismatch
     same_id = f"coalesce({' AND '.join(ids) or 'false'}, false)"
     distances = [f"abs(a.{n} - b.{n})" for n in map(quote, columns_of(source, "float"))]
     order = [f"{same_id} DESC", "list_sum(__equal::INT[]) DESC", *distances, "b.__hash"]
+    if keys:
+        order.insert(1, f"({equal_in(keys)}) DESC")
     equalities = f"[{', '.join(map(sql.equal, sql.columns))}]"
     db.execute(
         f"""CREATE TEMP TABLE pairs AS SELECT a.__row AS __first, b.__row AS __second,

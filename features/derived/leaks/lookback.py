@@ -57,8 +57,9 @@ def _compare_with_all_history(replay: Replay, lookback: int, history: History) -
     run, notes = replay.run, []
     with replay.recompute(Selection(None)) as whole:
         for rows in (replace(run.output, ranges=run.ranges), history.stored):
+            expected = replace(whole, ranges=rows.ranges)
             for _ in range(_EXAMINED_DAYS):
-                difference = replay.compare_files(replace(whole, ranges=rows.ranges), rows)
+                difference = replay.compare_without_ties(Selection(None), expected, rows)
                 if not difference.missing and not difference.extra:
                     break
                 examples = [each.expected for each in difference.examples]

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, TypeVar
 
 from tondo.features.derived.leaks.comparison import Difference, Equality, compare_results
 from tondo.features.derived.leaks.messages import nondeterminism_error, row_order_note
+from tondo.features.derived.leaks.nudges import NudgedResults, write_nudged
 from tondo.features.derived.leaks.profile import profile_tables
+from tondo.features.derived.leaks.tables import columns_of
 from tondo.features.derived.leaks.tolerances import estimate_tolerances, widen_for_noise
-from tondo.features.derived.recomputation import Recomputation, RowFiles, TimeRange
+from tondo.features.derived.ranges import widen
+from tondo.features.derived.recomputation import History, Recomputation, RowFiles, TimeRange
 from tondo.features.errors import BadInput
 
 Result = TypeVar("Result")
@@ -23,6 +26,7 @@ _SHUFFLES_FOR_FEW_ROWS, _SHUFFLES_FOR_MANY_ROWS = 6, 2
 _MANY_ROWS = 5
 _WIDENINGS = 4
 _DOMINANT_RATIO = 20
+_MAX_TIE_SHARE, _FEW_TIES = 0.5, 100
 
 
 class RecomputationFailed(BadInput):
@@ -42,10 +46,13 @@ class Selection:
 class Replay:
     """Reruns the code of one run, and remembers the harmless differences that it has shown."""
 
-    def __init__(self, run: Recomputation) -> None:
+    def __init__(self, run: Recomputation, history: History | None) -> None:
+        self._all_inputs = history.inputs if history else run.inputs
         self.run = run
         self.profile = self.read(profile_tables, dict(run.inputs), run.output)
-        self._equality = Equality(self.read(estimate_tolerances, run.output))
+        passed_through = {key.column for key in self.profile.keys if key.column == key.input_column}
+        keys = tuple(sorted(passed_through))
+        self._equality = Equality(self.read(estimate_tolerances, run.output), keys=keys)
         self._notes: dict[str, str] = {}
 
     @property
@@ -79,7 +86,7 @@ class Replay:
         """Compares rows, by default the output, with a recomputation. Raises NotDeterministic."""
         expected = replace(expected or self.run.output, cut=selection.cut, ranges=selection.ranges)
         with self.recompute(selection) as result:
-            difference = self.compare_files(expected, result)
+            difference = self.compare_without_ties(selection, expected, result)
             for shuffle in (None, *range(_SHUFFLES_FOR_FEW_ROWS)):
                 is_settled = shuffle == _SHUFFLES_FOR_MANY_ROWS and difference.missing >= _MANY_ROWS
                 if is_settled or not difference.missing:
@@ -87,7 +94,7 @@ class Replay:
                 equality = self._equality
                 unstable = self._rerun(selection, shuffle, result)
                 if self._equality != equality:
-                    difference = self.compare_files(expected, result)
+                    difference = self.compare_without_ties(selection, expected, result)
                 if difference.missing and (unstable.missing or unstable.extra):
                     stable = self._find_stable_difference(expected, result, difference, unstable)
                     if stable is None:
@@ -104,6 +111,53 @@ class Replay:
     def compare_files(self, expected: RowFiles, result: RowFiles) -> Difference:
         """Compares two results, with the tolerances that are known so far."""
         return self.read(compare_results, expected, result, self._equality)
+
+    def compare_without_ties(
+        self, selection: Selection, expected: RowFiles, result: RowFiles
+    ) -> Difference:
+        """Compares two results, one of which is the selection's, and tolerates rounding ties."""
+        difference = self.compare_files(expected, result)
+        columns = frozenset(difference.columns)
+        if (
+            not columns
+            or not columns.issubset(columns_of(self.run.source, "float", "int", "bool"))
+            or difference.missing > max(_FEW_TIES, _MAX_TIE_SHARE * difference.compared)
+            or not (inputs := self._inputs_with_floats(selection))
+        ):
+            return difference
+        with ExitStack() as stack:
+            sides: list[dict[str, RowFiles]] = [{}, {}]
+            for name, files in inputs.items():
+                parts = self.read(write_nudged, files, self.run.scratch)
+                for side, part in zip(sides, parts, strict=True):
+                    stack.callback(self.run.discard, part)
+                    side[name] = part
+            try:
+                up, down = (
+                    stack.enter_context(self.recompute(replace(selection, replacements=side)))
+                    for side in sides
+                )
+            except RecomputationFailed:
+                return difference
+            nudged = NudgedResults(up, down, columns)
+            rest = self.read(compare_results, expected, result, self._equality, nudged)
+        for column in sorted(columns.difference(rest.columns)):
+            self._notes.setdefault(
+                column,
+                f"Column {column!r} has rounding errors that vary between runs. Differences were "
+                "ignored in rows whose value is a tie between two results.",
+            )
+        return rest
+
+    def _inputs_with_floats(self, selection: Selection) -> dict[str, RowFiles]:
+        assert self.run.source.derived is not None
+        lookback = selection.lookback or self.run.source.derived.lookback or 0
+        ranges = selection.ranges and widen(selection.ranges, lookback)
+        return {
+            name: replace(files, cut=selection.cut, ranges=ranges)
+            for name, files in self._all_inputs.items()
+            if columns_of(files.source, "float") and not files.source.has_facts
+        }
 
     def _rerun(self, selection: Selection, shuffle: int | None, result: RowFiles) -> Difference:
         """Returns the differences in a rerun on the same rows that cannot be tolerated."""

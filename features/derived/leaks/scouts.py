@@ -1,4 +1,4 @@
-"""Finds rows that may leak, by recomputing the table with parts of its largest input removed.
+"""Finds rows that may leak, by recomputing the table with parts of an input removed.
 
 A cut tests a short-range leak in only the few rows just before it, whereas a scout tests many
 rows at once. Its inputs never existed, so it proves nothing and only proposes cuts.
@@ -10,15 +10,17 @@ from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 
-from tondo.features.derived.database import column_list, query_batches, quote
+from tondo.features.derived.database import quote
 from tondo.features.derived.leaks.replay import RecomputationFailed, Replay, Selection
-from tondo.features.derived.leaks.tables import fetch_value, open_tables
+from tondo.features.derived.leaks.tables import fetch_value, open_tables, write_variants
 from tondo.features.derived.recomputation import RowFiles
-from tondo.features.derived.row_files import scratch_layout
 
 _SCOUTED_ROWS = 200_000
 _MAX_SUSPECTS = 2
 _COMMON_SHARE = 0.2
+_ALL_ROWS = "SELECT *, 0 AS __gap FROM expected"
+_SLICES = """SELECT __start, row_number() OVER w % 2 AS __half, lead(__start) OVER w AS __end
+    FROM (SELECT DISTINCT __available AS __start FROM input) WINDOW w AS (ORDER BY __start)"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +32,7 @@ class Suspects:
 
 
 def find_suspects(replay: Replay) -> Suspects:
-    """Runs up to three scouts."""
+    """Runs up to three scouts on the largest input."""
     run, profile = replay.run, replay.profile
     names = [name for name, files in run.inputs.items() if not files.source.has_facts]
     if not names or not profile.output.rows:
@@ -41,16 +43,16 @@ def find_suspects(replay: Replay) -> Suspects:
     input, expected = replace(run.inputs[name], cut=end), replace(run.output, cut=end)
     key = next(map(quote, profile.inputs[name].repeated_columns), "0")
 
-    def scout(queries: Sequence[str], probes: str | None = None) -> dict[str, tuple[float, int]]:
+    def scout(queries: Sequence[str], rows: str = _ALL_ROWS) -> dict[str, tuple[float, int]]:
         with ExitStack() as stack:
             results: list[str] = []
-            for part in replay.read(_write_parts, input, queries, run.scratch):
+            for part in replay.read(write_variants, input, queries, run.scratch):
                 stack.callback(run.discard, part)
                 selection = Selection(run.ranges, end, replacements={name: part})
                 results += stack.enter_context(replay.recompute(selection)).paths
             result = RowFiles(run.source, tuple(results))
             tables = {"input": input, "expected": expected, "result": result}
-            return replay.read(_find_changes, tables, profile.unique_keys[:1], probes)
+            return replay.read(_find_changes, tables, profile.unique_keys[:1], rows)
 
     try:
         changes = scout([_alternate_rows(key, half) for half in (0, 1)])
@@ -59,12 +61,50 @@ def find_suspects(replay: Replay) -> Suspects:
             # Where most rows depend on others, only the direction in time tells a leak apart.
             probes = _cut_per_key(key)
             query = f"FROM input SEMI JOIN ({probes}) ON {key} = __key AND __available <= __cut"
-            cuts[1:1] = [cut for _, cut in sorted(scout([query], probes).values())][:1]
+            times = f"SELECT __cut, min(__gap) AS __gap FROM ({probes}) GROUP BY 1"
+            rows = f"FROM expected JOIN ({times}) ON __available = __cut"
+            cuts[1:1] = [cut for _, cut in sorted(scout([query], rows).values())][:1]
     except RecomputationFailed:
         return Suspects()  # honest code may reject inputs with gaps
     is_complete = len(run.inputs) == 1 and not is_large
     local_columns = frozenset(run.source.columns.keys() - changes.keys() if is_complete else ())
     return Suspects(tuple(dict.fromkeys(cuts))[:_MAX_SUSPECTS], local_columns)
+
+
+def scout_joined_inputs(replay: Replay) -> list[int]:
+    """Proposes cuts at rows that seem to be joined to a later row of some input."""
+    run, profile = replay.run, replay.profile
+    rows = {
+        n: profile.inputs[n].rows for n, each in run.inputs.items() if not each.source.has_facts
+    }
+    if len(rows) < 2 or not profile.output.rows:
+        return []
+    large = [run.inputs[name] for name in rows if rows[name] > _SCOUTED_ROWS]
+    end = min((replay.read(_end_of_sample, each) for each in large), default=None)
+    cuts: list[int] = []
+    for name in filter(rows.__getitem__, rows):
+        changes = sorted(each for half in (0, 1) for each in _scout_slices(replay, name, half, end))
+        cuts += list(dict.fromkeys(cut for _, cut in changes))[:_MAX_SUSPECTS]
+    return cuts
+
+
+def _scout_slices(replay: Replay, name: str, half: int, end: int | None) -> list[tuple[float, int]]:
+    """Removes every other time of an input, and finds changed rows whose latest time was kept."""
+    run = replay.run
+    input, expected = replace(run.inputs[name], cut=end), replace(run.output, cut=end)
+    kept = f"FROM input JOIN ({_SLICES}) ON __available = __start WHERE __half = {half}"
+    rows = f"""SELECT *, __end - __available AS __gap
+        FROM expected ASOF JOIN ({_SLICES}) ON __available >= __start WHERE __half = {half}"""
+    [part] = replay.read(write_variants, input, [kept], run.scratch)
+    try:
+        with replay.recompute(Selection(run.ranges, end, replacements={name: part})) as result:
+            tables = {"input": input, "expected": expected, "result": result}
+            changes = replay.read(_find_changes, tables, replay.profile.unique_keys[:1], rows)
+    except RecomputationFailed:
+        return []  # honest code may reject inputs with gaps
+    finally:
+        run.discard(part)
+    return list(changes.values())
 
 
 def _alternate_rows(key: str, half: int) -> str:
@@ -88,24 +128,10 @@ def _end_of_sample(input: RowFiles) -> int:
         return int(fetch_value(db, f"SELECT max(__available) FROM ({times})"))
 
 
-def _write_parts(input: RowFiles, queries: Sequence[str], folder: str) -> list[RowFiles]:
-    columns, parts = input.source.columns, []
-    with open_tables({}, input=input) as db:
-        for query in queries:
-            rows = query_batches(db, f"SELECT {column_list(columns)} FROM ({query})")
-            files = scratch_layout(folder, columns).write(rows)
-            parts.append(RowFiles(input.source, tuple(file.path for file in files)))
-    return parts
-
-
 def _find_changes(
-    tables: Mapping[str, RowFiles], ids: Sequence[str], probes: str | None
+    tables: Mapping[str, RowFiles], ids: Sequence[str], rows: str
 ) -> dict[str, tuple[float, int]]:
     """Returns, for each column that changed, the share of such rows and the time of one."""
-    rows = "SELECT *, 0 AS __gap FROM expected"
-    if probes is not None:
-        times = f"SELECT __cut, min(__gap) AS __gap FROM ({probes}) GROUP BY 1"
-        rows = f"FROM expected JOIN ({times}) ON __available = __cut"
     columns, changes = tables["expected"].source.columns, {}
     # Rounding errors vary with the number of rows, and would make honest rows suspects.
     values = (

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, TypeAlias
 
 import pyarrow as pa
 
 from tondo.features.definitions.sources import Source
-from tondo.features.derived.database import open_database, quote
+from tondo.features.derived.database import column_list, open_database, query_batches, quote
 from tondo.features.derived.recomputation import RowFiles
+from tondo.features.derived.row_files import scratch_layout
 
 Database: TypeAlias = Any
 """A DuckDB connection."""
@@ -33,6 +34,17 @@ def open_tables(inputs: Mapping[str, RowFiles], **results: RowFiles) -> Iterator
                 FROM {quote(f"stored_{name}")}"""
             )
         yield db
+
+
+def write_variants(input: RowFiles, queries: Sequence[str], folder: str) -> list[RowFiles]:
+    """Writes the result of each query on the view ``input``, to be read in its place."""
+    columns, parts = input.source.columns, []
+    with open_tables({}, input=input) as db:
+        for query in queries:
+            rows = query_batches(db, f"SELECT {column_list(columns)} FROM ({query})")
+            files = scratch_layout(folder, columns).write(rows)
+            parts.append(RowFiles(input.source, tuple(file.path for file in files)))
+    return parts
 
 
 def input_view(name: str) -> str:
