@@ -88,8 +88,12 @@ def error_remarks(
     """
     groups: dict[tuple[tuple[str, ...], str], dict[str, int]] = {}
     unreported = dict(failures or {})
+    known_causes = set(map(function_failure_cause, unreported))
     for ref, count in errors.items():
-        groups.setdefault((causes[ref], _error_hint(causes[ref], recompute_hint)), {})[ref] = count
+        reasons = causes[ref]
+        if known_causes.intersection(reasons):
+            reasons = tuple(cause for cause in reasons if not isinstance(cause, SizeLimit))
+        groups.setdefault((reasons, _error_hint(reasons, recompute_hint)), {})[ref] = count
     return [
         f"Some values could not be computed: {_format_counts(counts, total_label)}. "
         f"{'Possible causes' if len(reasons) > 1 else 'Cause'}: {'; '.join(reasons)}. {effect}. "
