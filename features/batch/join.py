@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextvars import Context
 from dataclasses import replace
 from functools import partial
 from itertools import chain
@@ -26,6 +27,7 @@ from tondo.features.batch.queries import Mask, to_contiguous
 from tondo.features.definitions.plan import ServicePlan, ViewPlan, key_inputs_plan, lookup_rounds
 from tondo.features.errors import BadInput
 from tondo.features.user_code.failures import collect_failures
+from tondo.features.user_code.interception import SPOT_CHECKS
 from tondo.features.user_code.sharing import shared_calls
 from tondo.features.values.dtypes import DType, as_dtype, to_arrow
 
@@ -58,7 +60,9 @@ def prepare_join(
 ) -> Callable[[pa.Table], pa.Table]:
     """Returns a thread-safe ``join_in_memory`` for many spines, which shares work among them."""
     kernels = list(_create_kernels(plan, sources, is_reused=True))
-    return lambda spine: _join_spine(plan, kernels, spine, time_column)
+    context = Context()  # threads do not inherit that a consistency check turned spot checks off
+    context.run(SPOT_CHECKS.set, SPOT_CHECKS.get())
+    return lambda spine: context.copy().run(_join_spine, plan, kernels, spine, time_column)
 
 
 def _create_kernels(
