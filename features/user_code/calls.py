@@ -6,7 +6,6 @@ thread-safe, and raise FunctionUnavailable if the function cannot run at all.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
 from typing import Any
@@ -18,6 +17,7 @@ import pyarrow as pa
 from tondo.features.user_code.call_counts import record_calls
 from tondo.features.user_code.column_run import ColumnRun
 from tondo.features.user_code.distinct_rows import (
+    Positions,
     are_identical,
     first_positions,
     is_worth_comparing,
@@ -82,15 +82,13 @@ def call_columns(
     spec: FunctionSpec, dtypes: tuple[DType, ...], arrays: Sequence[pa.Array]
 ) -> tuple[list[pa.Array], npt.NDArray[np.bool_]]:
     """Returns an array for each of the function's results, and a mask of the rows that failed."""
-    arguments, start_time = as_arguments(arrays, dtypes), time.monotonic()
+    arguments = as_arguments(arrays, dtypes)
     if (intercept := INTERCEPTOR.get()) is not None:
         results = intercept(spec, dtypes, arguments)
     elif (shared := SHARED_RESULTS.get()) is None:
         results = _compute_distinct(spec, dtypes, arguments)
     else:
         results = _compute_shared(spec, dtypes, arguments, shared.setdefault((spec, dtypes), []))
-    if SPOT_CHECKS.get():
-        spot_check(spec, dtypes, arguments, results, time.monotonic() - start_time)
     record_calls(spec, len(arguments[0]), len(results.failures))
     if results.failures:
         record_failure(spec.name, next(iter(results.failures.values())))
@@ -119,10 +117,16 @@ def as_arguments(arrays: Sequence[pa.Array], dtypes: Sequence[DType]) -> list[pa
 
 
 def _compute(
-    spec: FunctionSpec, dtypes: tuple[DType, ...], arrays: list[pa.Array]
+    spec: FunctionSpec,
+    dtypes: tuple[DType, ...],
+    arrays: list[pa.Array],
+    codes: Positions | None = None,
 ) -> ColumnResults:
     cache = current_cache()
-    return compute_in_parallel(cache, cache.function(spec, dtypes), arrays)
+    results = compute_in_parallel(cache, cache.function(spec, dtypes), arrays)
+    if SPOT_CHECKS.get():
+        spot_check(spec, dtypes, arrays, results, codes)
+    return results
 
 
 def _compute_distinct(
@@ -131,7 +135,7 @@ def _compute_distinct(
     if is_worth_deduplicating(arrays, _seconds_per_row(spec, dtypes)):
         codes = row_codes(arrays)
         if len(rows := first_positions(codes)) < len(codes):
-            return _compute(spec, dtypes, [array.take(rows) for array in arrays]).take(codes)
+            return _compute(spec, dtypes, [array.take(rows) for array in arrays], codes).take(codes)
     return _compute(spec, dtypes, arrays)
 
 

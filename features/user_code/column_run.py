@@ -69,7 +69,11 @@ class ColumnRun:
             cause = " (a leak, or too large a batch)" * (failure.kind == "memory")
             self._function.report_restart(failure.message + cause)
         results = concatenate(self._results or [self._nulls(0)])
-        return results.take(np.argsort(np.concatenate(self._rows))) if self._blamed else results
+        if not self._blamed:
+            return results
+        rows = np.concatenate(self._rows)
+        batches = [batch._replace(start=int(rows[batch.start])) for batch in results.batches]
+        return results.take(np.argsort(rows))._replace(batches=batches)
 
     def _run(self, rows: Positions, is_suspect: bool) -> None:
         is_contiguous = rows[-1] - rows[0] + 1 == len(rows)

@@ -30,7 +30,7 @@ HINTS = {
     "always_fails": "Fix the function. If it does not apply to a row, return None.",
     "batch": "A request is a batch of one row, so each result must depend only on its row. For a "
     "mean or a rank, pass an aggregation as an argument. Give parsers a fixed format, as in "
-    "pd.to_datetime(…, format=…).",
+    "pd.to_datetime(…, format=…), and np.vectorize a fixed type, as in otypes=[float].",
     "clock": "Pass the time as an argument: the event's time column, or query_time() outside of "
     "an aggregation.",
     "crash": "Fix the function, or skip such rows with .where() or when().",

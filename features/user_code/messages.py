@@ -28,11 +28,20 @@ class RowsReply(NamedTuple):
     needs_restart: bool
 
 
+class Batch(NamedTuple):
+    """The rows of one call of a batch function, and its result's type before any conversion."""
+
+    start: int
+    size: int
+    result_type: str
+
+
 class ColumnResults(NamedTuple):
     """An array for each of a function's results, with nulls in the rows that failed."""
 
     arrays: list[pa.Array]
     failures: dict[int, RowFailure]
+    batches: Sequence[Batch] = ()
 
     def error_mask(self) -> npt.NDArray[np.bool_]:
         """Returns which rows failed."""
@@ -41,7 +50,7 @@ class ColumnResults(NamedTuple):
         return mask
 
     def take(self, rows: npt.NDArray[Any]) -> ColumnResults:
-        """Selects rows by position."""
+        """Selects rows by position, and forgets their batches."""
         failed = np.flatnonzero(self.error_mask()[rows]) if self.failures else rows[:0]
         failures = map(self.failures.__getitem__, rows[failed].tolist())
         arrays = [array.take(rows) for array in self.arrays]
@@ -56,12 +65,13 @@ def concatenate(parts: Sequence[ColumnResults]) -> ColumnResults:
     """Joins the results of one or more consecutive batches."""
     if len(parts) == 1:
         return parts[0]
-    failures, start = dict[int, RowFailure](), 0
+    failures, batches, start = dict[int, RowFailure](), list[Batch](), 0
     for part in parts:
         failures.update((start + row, failure) for row, failure in part.failures.items())
+        batches += (Batch(start + row, size, name) for row, size, name in part.batches)
         start += len(part.arrays[0])
     columns = zip(*(part.arrays for part in parts), strict=True)
-    return ColumnResults(list(map(pa.concat_arrays, columns)), failures)
+    return ColumnResults(list(map(pa.concat_arrays, columns)), failures, batches)
 
 
 def wire_type(dtype: DType) -> pa.DataType:
@@ -138,7 +148,8 @@ def decode_columns(
         else:
             array = _read_column(remaining, field.dtype)
         arrays.append(_normalize(array, field.dtype))
-    return ColumnResults(arrays, _decode_failures(spec, reply))
+    batches = [Batch(*batch) for batch in reply["batches"]]
+    return ColumnResults(arrays, _decode_failures(spec, reply), batches)
 
 
 def _normalize(array: pa.Array, dtype: DType) -> pa.Array:

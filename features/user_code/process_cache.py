@@ -38,7 +38,6 @@ class CachedFunction:
     slots: threading.Semaphore = field(default_factory=lambda: threading.Semaphore(MAX_PROCESSES))
     load_s: float = 0.0
     loaded_bytes: int = 0
-    check_budget_s: float = 0.0
     _load_error: tuple[str, ...] = ()
     _retry_at: float = 0.0
     _report_at: float = 0.0

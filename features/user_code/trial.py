@@ -37,6 +37,7 @@ from tondo.features.user_code.locations import bundle_folder
 from tondo.features.user_code.messages import ColumnResults, concatenate, to_rows
 from tondo.features.user_code.process import CallInterrupted, FunctionProcess, TrialConditions
 from tondo.features.user_code.specs import FunctionSpec
+from tondo.features.user_code.trial_batches import leading_rows, repeated_rows, with_edge_numbers
 from tondo.features.user_code.varied_rows import varied_rows
 from tondo.features.values.dtypes import DType
 
@@ -47,6 +48,7 @@ _PASS_S, _SLOW_PASS_S = 0.2, 1.0
 """The time for one pass over the sample, and the time for reaching the preferred row count."""
 _LEAK_ROUNDS, _LEAK_ROUND_S, _LEAK_ROUND_ROWS, _LEAK_BYTES = 4, 0.05, 5_000, 200_000
 _MAX_RESTARTS = 12
+_LARGE_BATCH_ROWS, _LARGE_BATCH_BYTES = 16_384, 2 << 20
 _SHIFT_S = ((11_114 * 24 + 7) * 60 + 23) * 60 + 11
 """About 30 years, which changes every calendar part and passes the times in most samples."""
 _NORMAL = TrialConditions()
@@ -96,8 +98,8 @@ def try_function(
     trial = _Trial(spec, dtypes, as_arguments(arrays, dtypes))
     try:
         trial.run()
-        if generated and spec.is_batch and spec.batch_size != 1:
-            trial.check_generated_rows(as_arguments(generated, dtypes))
+        if trial.report.row_count and spec.is_batch and spec.batch_size != 1:
+            trial.check_unusual_batches(as_arguments(generated, dtypes) if generated else [])
     except _Refused as refusal:
         trial.report.refusals.append(refusal.args[0])
     except FunctionUnavailable as error:
@@ -142,24 +144,59 @@ class _Trial:
         self._check_other_processes()
         self._check_unreached_clock()
 
-    def check_generated_rows(self, arrays: list[pa.Array]) -> None:
-        """Replaces the sample, and reuses the last process, so it must be the last check."""
+    def check_unusual_batches(self, generated: list[pa.Array]) -> None:
+        """Reports only differences, since the function may never get such rows or batches.
+
+        It replaces the sample and reuses the last process, so it must be the last check.
+        """
         assert self._process is not None
-        process, observations = self._process, self._process.observations
         time_limit = min(self._spec.time_limit, _GENERATED_TIME_LIMIT)
-        process.spec = replace(self._spec, time_limit=time_limit)
-        count = max(_MIN_ROWS, int(_SLOW_PASS_S / self._seconds_per_row))
-        positions = varied_rows(arrays, count)
-        pairs = zip(self._arrays, arrays, strict=True)
+        valid_rows = self._rows[~self._reference.error_mask()][:_PREFERRED_ROWS]
+        sample = [
+            array.take(valid_rows if len(valid_rows) else self._rows) for array in self._arrays
+        ]
+        is_running = True
+        for arrays in filter(None, (sample, generated, with_edge_numbers(sample, self._dtypes))):
+            if not is_running:
+                self._start_process(self._conditions)
+            process, observations = self._process, self._process.observations
+            process.spec, is_running = replace(self._spec, time_limit=time_limit), False
+            with suppress(CallInterrupted):
+                rows = self._replace_sample(sample, arrays)
+                if arrays is sample:
+                    self._check_large_batches(rows)
+                elif len(rows):
+                    for batch in (rows, rows[::-1], *self._batches_by_first_row(rows)):
+                        self._require_equal_together(batch)
+                is_running = True
+            process.observations = observations
+
+    def _replace_sample(self, sample: list[pa.Array], arrays: list[pa.Array]) -> Positions:
+        """Computes one sample row and the new rows alone, and returns those that succeed."""
+        positions = varied_rows(arrays, max(_MIN_ROWS, int(_SLOW_PASS_S / self._seconds_per_row)))
+        pairs = zip(sample, arrays, strict=True)
         self._arrays = [pa.concat_arrays([real[:1], new.take(positions)]) for real, new in pairs]
-        rows = np.arange(len(self._arrays[0]))
-        with suppress(CallInterrupted):
-            self._reference = self._send(rows, 1)
-            rows = rows[~self._reference.error_mask()]
-            for batch in (rows, rows[::-1]) if len(rows) else ():
-                if difference := self._compare("batch", batch, self._send(batch, len(batch))):
-                    raise _Refused(difference)
-        process.observations = observations
+        self._reference = self._send(np.arange(len(self._arrays[0])), 1)
+        return np.flatnonzero(~self._reference.error_mask())
+
+    def _batches_by_first_row(self, rows: Positions) -> list[Positions]:
+        return [np.append(row, rows) for row in leading_rows(self._reference) if row != rows[0]]
+
+    def _check_large_batches(self, rows: Positions) -> None:
+        """Grows a batch of repeated rows for as long as it is likely to stay within the limits."""
+        limit = min(_LARGE_BATCH_ROWS, int(_LARGE_BATCH_BYTES / self._bytes_per_row()))
+        size, next_size = len(rows), min(limit, int(_SLOW_PASS_S / self._seconds_per_row))
+        while 0 < 2 * size <= next_size:
+            size, start_time = next_size, time.monotonic()
+            self._require_equal_together(repeated_rows(rows, size))
+            next_size = min(limit, int(size * _SLOW_PASS_S / (time.monotonic() - start_time)))
+
+    def _require_equal_together(self, rows: Positions) -> None:
+        if difference := self._compare("batch", rows, self._send(rows, len(rows))):
+            raise _Refused(difference)
+
+    def _bytes_per_row(self) -> float:
+        return float(sum(a.nbytes / len(a) for a in (*self._arrays, *self._reference.arrays)))
 
     def end_process(self) -> None:
         if self._process is not None:
@@ -279,6 +316,8 @@ class _Trial:
             self._require_equal("batch", valid_rows, size, exact=True)
             self._require_equal("batch", valid_rows[::-1], min(size, 7), exact=True)
             self._require_equal("batch", valid_rows[:8].repeat(2), min(size, 3), exact=True)
+            for batch in self._batches_by_first_row(valid_rows):
+                self._require_equal("batch", batch[:size], size)
 
     def _compute_further_rows(self) -> Iterator[ColumnResults]:
         """A batch function often gets through far more rows together than one at a time."""
@@ -308,7 +347,7 @@ class _Trial:
     def _check_memory_growth(self) -> None:
         """Repeats known rows, for which a cache does not grow, but a leak does in every round."""
         assert self._process is not None
-        row_bytes = sum(a.nbytes / len(a) for a in (*self._arrays, *self._reference.arrays))
+        row_bytes = self._bytes_per_row()
         count = min(_LEAK_ROUND_ROWS, _LEAK_ROUND_S / self._seconds_per_row, 1e6 / row_bytes)
         rows = np.resize(self._rows[~self._reference.error_mask()], max(1, int(count)))
         sizes: list[int] = []

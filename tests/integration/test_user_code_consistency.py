@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import numpy as np
 import pyarrow as pa
@@ -59,7 +60,8 @@ def serve(folder: Path, function: Any, use: str) -> Callable[[], ConsistencyRepo
             for request in requests:
                 streams.push(request["n"], source=source, key=request["k"])
         for view in views:
-            streams.materialize(view)
+            with patch("tondo.features.user_code.calls.spot_check"):  # as if it missed the rows
+                streams.materialize(view)
     reader = FeatureReader(plan, streams.store, cache_us=0, clock=streams.clock)
     served = [reader.read([request], [streams.clock.now()])[0] for request in requests]
     assert {state for each in served for state in each.states} == {"value"}

@@ -143,6 +143,14 @@ def split_fields(result: Any, names: list[str]) -> list[Any] | None:
         raise WrongResult(f"did not return all of the columns {', '.join(names)}") from None
 
 
+def result_type(column: Any) -> str:
+    """Names the type that a function chose for a result column. A list has its first value's."""
+    dtype: Any = getattr(column, "dtype", None)
+    if dtype is not None:
+        return str(getattr(dtype, "char", dtype))  # without the length of NumPy's strings
+    return str(type(column[0]) if isinstance(column, list) else getattr(column, "type", ""))
+
+
 def result_values(column: Any, dtype: str) -> list[Any]:
     """Converts a result column to a list of values, which still have to be checked."""
     if isinstance(column, list):

@@ -74,6 +74,7 @@ class Invoker:
         self._check = self._check_record if self._fields else self._checkers[0]
         self._null = (None,) * len(self._fields) if self._fields else None
         self._failures: dict[int, list[str]] = {}
+        self._batches: list[tuple[int, int, str]] = []
         if self._is_batch:  # imports the containers' libraries before any call is timed
             for parameter in self._parameters:
                 containers.build_argument([], *parameter)
@@ -82,12 +83,13 @@ class Invoker:
         self, request: dict[str, Any], buffers: list[Any]
     ) -> tuple[dict[str, Any], list[Any]]:
         """Returns the header and buffers of the reply to a request."""
-        self._failures = {}
+        self._failures, self._batches = {}, []
         reply: dict[str, Any] = {}
         if "rows" in request:
             reply["rows"], buffers = self._answer_rows(request), []
         else:
             columns = self._answer_columns(request, buffers)
+            reply["batches"] = self._batches
             reply["is_arrow"] = [len(column) == 1 for column in columns]
             buffers = [buffer for column in columns for buffer in column]
         if self._failures:
@@ -148,6 +150,11 @@ class Invoker:
             size = min(size, row_count - start)
             try:
                 results_by_field = self._call_batch(columns, start, size)
+                if "rows" not in request:
+                    fields = () if isinstance(results_by_field, tuple) else results_by_field
+                    self._batches.append(
+                        (start, size, ",".join(map(containers.result_type, fields)))
+                    )
                 is_whole_reply = size == row_count and "rows" not in request
                 if is_whole_reply and (encoded := self._encode(results_by_field)):
                     return encoded
