@@ -40,21 +40,18 @@ def reads_clock(call: ast.Call, imports: Mapping[str, str]) -> bool:
     return bool(_CURRENT_DATE.fullmatch(path) or (_CURRENT_TIME.fullmatch(path) and not call.args))
 
 
-def unreached_clock_calls(folder: Path, entry: str, reached: Collection[str]) -> Iterator[str]:
-    """Yields the calls such as ``date.today()`` whose ``file:line`` is not among ``reached``."""
+def clock_calls(folder: Path, entry: str) -> Iterator[str]:
+    """Yields the calls such as ``date.today()`` that could affect a result."""
     trees = {file: ast.parse(file.read_bytes()) for file in sorted(folder.rglob("*.py"))}
     used_names = {entry}
     for node in (node for tree in trees.values() for node in ast.walk(tree)):
         match node:
             case ast.Name(name) | ast.Attribute(_, name) | ast.alias(name):
                 used_names.add(name)
-    for file, tree in trees.items():
+    for tree in trees.values():
         imports = imported_names(tree)
         for call in _relevant_calls(tree, used_names):
-            lines = range(call.lineno, (call.end_lineno or call.lineno) + 1)
-            if _CURRENT_DATE.fullmatch(dotted_name(call.func, imports)) and not any(
-                f"{file.relative_to(folder)}:{line}" in reached for line in lines
-            ):
+            if reads_clock(call, imports):
                 yield ast.unparse(call)
 
 
@@ -67,7 +64,7 @@ def _relevant_calls(tree: ast.AST, used_names: Collection[str]) -> Iterator[ast.
                 continue
             case ast.Raise() | ast.If(ast.Compare(ast.Name("__name__"))):
                 continue
-            case ast.Expr(ast.Call(function)) if _OUTPUT.fullmatch(dotted_name(function, {})):
+            case ast.Call(function) if _OUTPUT.fullmatch(dotted_name(function, {})):
                 continue
             case ast.Call():
                 yield node

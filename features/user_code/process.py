@@ -83,7 +83,6 @@ class Observations:
         programs: Programs that it started.
         missing_files: Paths that it looked for, but that do not exist.
         variables: Environment variables that it read, but that are not set.
-        clock_lines: The lines of its code that read the clock, as ``file:line``.
         pickled_modules: The modules that its pickles refer to.
         normalizations: How its results were changed: "result_zone" or "key_order".
     """
@@ -94,7 +93,6 @@ class Observations:
     programs: Sequence[str] = ()
     missing_files: Sequence[str] = ()
     variables: Sequence[str] = ()
-    clock_lines: Sequence[str] = ()
     pickled_modules: Sequence[str] = ()
     normalizations: Sequence[str] = ()
 

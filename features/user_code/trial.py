@@ -18,7 +18,7 @@ import pyarrow as pa
 from tondo.features.durations import SECOND
 from tondo.features.user_code.bundles import CODE, MANIFEST
 from tondo.features.user_code.calls import as_arguments
-from tondo.features.user_code.clock_calls import unreached_clock_calls
+from tondo.features.user_code.clock_calls import clock_calls
 from tondo.features.user_code.distinct_rows import (
     Positions,
     are_identical,
@@ -53,8 +53,8 @@ _SHIFT_S = ((11_114 * 24 + 7) * 60 + 23) * 60 + 11
 """About 30 years, which changes every calendar part and passes the times in most samples."""
 _NORMAL = TrialConditions()
 _VARIED = TrialConditions(clock_shift_s=_SHIFT_S, hash_seed=1, time_zone="XXX-13:45")
-_CLOCK_SHIFTS_S = (-_SHIFT_S, *((92 * 24 + 6) * 3_600 * quarter for quarter in (1, 2, 3)))
-"""Further dates, so that a check for a season, a weekend or the night flips at one of them."""
+_CLOCK_SHIFTS_S = (-_SHIFT_S, *((26 * 24 + 5) * 3_600 * step for step in range(1, 15)))
+"""Further dates, so that a check for a month, a weekend or the night flips at one of them."""
 _MAX_CLOCK_SEARCH_S = 10.0
 _HASH_SEEDS, _MAX_SEED_SEARCH_S = range(2, 8), 1.0
 """Further seeds, because two strings in a set have the same order for half of all seeds."""
@@ -126,7 +126,6 @@ class _Trial:
         self._process: FunctionProcess | None = None
         self._conditions, self._restarts, self._read_clock = _NORMAL, 0, False
         self._seconds_per_row = 0.0
-        self._clock_lines: set[str] = set()
 
     def run(self) -> None:
         self._start_process(_NORMAL)
@@ -142,7 +141,7 @@ class _Trial:
         self._check_failures()
         self._check_memory_growth()
         self._check_other_processes()
-        self._check_unreached_clock()
+        self._check_clock_calls()
 
     def check_unusual_batches(self, generated: list[pa.Array]) -> None:
         """Reports only differences, since the function may never get such rows or batches.
@@ -260,7 +259,6 @@ class _Trial:
         arrays = [array.take(rows) for array in self._arrays]
         results = self._process.call_columns(arrays, step=step, exact=exact)
         self._read_clock |= self._process.observations.read_clock
-        self._clock_lines.update(self._process.observations.clock_lines)
         return results
 
     def _refusal(self, failure: RowFailure, rows: Positions) -> _Refused:
@@ -389,11 +387,14 @@ class _Trial:
             if self._read_clock and time.monotonic() < deadline:
                 self._require_equal_in("clock", replace(_NORMAL, clock_shift_s=shift_s))
 
-    def _check_unreached_clock(self) -> None:
+    def _check_clock_calls(self) -> None:
+        """Warns even though the results were equal, since other rows or dates may differ."""
         folder = bundle_folder(self._spec.digest)
         entry = orjson.loads((folder / MANIFEST).read_bytes())["entry"].partition(":")[2]
-        for call in unreached_clock_calls(folder / CODE, entry, self._clock_lines):
-            message = f"function {self._spec.name} calls {call} on a branch that no sample row took"
+        for call in clock_calls(folder / CODE, entry):
+            message = (
+                f"function {self._spec.name} calls {call}, so its results may change with time"
+            )
             self._warn(finding("clock", message))
 
     def _require_equal_in(self, kind: str, conditions: TrialConditions) -> None:

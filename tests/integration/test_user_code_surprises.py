@@ -126,9 +126,22 @@ def test_harmless_setup_is_accepted(plan, setup):
     assert not plan(f"{setup}\n" + RETURNING("str", "os.sep + str(date(N, 1, 1))"))
 
 
-def test_the_clock_on_a_rare_branch_is_reported(plan):
-    assert "date.today() on a branch" in plan(RETURNING("int", "date.today().day if x > 1 else 0"))
-    assert not plan(RETURNING("int", "date.today().day * 0"))
+@pytest.mark.parametrize(
+    "value",
+    [
+        "date.today().day if x > 1 else 0",
+        "int(time.time()) if x > 1 else 0",
+        "int(date.today().year == 2999)",
+    ],
+)
+def test_a_clock_that_changed_no_sample_result_is_reported(plan, value):
+    assert "may change with time" in plan("import time\n" + RETURNING("int", value))
+
+
+@pytest.mark.parametrize("month", [2, 11])
+def test_a_flag_for_the_current_month_is_refused(plan, month):
+    with pytest.raises(TondoError, match="depends on the clock"):
+        plan(RETURNING("bool", f"date.today().month == {month}"))
 
 
 def test_plan_names_a_changed_constant(plan, store, folder):

@@ -29,7 +29,6 @@ class Observer:
         self._code_folder, self._read_clock = code_folder, False
         self._examples: dict[str, dict[str, None]] = {kind: {} for kind in _KINDS}
         self._created_files: set[str] = set()
-        self._clock_lines: set[str] = set()
         self._pickled_modules: set[str] = set()
         libraries = [
             *os.environ.get("PYTHONPATH", "").split(os.pathsep),
@@ -54,7 +53,6 @@ class Observer:
         examples = {kind: list(names)[:_MAX_EXAMPLES] for kind, names in self._examples.items()}
         return {
             "read_clock": self._read_clock,
-            "clock_lines": sorted(self._clock_lines),
             "pickled_modules": sorted(self._pickled_modules),
             "normalizations": sorted(normalizations),
             **examples,
@@ -95,12 +93,6 @@ class Observer:
 
     def _on_clock_read(self) -> None:
         self._read_clock = self._read_clock or self._is_caused_by_function()
-        frame: Any = sys._getframe()
-        while frame and not frame.f_code.co_filename.startswith(self._code_folder):
-            frame = frame.f_back
-        if frame:
-            file = frame.f_code.co_filename.removeprefix(self._code_folder + os.sep)
-            self._clock_lines.add(f"{file}:{frame.f_lineno}")
 
     def _on_event(self, event: str, args: tuple[Any, ...]) -> None:
         if event == "open" and not isinstance(args[0], int):
