@@ -154,7 +154,7 @@ def _try_functions(
     code = (each for resource in resources for each in find_code(resource.spec.get("definition")))
     if not any(each.kind == FUNCTION for each in code):
         return []
-    from tondo.app.user_code.service.trials import try_resources  # slow to import
+    from tondo.app.projects.service.function_trials import try_resources  # slow to import
 
     return try_resources(platform, caller, resources)
 

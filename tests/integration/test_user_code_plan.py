@@ -9,9 +9,9 @@ import pytest
 
 import tondo
 import tondo.features as f
+from tondo.app.projects.service import function_trials
 from tondo.app.projects.service.loading.execution import run_file
 from tondo.app.row_values import redact_all_values
-from tondo.app.user_code.service import trials
 from tondo.features.errors import TondoError
 
 pytestmark = pytest.mark.thorough
@@ -120,7 +120,7 @@ def test_a_clean_trial_is_not_repeated(store, project, monkeypatch):
     store.apply(project())
     folder = project("@f.function\ndef g(x: float) -> float: return -x", ON_REQUESTS("g(x)"))
     store.plan(folder)
-    monkeypatch.setattr(trials, "try_function", lambda *_: pytest.fail("tried again"))
+    monkeypatch.setattr(function_trials, "try_function", lambda *_: pytest.fail("tried again"))
     store.apply(folder)
 
 
@@ -212,11 +212,11 @@ def test_a_join_stops_if_a_row_that_the_trial_missed_depends_on_its_batch(store,
 
 def test_rows_that_the_caller_may_not_read_are_not_tried(store, project, monkeypatch):
     def forbid(*_):
-        raise trials.Forbidden("not your table")
+        raise function_trials.Forbidden("not your table")
 
     store.apply(project())
     ingest(store)
-    monkeypatch.setattr(trials, "check_source_readable", forbid)
+    monkeypatch.setattr(function_trials, "check_source_readable", forbid)
     assert not store.plan(project(RANDOM_FOR_SKUS(""), ON_REQUESTS("g(text)")))["warnings"]
 
 

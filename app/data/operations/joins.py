@@ -158,7 +158,7 @@ def _join_drafts(
         label = _resolve_label(platform, identity, library, drafts.plan, request, label_source)
         options, remarks = _join_options(request, label), drafts.remarks
         if drafts.untried:
-            from tondo.app.user_code.service.trials import try_drafts  # slow to import
+            from tondo.app.projects.service.function_trials import try_drafts  # slow to import
 
             scoped_platform = scope_to_caller(platform, identity)
             spine = retrieval.first_spine_rows(drafts.plan, options)
