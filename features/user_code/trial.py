@@ -19,6 +19,7 @@ from tondo.features.durations import SECOND
 from tondo.features.user_code.bundles import CODE, MANIFEST
 from tondo.features.user_code.calls import as_arguments
 from tondo.features.user_code.clock_calls import clock_calls
+from tondo.features.user_code.code_constants import with_code_constants
 from tondo.features.user_code.distinct_rows import (
     Positions,
     are_identical,
@@ -155,7 +156,9 @@ class _Trial:
             array.take(valid_rows if len(valid_rows) else self._rows) for array in self._arrays
         ]
         is_running = True
-        for arrays in filter(None, (sample, generated, with_edge_numbers(sample, self._dtypes))):
+        edges = with_edge_numbers(sample, self._dtypes)
+        constants = with_code_constants(self._spec.digest, sample, self._dtypes)
+        for arrays in filter(None, (sample, generated, edges, constants)):
             if not is_running:
                 self._start_process(self._conditions)
             process, observations = self._process, self._process.observations

@@ -35,6 +35,8 @@ def _functions(tmp_path: Path) -> Iterator[None]:
         (ZERO_IF("a < 0") + ".astype(float)", "numpy", ["batch"]),
         ("x.where(x.map(x.value_counts()) < 50, 0)", "pandas", ["batch"]),
         ("np.vectorize(lambda a: a / 7 if a else 0, otypes=[float])(x)", "numpy", []),
+        ("x.mask(x == 47.125).ffill()", "pandas", ["batch"]),
+        ("x.mask(x == -9999).bfill()", "pandas", ["batch"]),
         ("[1 / v for v in x]", "list", []),
         ("os._exit(1) if min(x) < 0 or len(x) > 99 else x", "list", []),
     ],
