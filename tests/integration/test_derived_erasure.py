@@ -148,7 +148,7 @@ def test_a_first_run_in_flight_leaves_no_rows(tmp_path: Path) -> None:
     shop, has_computed, may_commit = DerivedShop(tmp_path), Event(), Event()
 
     def pause(step: str, done: int, total: int) -> None:
-        if done == total - 1:
+        if step.startswith("committing"):
             has_computed.set()
             assert may_commit.wait(300)
 
