@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import duckdb
-import pyarrow.parquet as pq
 import pytest
 
 from tests.support.app.derived_shop import KEY, LEAK, DerivedShop, revenue, write_project
@@ -20,6 +18,12 @@ from tondo.app.installation.compose import open_platform
 ray = connect(open_platform().cluster())
 bundle = {"CPU": int(ray.available_resources()["CPU"]) - 1}
 assert ray.util.placement_group([bundle], lifetime="detached").wait(60)
+"""
+DERIVE_WITHOUT_READING = """
+import duckdb, pyarrow.parquet, tondo
+
+del duckdb.connect, pyarrow.parquet.ParquetFile
+assert tondo.open().derive("orders")["check"] == "passed"
 """
 RAY_DATA = """
 def sum_lines(group):
@@ -63,10 +67,8 @@ def test_jobs_derive_refresh_and_erase(tmp_path: Path) -> None:
 def _check_ray_data_with_one_free_cpu(shop: DerivedShop, platform: Installation) -> None:
     holder = platform.run(platform.python, "-c", HOLD_CPUS)
     assert holder.returncode == 0, holder.stderr
-    with pytest.MonkeyPatch.context() as patch:  # the caller must not read rows
-        patch.delattr(duckdb, "connect")
-        patch.delattr(pq, "ParquetFile")
-        assert shop.store.derive("orders")["check"] == "passed"
+    caller = platform.run(platform.python, "-c", DERIVE_WITHOUT_READING)
+    assert caller.returncode == 0, caller.stderr
     orders = shop.platform.lake().scan("lake.orders").to_pylist()
     assert len(orders) == 18
     assert revenue(orders) == revenue(shop.lines, without=KEY)
