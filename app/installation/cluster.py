@@ -18,7 +18,12 @@ import psutil
 from tondo.app.access.keys import write_private_file
 from tondo.app.errors import DamagedData, Unavailable
 from tondo.app.installation import entry_point
-from tondo.features.system.ray_internals import hidden_namespace, mute_warnings, prevent_reconnect
+from tondo.features.system.ray_internals import (
+    hidden_namespace,
+    mute_warnings,
+    prevent_reconnect,
+    refresh_auth_mode,
+)
 
 NAMESPACE = "tondo"
 JOB_NICENESS_VARIABLE = "_TONDO_JOB_NICENESS"
@@ -130,6 +135,7 @@ def connect(cluster: Cluster, *, log_to_driver: bool = False) -> Any:
 
 def _connect(cluster: Cluster, log_to_driver: bool) -> Any:
     os.environ.update(cluster.environment)
+    refresh_auth_mode()
     silence_ray_logs()
     import ray
 

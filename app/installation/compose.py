@@ -42,6 +42,7 @@ from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.errors import Conflict, DamagedData, Unavailable
 from tondo.features.offline.lake_location import LakeLocation, previous_locations
 from tondo.features.system.clock import Clock, SystemClock
+from tondo.features.system.ray_internals import refresh_auth_mode
 from tondo.features.user_code.locations import register_store
 from tondo.serving.models.desired import load_state, save_state
 from tondo.training.gallery.database_file import SqliteFile
@@ -711,6 +712,7 @@ def open_platform(config: Path | None = None, home: Path | None = None) -> Platf
     if cluster is None:
         return _relocate_if_moved(Platform(settings, config=file))
     os.environ.update(cluster.environment)
+    refresh_auth_mode()
     cluster_settings = parse_saved_settings(cluster.settings, cluster.home)
     return Platform(
         cluster_settings.model_copy(update={"bench": settings.bench}), config=file or cluster.config

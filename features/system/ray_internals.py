@@ -480,3 +480,22 @@ def find_dashboard() -> str:
 def hidden_namespace(namespace: str) -> str:
     """Adds the internal prefix that hides a namespace's jobs from the Ray dashboard."""
     return f"_ray_internal_{namespace}"
+
+
+def refresh_auth_mode() -> None:
+    """Applies ``RAY_AUTH_MODE=token`` if Ray was imported before the variable was set.
+
+    Ray reads the mode on import, so a script that begins with ``import ray.data`` could otherwise
+    not connect. ``ray.init`` reloads its settings in the same way when it starts a cluster.
+    """
+    raylet = sys.modules.get("ray._raylet")
+    if raylet is None or os.environ.get("RAY_AUTH_MODE") != "token":
+        return
+    import ray  # waits if another thread is still importing it
+
+    if (
+        raylet.get_authentication_mode() != raylet.AuthenticationMode.TOKEN
+        and not ray.is_initialized()
+    ):
+        raylet.Config.initialize("")
+        raylet.AuthenticationTokenLoader.instance().reset_cache()

@@ -20,6 +20,7 @@ bundle = {"CPU": int(ray.available_resources()["CPU"]) - 1}
 assert ray.util.placement_group([bundle], lifetime="detached").wait(60)
 """
 DERIVE_WITHOUT_READING = """
+import ray.data  # before Tondo has set Ray's variables, as in a notebook
 import duckdb, pyarrow.parquet, tondo
 
 del duckdb.connect, pyarrow.parquet.ParquetFile

@@ -9,7 +9,7 @@ from typing import Any
 
 from tondo.app.errors import AppError, Conflict, NotFound, Unavailable
 from tondo.app.installation.cluster import JOB_NICENESS_VARIABLE, Cluster, silence_ray_logs
-from tondo.features.system.ray_internals import job_client
+from tondo.features.system.ray_internals import job_client, refresh_auth_mode
 
 _POLL_INTERVAL_S = 0.5
 _CHORE_KEY = "chore"
@@ -44,6 +44,7 @@ def create_job_client(cluster: Cluster) -> Any:
     import os
 
     os.environ.update(cluster.environment)
+    refresh_auth_mode()
     silence_ray_logs()
     try:
         return job_client(cluster.dashboard)
