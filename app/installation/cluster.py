@@ -23,6 +23,7 @@ from tondo.features.system.ray_internals import (
     mute_warnings,
     prevent_reconnect,
     refresh_auth_mode,
+    refresh_loopback_mode,
 )
 
 NAMESPACE = "tondo"
@@ -143,6 +144,7 @@ def _connect(cluster: Cluster, log_to_driver: bool) -> Any:
         # Ray would write warnings about its nodes between the lines of a command's output.
         mute_warnings()
     if not ray.is_initialized():
+        refresh_loopback_mode(cluster.environment)
         ray.init(
             address=cluster.address,
             namespace=_namespace(cluster),

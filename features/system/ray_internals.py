@@ -499,3 +499,11 @@ def refresh_auth_mode() -> None:
     ):
         raylet.Config.initialize("")
         raylet.AuthenticationTokenLoader.instance().reset_cache()
+
+
+def refresh_loopback_mode(environment: Mapping[str, str]) -> None:
+    """Stays on loopback if a cluster's variables say so, which Ray also reads only on import."""
+    from ray._private import ray_constants
+
+    if environment.get(ray_constants.ENABLE_RAY_CLUSTERS_ENV_VAR) == "0":
+        ray_constants.ENABLE_RAY_CLUSTER = False
