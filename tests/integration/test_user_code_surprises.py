@@ -91,6 +91,8 @@ def test_project_code_in_a_pickle_gets_a_hint_that_works(plan, folder):
         (folder / "model.pkl").write_text(f"c{module}\nsame\n.")
         with pytest.raises(TondoError, match=hint):
             plan(PICKLED(""))
+    module = folder / "shop_dates.py"  # it is stored whole, so its clock call would be reported
+    module.write_text(module.read_text().replace("dt.date.today()", "None"))
     assert not plan(PICKLED("import shop_dates"))
 
 
