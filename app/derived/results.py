@@ -6,7 +6,7 @@ from typing_extensions import TypedDict
 
 
 class DerivedTable(TypedDict):
-    """What one run did to a derived table.
+    """The result of one run of a derived table.
 
     ``rows`` is the table's size afterward, and ``pendingRows`` counts the rows that were withheld
     because they become available in the future. ``days`` is set if only some days were recomputed.

@@ -82,7 +82,7 @@ def shop(tmp_path: Path) -> DerivedShop:
 def test_tables_views_copies_and_backups_lose_the_entity(
     shop: DerivedShop, tondo: Tondo, tmp_path: Path
 ) -> None:
-    """A key without rows costs no snapshot, and a restored backup goes on incrementally."""
+    """Erasing an unknown key keeps all snapshots, and runs stay incremental after a restore."""
     lake = shop.platform.lake()
     shop.load(range(6, 7))
     shop.derive_unchecked()

@@ -40,7 +40,7 @@ LINES = f.Source(
     schema=_COLUMNS | {"known": datetime},
 )
 CLICKS = f.Source("clicks", table="lake.clicks", event_time="ts", schema=_COLUMNS)
-"""The same rows as ``LINES``, none of them late."""
+"""The same rows as ``LINES``, without late arrivals."""
 REFUNDS = f.Source(
     "refunds", table="lake.refunds", event_time="ts", schema={"basket": str, "ts": datetime}
 )
