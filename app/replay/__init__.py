@@ -1,0 +1,1 @@
+"""Replays logged requests: reproduces their predictions, and compares them with a candidate."""

@@ -1,0 +1,81 @@
+"""The report of a replay: the requests, their reproduction, and the candidate."""
+
+from typing import Any, Literal
+
+from typing_extensions import TypedDict
+
+
+class ReplayedVersion(TypedDict):
+    """The logged predictions of one version in one arm."""
+
+    version: int
+    arm: str
+    rows: int
+
+
+class UnreproducedRows(TypedDict):
+    """The predictions that one cause kept from being reproduced.
+
+    ``reason`` is a stable code, such as ``erased`` or ``unexplained``. ``features`` are those whose
+    values differ, and ``examples`` are request ids.
+    """
+
+    reason: str
+    text: str
+    rows: int
+    features: list[str]
+    examples: list[str]
+
+
+class ReplayReproduction(TypedDict):
+    """How many logged predictions, with all their features, were recomputed bit for bit."""
+
+    rows: int
+    reproduced: int
+    unexplained: int
+    reasons: list[UnreproducedRows]
+
+
+class ReplayedFeature(TypedDict):
+    """A feature that the candidate computes differently, or that was not served.
+
+    With the freshness ``served``, it sees the events that the online store had for each request.
+    With ``request``, it sees all events that were known at the time of the request.
+    """
+
+    feature: str
+    change: Literal["new", "changed"]
+    freshness: Literal["served", "request"]
+
+
+class ReplayCandidate(TypedDict):
+    """The model and definitions that the requests were replayed with.
+
+    ``version`` is null for a model that was trained for this replay, and if each request kept the
+    version that served it. ``not_replayed`` lists changes whose effect the comparison omits.
+    """
+
+    name: str
+    version: int | None
+    trained: bool
+    features: list[ReplayedFeature]
+    not_replayed: list[str]
+
+
+class ReplayReport(TypedDict):
+    """The result of a replay. ``candidate`` and ``comparison`` are null if it only reproduced.
+
+    ``notes`` describe what the log lacks and which rows were skipped. ``failures`` lists the
+    reasons for exit code 1.
+    """
+
+    deployment: str
+    family: str
+    since: str
+    until: str
+    versions: list[ReplayedVersion]
+    reproduction: ReplayReproduction
+    candidate: ReplayCandidate | None
+    comparison: Any
+    notes: list[str]
+    failures: list[str]
