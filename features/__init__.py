@@ -8,6 +8,7 @@ TYPE_CHECKING = False  # importing `typing` would take longer than this module
 if TYPE_CHECKING:
     from tondo.features.definitions.derivations import RayData, Select
     from tondo.features.definitions.expectations import Expect
+    from tondo.features.definitions.labels import Label
     from tondo.features.definitions.library import Library, resolve
     from tondo.features.definitions.plan import ServicePlan
     from tondo.features.definitions.sources import Entity, Source
@@ -83,6 +84,7 @@ __all__ = [
     "FeatureService",
     "FeatureView",
     "Iceberg",
+    "Label",
     "Library",
     "NotFound",
     "Orc",
@@ -170,6 +172,7 @@ if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
             "language.functions.choices": "coalesce greatest least",
             "language.functions.lists": "concat_list",
             "language.functions.numbers": "atan2",
+            "definitions.labels": "Label",
             "definitions.library": "Library resolve",
             "outside.places": "Delta Iceberg Orc Parquet Query",
             "definitions.plan": "ServicePlan",

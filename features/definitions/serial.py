@@ -15,6 +15,7 @@ import orjson
 
 from tondo.features.definitions.derivations import CapturedFunction, RayData, Select
 from tondo.features.definitions.expectations import Expect
+from tondo.features.definitions.labels import Label
 from tondo.features.definitions.plan import (
     ComputedKey,
     OutputFeature,
@@ -57,7 +58,7 @@ _SCALAR_MAP_FIELDS = ("defaults", "read_as")
 """Mappings whose values are plain data instead of definitions."""
 _DURATION_FIELDS = frozenset(
     {"duplicates_within", "fresh", "keep", "lag", "lateness", "max_staleness", "ttl"}
-    | {"lookback", "time_limit"}
+    | {"lookback", "time_limit", "after", "wait", "within"}
 )
 """Fields stored as µs. They are restored as durations, since a bare number would be rejected."""
 
@@ -212,6 +213,7 @@ _FORMS_BY_TYPE: dict[type, _StoredForm] = {
     FeatureView: _build_stored_form("view", FeatureView, "features"),
     Expect: _build_stored_form("expect", Expect, "rows"),
     DurationLit: _build_stored_form("lit", DurationLit),
+    Label: _build_stored_form("label", Label, "on"),
     Lit: _build_stored_form("lit", Lit),
     OutputFeature: _build_stored_form("output", OutputFeature),
     FunctionSpec: _build_stored_form("python_function", FunctionSpec),

@@ -14,7 +14,7 @@ from tondo.features.algebra.entity_keys import event_keys
 from tondo.features.algebra.view import to_micros_array, valid_events
 from tondo.features.definitions.facts import EARLIEST_VALID_FROM
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
-from tondo.features.definitions.views import FeatureView
+from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput
 from tondo.features.offline.buckets import assign_buckets
 from tondo.features.offline.events import open_event_table
@@ -123,7 +123,9 @@ def _read_first_events(
     has_events = not all(view.source.has_facts for view in views)
     for view in views:
         source = view.source
-        for events in _read_valid_events(view, lake, snapshots[source.table], dates.end, folder):
+        for events in read_valid_events(
+            source, view.key_inputs, lake, snapshots, dates.end, folder
+        ):
             event_times = to_micros_array(events.column(source.event_time))
             known_at = np.maximum(event_times, to_micros_array(events.column(source.available_at)))
             table = pa.table(event_keys(view, events), list(keys))
@@ -136,15 +138,21 @@ def _read_first_events(
             yield _earliest_per_entity(table, keys)
 
 
-def _read_valid_events(
-    view: FeatureView, lake: Lake, snapshot: int, end: int, folder: Path
+def read_valid_events(
+    source: Source,
+    names: Sequence[str],
+    lake: Lake,
+    snapshots: Mapping[str, int],
+    end: int,
+    folder: Path,
 ) -> Iterator[pa.Table]:
     """Yields batches of events available by ``end``, excluding late and duplicate events."""
-    source = view.source
-    required_columns = (*view.key_inputs, source.event_time, source.available_at)
+    required_columns = (*names, source.event_time, source.available_at)
     columns = tuple(dict.fromkeys((*required_columns, *source.deciding_columns(required_columns))))
     conditions = [Condition(source.available_at, "<=", end)]
-    batches = open_event_table(source, lake).pieces(snapshot, columns, conditions)
+    batches = open_event_table(source, lake, snapshots).pieces(
+        snapshots[source.table], columns, conditions
+    )
     if source.id_columns:  # a duplicate can be in another piece, and name another entity
         paths = []
         for index, batch in enumerate(batches):

@@ -1,0 +1,1 @@
+"""Computes labels with the point-in-time join, and decides which of them are complete."""
