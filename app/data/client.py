@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from tondo.app.data.results.loading import FilePreview, IngestResult
     from tondo.app.data.results.online import MaterializeResult, OnlineValues, OutageSnapshot
     from tondo.app.data.results.statistics import ComputedStatistics
+    from tondo.features.definitions.labels import Label
 else:
     loading_operations = lazy_module("tondo.app.data.operations.loading")
     join_operations = lazy_module("tondo.app.data.operations.joins")
@@ -140,7 +141,7 @@ class DataMethods(OperationClient):
         *,
         time: str = "event_time",
         inclusive: bool = False,
-        label: str | None = None,
+        label: Label | str | None = None,
         within: DurationLike | None = None,
         label_on: str | Iterable[str] = (),
         as_of: TimestampLike | None = None,
@@ -157,8 +158,9 @@ class DataMethods(OperationClient):
                 feature becomes a ``view__feature`` column.
             time: The name of the time column.
             inclusive: Also use events at exactly the row's time.
-            label: A ``source:column`` reference. Adds the first value after the row's time,
-                or with ``label_id`` the newest value for that id.
+            label: Adds a column ``label``. A ``Label``, or its name in the project, is null for
+                immature rows. A ``source:column`` reference gives the first value after the row's
+                time, or with ``label_id`` the newest value for that id.
             within: How long after the row's time a label may arrive (default: a week).
             label_on: The columns to match labels on (default: the entity keys).
             as_of: Read the lake as it was at this time.
@@ -277,6 +279,7 @@ class DataMethods(OperationClient):
         self,
         features: FeatureSelection,
         *,
+        label: Label | str | None = None,
         within: DurationLike | None = None,
         label_on: str | Iterable[str] = (),
         as_of: TimestampLike | None = None,
@@ -289,8 +292,10 @@ class DataMethods(OperationClient):
     ) -> dict[str, Any]:
         """Builds a join request. ``options`` holds other request fields and parsing options."""
         from tondo.app.client.feature_arguments import feature_fields
+        from tondo.app.client.label_arguments import label_fields
 
         request = {**feature_fields(features), **nest_format_options(options)}
+        request |= {} if label is None else label_fields(label, project)
         request |= {"within": format_duration_arg(within), "labelOn": join_names(label_on) or None}
         request |= {"labelId": label_id or None, "asOf": format_time_arg(as_of)}
         request |= {"from": format_time_arg(since), "until": format_time_arg(until)}

@@ -69,11 +69,10 @@ _LOSSLESS_CASTS = frozenset(
 """The (column kind, type) pairs for which a cast gives the same values as ``_coerce_value``."""
 
 
-@boundary
-def test_view(
-    view: FeatureView, rows: Any, at: Any, key: Any, request: Any, times: str | None
-) -> dict[str, Any]:
-    """Computes one entity's features at a point in time; see ``FeatureView.test``.
+def read_test_inputs(
+    view: FeatureView, rows: Any, at: Any, key: Any, times: str | None
+) -> tuple[FeatureView, pa.Table, dict[str, pa.Array], int]:
+    """Returns the view with a schema, its events, the key as columns, and the time in µs.
 
     Raises BadInput for rows that do not fit the source, or a missing key.
     """
@@ -83,7 +82,6 @@ def test_view(
     if view.source.schema is None:
         rows = read_frame(rows)
         view = _with_inferred_schema(view, rows)
-    _log_warnings(view)
     if isinstance(rows, Frame) or is_table(rows):
         events = _frame_events(view, read_frame(rows))
     else:
@@ -94,8 +92,18 @@ def test_view(
             _log.warning("ignoring %d row(s) where column %s is null", null_count, name)
     columns = dict(zip(view.entity.keys, _resolve_key(view, events, key), strict=True))
     types = dict(zip(view.entity.keys, view.entity.types, strict=True))
-    spine = {name: pa.array([columns[name]], to_arrow(types[name])) for name in types}
-    spine[AS_OF_COLUMN] = pa.array([_parse_as_of(at, format)], to_arrow("time"))
+    keys = {name: pa.array([columns[name]], to_arrow(types[name])) for name in types}
+    return view, events, keys, _parse_as_of(at, format)
+
+
+@boundary
+def test_view(
+    view: FeatureView, rows: Any, at: Any, key: Any, request: Any, times: str | None
+) -> dict[str, Any]:
+    """Computes one entity's features at a point in time; see ``FeatureView.test``."""
+    view, events, spine, time = read_test_inputs(view, rows, at, key, times)
+    _log_warnings(view)
+    spine[AS_OF_COLUMN] = pa.array([time], to_arrow("time"))
     plan = ViewPlan.from_view(view.name, view, view.entity.keys, tuple(view.features))
     with collect_failures() as failures:
         result = features_as_of(plan, events, pa.table(spine | _request_columns(plan, request)))

@@ -15,6 +15,7 @@ from tondo.features.batch.join import spine_column
 from tondo.features.batch.queries import Mask
 from tondo.features.definitions.labels import Label
 from tondo.features.labels.coverage import Coverage, measure_coverage, with_lake_schema
+from tondo.features.labels.mistakes import constant_warnings, label_warnings
 from tondo.features.labels.plan import (
     WINDOW_END,
     Outcome,
@@ -125,6 +126,9 @@ def label_batches(
         stack.enter_context(pin_snapshots(lake, coverage.snapshots))
         write_tables(spine := Path(folder, "windows.parquet"), queries())
         outcome, plan_lengths = Outcome(label, row_types), sorted(lengths) or [label.delay]
+        if review:
+            typos = constant_warnings(label, lake, coverage.snapshots)
+            report.mistakes = (*label_warnings(label), *typos)
 
         def join_windows(wait: int) -> _RowReader:
             plan, out = label_plan(label, plan_lengths, wait=wait), Path(folder, f"{wait}.arrow")

@@ -22,7 +22,7 @@ from tondo.features.definitions.plan import OutputFeature, ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import Feature, FeatureView, feature_quantities
 from tondo.features.definitions.window_checks import MAX_ENDING_HOPS
-from tondo.features.durations import duration
+from tondo.features.durations import Duration, duration
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregate_functions import count
 from tondo.features.language.aggregations import Aggregation
@@ -113,9 +113,22 @@ def check_types(label: Label) -> None:
         Outcome(label, {})
 
 
+def windowed_aggregations(label: Label) -> dict[str, Aggregation]:
+    """Returns a label's aggregations by name, with windows of about its length."""
+    length = _nominal_length(label)
+    return {name: replace(each, window=length) for name, each in _named_aggregations(label).items()}
+
+
 def _aggregation_view(label: Label) -> FeatureView:
-    length, aggregations = _nominal_length(label), _named_aggregations(label)
-    return _build_view(label, {n: replace(a, window=length) for n, a in aggregations.items()})
+    return _build_view(label, windowed_aggregations(label))
+
+
+def equivalent_view(label: Label) -> FeatureView:
+    """Returns a view that computes as much of the outcome as a view can, for checks."""
+    outcome = to_expr(label.outcome)
+    if outcome.names():
+        return _aggregation_view(label)
+    return _build_view(label, {"outcome": outcome.over(Duration(_nominal_length(label)))})
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-import numpy as np
-
 from tondo.features.definitions.labels import Label
 from tondo.features.durations import duration
 from tondo.features.errors import BadInput
 from tondo.features.labels.coverage import Coverage
+from tondo.features.labels.timeline import format_time
 
 _TIES_TO_WARN, _TIES_TO_REFUSE = 0.25, 0.9
 """Shares of the rows that have an event at exactly their own time."""
@@ -29,11 +28,13 @@ class LabelReport:
         without_key: Rows with a null key or time.
         immature: Rows whose label is complete only after the data ends.
         too_early: Rows whose window starts before the data.
-        in_hole: Rows with most of their window in a hole. ``near_hole`` have less of it there.
+        in_hole: Rows whose window overlaps a hole of more than half its length.
         mature: All other rows. Their label can still be an error, null or NaN.
+        near_hole: Mature rows whose window overlaps a shorter hole.
         with_events: Mature rows with an event in their window.
         tied: Mature rows with an event at their own time, if ``closed`` is not set.
         outdated: Mature rows whose label would differ with the events that came too late.
+        mistakes: Warnings about the definition.
     """
 
     label: Label
@@ -52,6 +53,7 @@ class LabelReport:
     tied: int = 0
     outdated: int = 0
     is_coarse: bool = False
+    mistakes: tuple[str, ...] = ()
 
     def check_ties(self) -> None:
         """Raises BadInput if the rows seem to be their own outcomes."""
@@ -83,7 +85,7 @@ class LabelReport:
 
     def warnings(self) -> list[str]:
         """Returns sentences about labels that may be wrong, or are missing unexpectedly."""
-        return [*self._data_warnings(), *self._value_warnings()]
+        return [*self.mistakes, *self._data_warnings(), *self._value_warnings()]
 
     def _data_warnings(self) -> Iterator[str]:
         name, coverage = self.label.source.name, self.coverage
@@ -99,8 +101,8 @@ class LabelReport:
             yield (
                 f"{name} has no events between {format_time(start)} and {format_time(end)}"
                 + f", or in {more} shorter period(s)" * bool(more)
-                + f". {self._share(self.in_hole + self.near_hole)} have part of their window there"
-                + f", and the {self.in_hole:,} with most of it get no label" * bool(self.in_hole)
+                + f". That overlaps the window of {self._share(self.in_hole + self.near_hole)}"
+                + f", of which {self.in_hole:,} get no label" * bool(self.in_hole)
                 + ". Load the missing events, or set complete_from= on the label if there are none."
             )
         if self.outdated:
@@ -147,9 +149,3 @@ class LabelReport:
 
     def _share(self, count: int) -> str:
         return f"{count:,} of {self.rows:,} row{'s' * (self.rows != 1)}"
-
-
-def format_time(time: int | None) -> str:
-    """Formats UTC µs to the second."""
-    assert time is not None
-    return f"{np.datetime64(time, 'us').astype('datetime64[s]')}Z"

@@ -22,6 +22,8 @@ from tondo.features.language.zones import local_time, utc_times
 from tondo.features.values.checks import set_fields
 
 _FIRST_MONDAY = 4 * DAY
+_REFERENCE_TIME = 20_089 * DAY
+"""Steps within a day use the UTC offset of 2025-01-01, as many have changed since 1970."""
 _MEAN_MONTH = 146_097 * DAY // 4_800
 _MAX_TIMES = 1_000_000
 
@@ -72,7 +74,7 @@ class Schedule:
         if isinstance(self.anchor, int):
             origin = local_time(self.anchor, zone) if is_local else self.anchor
         elif not is_local:
-            origin -= local_time(0, zone)
+            origin -= local_time(_REFERENCE_TIME, zone) - _REFERENCE_TIME
         counts = np.arange((start - origin) // length - 1, (until - origin) // length + 3)
         times = origin + counts * length
         if step.months:

@@ -59,8 +59,11 @@ class Timeline:
         """Counts the leading bins that hold few events and end in an unusual gap."""
         total = int(counts.sum())
         max_strays = max(min(total // 20, 10), total // 1_000)
-        candidates = int(np.searchsorted(np.cumsum(counts), max_strays, side="right"))
-        nearby_gaps = np.sort(gaps[candidates:][: _MAX_BINS // 5])
+        candidates, at_other_end = (
+            int(np.searchsorted(np.cumsum(each), max_strays, side="right"))
+            for each in (counts, counts[::-1])
+        )
+        nearby_gaps = np.sort(gaps[candidates : len(gaps) - at_other_end][: _MAX_BINS // 5])
         if not len(nearby_gaps):
             return 0
         # The very longest gaps may be holes.
@@ -85,3 +88,9 @@ class Timeline:
                 holes.append((start, start + length))
                 gaps[index] = 0  # so that it does not hide the next hole
         return holes
+
+
+def format_time(time: int | None) -> str:
+    """Formats UTC µs to the second."""
+    assert time is not None
+    return f"{np.datetime64(time, 'us').astype('datetime64[s]')}Z"

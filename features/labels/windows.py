@@ -37,10 +37,11 @@ class RowWindows:
         until, start = coverage.until, coverage.start
         self._has_ended = self._has_key & (until is not None and ends <= until - label.wait_us)
         self._is_inside = self._has_ended & (start is None or starts >= start)
-        self._time_in_holes = np.zeros(rows.num_rows, np.int64)
+        self._longest_hole = np.zeros(rows.num_rows, np.int64)
         for low, high in coverage.holes:
-            self._time_in_holes += ends.clip(low, high) - starts.clip(low, high)
-        self.is_mature = self._is_inside & (2 * self._time_in_holes <= self.lengths)
+            overlaps = (starts < high) & (ends > low)
+            self._longest_hole = np.maximum(self._longest_hole, overlaps * (high - low))
+        self.is_mature = self._is_inside & (2 * self._longest_hole <= self.lengths)
 
     def queries(self) -> pa.Table:
         """Returns the spine for a ``label_plan``. A null time makes the join skip a row."""
@@ -60,7 +61,7 @@ class RowWindows:
         report.too_early += int((self._has_ended & ~self._is_inside).sum())
         report.in_hole += int((self._is_inside & ~self.is_mature).sum())
         report.mature += int(self.is_mature.sum())
-        report.near_hole += int((self.is_mature & (self._time_in_holes > 0)).sum())
+        report.near_hole += int((self.is_mature & (self._longest_hole > 0)).sum())
 
     def check_clock_changes(self) -> None:
         """Raises BadInput if a change of the clocks would add a date to a window, or drop one."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -87,6 +87,22 @@ def is_in_split(rows: pa.Table, time_column: str, split: Split) -> npt.NDArray[n
     if end is not None:
         mask = pc.and_(mask, pc.less(times, end))
     return np.asarray(mask.fill_null(False), dtype=np.bool_)
+
+
+def reaches_later_split(
+    rows: pa.Table,
+    time_column: str,
+    complete_at: npt.NDArray[np.int64],
+    splits: Mapping[str, Split],
+) -> npt.NDArray[np.bool_]:
+    """Marks the rows of time splits whose label is complete (UTC µs) after a later split starts."""
+    periods = [split for split in splits.values() if not isinstance(split, EntitySplit)]
+    starts = [start for start, _ in periods if start is not None]
+    mask = np.zeros(rows.num_rows, dtype=bool)
+    for start, end in periods:
+        if later_starts := [other for other in starts if end is not None and other >= end]:
+            mask |= is_in_split(rows, time_column, (start, end)) & (complete_at > min(later_starts))
+    return mask
 
 
 def with_plain_keys(rows: pa.Table, splits: Iterable[Split]) -> pa.Table:

@@ -64,7 +64,10 @@ _with_join_options = with_options(
             "for each entity seen since --from.",
             "STEP",
         ),
-        "label": _string_option("Add this column as each row's label.", "SOURCE:COLUMN"),
+        "label": _string_option(
+            "Add a label: the name of a Label in the project, or the next value of SOURCE:COLUMN.",
+            "LABEL",
+        ),
         "within": _string_option(
             "The maximum delay between a row and its label. Default: 7d.", "TIME"
         ),

@@ -62,6 +62,10 @@ class Rows(BaseModel):
     time: str = "event_time"
     inclusive: bool = False
     label: str | None = None
+    label_definition: Annotated[
+        dict[str, Any] | None,
+        Field(alias="labelDefinition", description="A serialized `Label`, instead of `label`."),
+    ] = None
     within: str | None = None
     label_on: Annotated[str | None, Field(alias="labelOn")] = None
     label_id: Annotated[str | None, Field(alias="labelId")] = None
@@ -139,7 +143,7 @@ def _plan_join(
     plan = resolve_caller_plan(
         platform, identity, library, request.features, is_applied=not request.definitions
     )
-    return plan, _join_options(request, _resolve_label(platform, identity, library, plan, request))
+    return plan, _join_options(platform, identity, library, plan, request)
 
 
 def _join_drafts(
@@ -155,8 +159,8 @@ def _join_drafts(
             platform, identity, library, request.drafts, is_applied=not request.definitions
         )
         label_source = drafts.sources.get((request.label or "").partition(":")[0])
-        label = _resolve_label(platform, identity, library, drafts.plan, request, label_source)
-        options, remarks = _join_options(request, label), drafts.remarks
+        options = _join_options(platform, identity, library, drafts.plan, request, label_source)
+        remarks = drafts.remarks
         if drafts.untried:
             from tondo.app.projects.service.function_trials import try_drafts  # slow to import
 
@@ -169,12 +173,39 @@ def _join_drafts(
     return {**summary, "remarks": [*dict.fromkeys(remarks), *summary["remarks"]]}
 
 
-def _join_options(request: Rows, label: Label | None) -> retrieval.JoinOptions:
+def _join_options(
+    platform: Platform,
+    identity: Identity,
+    library: Library,
+    plan: ServicePlan,
+    request: Rows,
+    draft_source: Source | None = None,
+) -> retrieval.JoinOptions:
+    label = window_label = None
+    if request.label_definition is None:
+        label = _resolve_label(platform, identity, library, plan, request, draft_source)
+    elif request.label or request.within or request.label_on or request.label_id:
+        raise Usage(
+            "a Label has its own window and keys",
+            "Remove --within, --label-on and --label-id. Set within= and on= in the Label.",
+        )
+    else:
+        from tondo.app.data.service.join_labels import bind_label
+
+        window_label = bind_label(
+            platform,
+            identity,
+            library,
+            request.label_definition,
+            inclusive=request.inclusive,
+            has_regular_rows=request.rows is None,
+        )
     return retrieval.JoinOptions(
         spine=_resolve_spine(request),
         time_column=request.time,
         inclusive=request.inclusive,
         label=label,
+        window_label=window_label,
         drop=request.unlabelled == "drop",
         as_of=None if request.as_of is None else parse_as_of(request.as_of),
         format=request.written.format,

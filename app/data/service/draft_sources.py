@@ -66,10 +66,11 @@ class DraftSources:
     def _bind_view(self, view: FeatureView) -> FeatureView:
         source = view.source
         if source not in self._bound_sources:
-            self._bound_sources[source] = self.by_name[source.name] = self._bind_source(source)
+            self._bound_sources[source] = self.by_name[source.name] = self.bind_source(source)
         return replace(view, source=self._bound_sources[source])
 
-    def _bind_source(self, source: Source) -> Source:
+    def bind_source(self, source: Source) -> Source:
+        """Returns a copy of a source that can be read. Raises the same errors as ``bind``."""
         source = map_inputs(source, self._with_stored_tables)
         table = source.table if source.at else self._stored_table(source.table)
         source = replace(source, table=table, joins=[*map(self.bind, source.joined_views)])

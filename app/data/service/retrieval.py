@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import orjson
 import pyarrow as pa
@@ -38,7 +39,7 @@ from tondo.features.offline.dated_spine import DateRange, write_dated_spine
 from tondo.features.offline.empty_features import empty_feature_remarks, read_result_batches
 from tondo.features.offline.join import snapshots_as_of
 from tondo.features.offline.key_spellings import key_spelling_remarks
-from tondo.features.offline.label_remarks import horizon_remarks, label_remarks
+from tondo.features.offline.label_remarks import horizon_remarks, label_remarks, maturity_remarks
 from tondo.features.offline.labels import Label, with_label, write_labeled_spine
 from tondo.features.offline.outputs import check_output, sibling_scratch_dir, write_tables
 from tondo.features.offline.spine import spine_parts
@@ -60,13 +61,17 @@ from tondo.features.reading.format import Format
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import did_you_mean, is_lake_table
 
+if TYPE_CHECKING:
+    from tondo.app.data.service.join_labels import JoinLabel
+
 
 @dataclass(frozen=True, slots=True)
 class JoinOptions:
     """The inputs of a join: a spine (a file or a range of dates) and an optional label.
 
     ``drop`` removes rows whose label did not arrive in time. ``as_of`` (UTC µs) reads every
-    table as it was at that time. ``format`` holds the parsing options.
+    table as it was at that time. ``format`` holds the parsing options. ``label`` is one later
+    value, and ``window_label`` an aggregation; at most one is set.
     """
 
     spine: Path | DateRange
@@ -76,6 +81,7 @@ class JoinOptions:
     drop: bool = False
     as_of: int | None = None
     format: Format | None = None
+    window_label: JoinLabel | None = None
 
 
 def join(
@@ -149,6 +155,7 @@ def _build_spine(
     folder: Path,
     on_progress: ProgressCallback,
     remarks: ConversionWarnings,
+    splits: Mapping[str, Split] | None = None,
 ) -> tuple[Path, Mapping[str, int]]:
     """Builds the labeled spine. Returns its path and the snapshots used for the label."""
     spine, lake = options.spine, platform.lake()
@@ -167,13 +174,32 @@ def _build_spine(
         )
     else:
         full_plan = plan if options.label is None else with_label(plan, options.label)
+        if options.window_label is not None:
+            full_plan = options.window_label.with_keys(plan)
         typed_path = folder / "typed.parquet"
         spine = cast_spine_file(
             full_plan, spine, options.time_column, options.format, typed_path, remarks
         )
+    labeled_path = folder / "spine.parquet"
+    if options.window_label is not None:
+        from tondo.app.data.service.join_labels import write_labeled_rows
+
+        label_snapshots, sentences = write_labeled_rows(
+            platform,
+            options.window_label,
+            plan,
+            spine,
+            labeled_path,
+            on_progress,
+            time_column=options.time_column,
+            as_of=options.as_of,
+            drop=options.drop,
+            splits=splits,
+        )
+        remarks.sentences += sentences
+        return labeled_path, label_snapshots
     if options.label is None:
         return spine, {}
-    labeled_path = folder / "spine.parquet"
     report = write_labeled_spine(
         plan,
         options.label,
@@ -183,6 +209,10 @@ def _build_spine(
         time_column=options.time_column,
         inclusive=options.inclusive,
         drop=options.drop,
+    )
+    snapshot, now = report.snapshots[options.label.source.table], platform.clock.now()
+    remarks.sentences += maturity_remarks(
+        options.label, labeled_path, options.time_column, splits or {}, lake, snapshot, now
     )
     return labeled_path, report.snapshots
 
@@ -225,7 +255,9 @@ def create_set(
     lake, folder = platform.lake(), platform.home.training_sets
     with staging_folder(folder) as scratch:
         remarks = ConversionWarnings()
-        spine, label_snapshots = _build_spine(platform, plan, options, scratch, advance, remarks)
+        spine, label_snapshots = _build_spine(
+            platform, plan, options, scratch, advance, remarks, splits
+        )
         training_set = build_training_set(
             plan,
             lake,
@@ -237,7 +269,7 @@ def create_set(
             join=create_join(platform, advance),
             clock=platform.clock,
         )
-    record_origin(Path(training_set.folder), _label_origin(options.label))
+    record_origin(Path(training_set.folder), _label_origin(options))
     snapshots = {**label_snapshots, **training_set.snapshots}
     result_warnings = [
         *_join_warnings(platform, plan, options, training_set.spine, training_set.path, snapshots),
@@ -304,9 +336,11 @@ def _join_warnings(
     )
 
 
-def _label_origin(label: Label | None) -> RowLineage:
+def _label_origin(options: JoinOptions) -> RowLineage:
     """Returns the source table and columns that a training set's label was copied from."""
-    if label is None:
+    if options.window_label is not None:
+        return options.window_label.origin()
+    if (label := options.label) is None:
         return RowLineage()
     value = {label.name: label.column} if isinstance(label.column, str) else {}
     return RowLineage(label.source.table, {name: name for name in label.on} | value)

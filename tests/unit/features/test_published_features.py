@@ -7,12 +7,16 @@ come from the projects: the code and the generated data are our own.
 from __future__ import annotations
 
 import importlib
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
+import pyarrow as pa
 import pytest
 
+import tondo.features as f
 from tests.support.features.pandas_comparison import assert_matches, create_lake, join, read_online
+from tondo.features.labels.engine import label_rows
 
 NUMBERS = {
     "fraud_handbook": range(1, 7),
@@ -25,8 +29,9 @@ NUMBERS = {
     "instacart": range(113, 135),
     "m5": range(135, 151),
 }
+LABELS = {26}
+"""These are never served, and have their own test."""
 NOT_DIRECT = {
-    26: "A label that sums the following week: a label is one later value, not an aggregate.",
     44: "Editing the maps and records of a request: needs a Python function of their JSON.",
     69: "A sentence model's embedding: needs a Python function or a derived table.",
     78: "A graph network's embedding: as for 69.",
@@ -40,7 +45,10 @@ NOT_DIRECT = {
 @pytest.mark.parametrize("name", NUMBERS)
 def test_joined_and_served_values_agree_with_pandas(name: str, tmp_path: Path) -> None:
     project = importlib.import_module(f"tests.support.features.published.{name}").project
-    assert {each.number for each in project.expectations} == {*NUMBERS[name]} - {*NOT_DIRECT}
+    assert {each.number for each in project.expectations} == {*NUMBERS[name]} - {
+        *NOT_DIRECT,
+        *LABELS,
+    }
     plan, lake = project.plan(), create_lake(project.frames)
     joined = join(plan, lake, project.spine, tmp_path)
     served = read_online(plan, lake, project.spine)
@@ -51,6 +59,22 @@ def test_joined_and_served_values_agree_with_pandas(name: str, tmp_path: Path) -
         except AssertionError as error:
             failures.append(f"feature {each.number} ({each.ref}): {error}")
     assert not failures, "\n".join(failures)
+
+
+def test_label_that_sums_the_following_week_agrees_with_pandas() -> None:
+    from tests.support.features.published.chronon import project, purchases
+
+    label = f.Label(purchases, f.sum(f.col("amount")), within=f.days(7), on="user")
+    events, week = project.frames[purchases], timedelta(days=7)
+    rows = project.spine[["user", "time"]].drop_duplicates()
+    expected = [
+        events.amount[(events.user == user) & events.time.between(time, time + week, "left")].sum()
+        if time + week <= events.time.max()
+        else None
+        for user, time in rows.itertuples(index=False)
+    ]
+    labels = label_rows(label, pa.table(rows), create_lake(project.frames), time_column="time")
+    assert_matches(labels.values.to_pylist(), labels.values.to_pylist(), expected)
 
 
 @pytest.mark.parametrize(
