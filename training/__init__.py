@@ -6,6 +6,7 @@ from tondo.features.system.lazy import lazy_exports
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from tondo.features.definitions.labels import Label
     from tondo.features.offline.training_set import TrainingSet, load_training_set
     from tondo.training.canvas import CanvasModel, Gates, Resources, Spine
     from tondo.training.splits import RandomSplit, RollingSplit, TimeSplit
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
 __all__ = [
     "CanvasModel",
     "Gates",
+    "Label",
     "RandomSplit",
     "Resources",
     "RollingSplit",
@@ -34,6 +36,7 @@ if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
             "splits": "RandomSplit RollingSplit TimeSplit",
             "trainers.own_code": "custom_model",
             "trainers.sklearn": "fit_sklearn",
+            ".features.definitions.labels": "Label",
             ".features.offline.training_set": "TrainingSet load_training_set",
         },
     )

@@ -10,16 +10,16 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.features.definitions.creations import record_creation
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
-from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND, as_duration
 from tondo.features.errors import DefinitionError
-from tondo.features.language.expressions import Expr, col, to_epoch_micros
+from tondo.features.language.expressions import Expr, to_epoch_micros
 from tondo.features.language.functions.gathering import MAX_GATHERED_KEYS
 from tondo.features.values.checks import set_fields, validate_duration
 from tondo.features.values.naming import did_you_mean
 from tondo.training.argument_types import check_fields
 from tondo.training.kinds import OUTPUT_KINDS, OutputKind, kind_for_objective
 from tondo.training.package.python_functions import reject_functions
+from tondo.training.spine_definition import Spine as Spine
 from tondo.training.splits import SPLIT_END_SETTINGS, Split
 from tondo.training.splits import Period as Period
 from tondo.training.splits import RandomSplit as RandomSplit
@@ -46,54 +46,6 @@ STEPS = ("prepare", "train", "assemble", "evaluate")
 _FAMILY_PATTERN = re.compile(r"[a-z0-9_]+(\.[a-z0-9_]+)+")
 _LIST_SETTINGS = ("baselines", "without")
 _FIT_SETTINGS = ("half_life", "refit", "map_keys")
-
-
-@dataclass(frozen=True, slots=True, eq=False)
-class Spine:
-    """The table of training examples, with entity keys, a timestamp and a label.
-
-    For example: ``Spine("orders", time="ordered_at", label=col("delay") > 15)``.
-
-    Args:
-        table: The name of a lake table, or a source, which may be read in place.
-        time: The timestamp column. Optional for a source without ``event_time``, whose rows
-            use their arrival time.
-        label: A column, an expression over the table's columns, or a mapping with one label
-            per model output. Rows without a label are skipped.
-        where: A filter. Only rows for which it is true are used.
-        served: The request ID column, if the rows are outcomes of predictions. The model is
-            then trained on the feature values that were served, instead of a historical join.
-        group: The column that identifies the rows that are ranked together.
-    """
-
-    table: str | Source
-    time: str = ARRIVAL_COLUMN
-    label: Expr | str | Mapping[str, Expr | str] = ""
-    where: Expr | None = None
-    served: str = ""
-    group: str = ""
-
-    def __post_init__(self) -> None:
-        check_fields(self)
-        if isinstance(self.label, str) and not self.label:
-            raise DefinitionError(
-                f"the spine of {self.place} has no label", "Set label= to the target column."
-            )
-        hint = "Compute it as a column of a derived table (Source(derived=…)), and train on that."
-        reject_functions(f"the label of {self.place}", self.labels(), hint)
-        reject_functions(f"where= of the spine of {self.place}", self.where, hint)
-
-    @property
-    def place(self) -> str:
-        """The name of the lake table, or the location of the external table."""
-        return self.table if isinstance(self.table, str) else self.table.table
-
-    def labels(self) -> dict[str, Expr]:
-        """Returns the label expressions by name. A single label is named ""."""
-        labels = self.label if isinstance(self.label, Mapping) else {"": self.label}
-        return {
-            name: col(label) if isinstance(label, str) else label for name, label in labels.items()
-        }
 
 
 def _parse_names(value: Any) -> tuple[str, ...]:
@@ -445,9 +397,12 @@ class CanvasModel:
                 parameters[name] = value if isinstance(value, bool) else _parse_int(name, value)
             else:
                 parameters[name] = value
-        return replace(
-            self, split=self.split.ending(**split_ends), parameters=parameters, **changes
-        )
+        split = self.split
+        if isinstance(split, RollingSplit) and self.spine.has_delay:
+            split = split.ending_with_gaps(self.spine.delay, **split_ends)
+        else:
+            split = split.ending(**split_ends)
+        return replace(self, split=split, parameters=parameters, **changes)
 
     def settings(self) -> dict[str, Any]:
         """Returns all settings that affect the trained model, for its lineage."""

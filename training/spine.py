@@ -26,6 +26,8 @@ from tondo.training.package.columns import compute_column
 
 LABEL = "__label"
 """The name of a training frame's label column, which contains numbers, strings or lists."""
+KNOWN_AT = "__known_at"
+"""The column with the time at which both a row and its label were known."""
 _TRUE_STRINGS, _FALSE_STRINGS = ("yes", "y", "true", "t"), ("no", "n", "false", "f")
 _MAX_EXAMPLES = 5
 
@@ -45,8 +47,10 @@ def spine_table(model: CanvasModel, lake: Lake) -> EventTable:
 def spine_columns(model: CanvasModel, plans: Iterable[ServicePlan]) -> list[str]:
     """Returns the names of the spine table columns required for training."""
     spine = model.spine
-    expressions = [*spine.labels().values(), *([] if spine.where is None else [spine.where])]
+    expressions = [*spine.column_labels().values(), *([] if spine.where is None else [spine.where])]
     names = [name for expression in expressions for name in expression.names()]
+    names += [name for label in spine.window_labels().values() for name in label.row_columns]
+    names += filter(None, [spine.label_known_at])
     return list(dict.fromkeys([*_passthrough_columns(model, plans), *names]))
 
 
@@ -68,20 +72,32 @@ def read_spine(
 
     ``sources`` are the applied sources; one of them may declare the table's ID columns.
     """
-    origin, columns = model.spine.table, columns_to_read(model, plans, table)
+    columns = columns_to_read(model, plans, table)
+    return build_spine(model, read_unique_rows(model, table, snapshot, columns, sources), plans)
+
+
+def read_unique_rows(
+    model: CanvasModel,
+    table: EventTable,
+    snapshot: int,
+    columns: Sequence[str],
+    sources: Iterable[Source],
+) -> pa.Table:
+    """Reads at least these columns of the spine's table, with the first copy of each event."""
+    origin = model.spine.table
     table_sources = (
         [s for s in sources if s.table == origin] if isinstance(origin, str) else [origin]
     )
     source = next((each for each in table_sources if each.id_columns and each.schema), None)
     if source is None or not {*source.deciding_columns(columns)} <= {*table.names()}:
-        return build_spine(model, table.scan(snapshot, columns), plans)
+        return table.scan(snapshot, columns)
     # An event that is too late for features is still a label.
     source = replace(source, lateness=None)
     ids = event_ids(table.scan(snapshot, source.id_columns), source).drop_null()
     if len(ids.unique()) == len(ids):
-        return build_spine(model, table.scan(snapshot, columns), plans)
+        return table.scan(snapshot, columns)
     rows = table.scan(snapshot, [*dict.fromkeys([*columns, *source.deciding_columns(columns)])])
-    return build_spine(model, valid_events(rows, source), plans)
+    return valid_events(rows, source)
 
 
 def build_spine(model: CanvasModel, table: pa.Table, plans: Sequence[ServicePlan]) -> pa.Table:
@@ -89,9 +105,12 @@ def build_spine(model: CanvasModel, table: pa.Table, plans: Sequence[ServicePlan
 
     Rows keep their order. Raises BadInput if the table lacks a column.
     """
-    columns = _passthrough_columns(model, plans)
-    columns = [*dict.fromkeys([*columns, *_id_columns(plans, table.column_names)])]
-    for name in (*columns, *spine_columns(model, ())):
+    return select_labeled_rows(model, filter_rows(model, table, plans), plans)
+
+
+def filter_rows(model: CanvasModel, table: pa.Table, plans: Sequence[ServicePlan]) -> pa.Table:
+    """Selects the current rows that pass ``where``. Raises BadInput if a column is missing."""
+    for name in spine_columns(model, plans):
         if name not in table.column_names:
             raise BadInput(
                 f"{model.spine.place} has no column {name!r}, which {model.family} needs",
@@ -100,8 +119,18 @@ def build_spine(model: CanvasModel, table: pa.Table, plans: Sequence[ServicePlan
     if model.spine.time == ARRIVAL_COLUMN:
         table = _select_latest_rows(table, model.split.columns)
     if model.spine.where is not None:
-        table = table.filter(_evaluate(model.spine.where, table))
-    values = {name: _evaluate(expr, table) for name, expr in model.spine.labels().items()}
+        table = table.filter(evaluate_column(model.spine.where, table))
+    return table
+
+
+def select_labeled_rows(
+    model: CanvasModel, table: pa.Table, plans: Sequence[ServicePlan]
+) -> pa.Table:
+    """Adds ``LABEL``, and drops unlabeled rows and the columns that training does not need."""
+    columns = _passthrough_columns(model, plans)
+    columns = [*dict.fromkeys([*columns, *_id_columns(plans, table.column_names)])]
+    columns += [KNOWN_AT] if KNOWN_AT in table.column_names else []
+    values = {name: evaluate_column(expr, table) for name, expr in model.spine.labels().items()}
     spine = table.select(columns).append_column(LABEL, label_column(model, values))
     has_label = pc.invert(pc.is_null(spine.column(LABEL), nan_is_null=True))
     if model.spine.group:
@@ -132,6 +161,7 @@ def _passthrough_columns(model: CanvasModel, plans: Iterable[ServicePlan]) -> li
     spine = model.spine
     inputs = [name for plan in plans for name in (*plan.key_columns, *plan.request_columns)]
     extra_columns = [*model.segments, *model.split.columns, spine.served, spine.group]
+    extra_columns += spine.entity_columns
     return [name for name in dict.fromkeys([spine.time, *inputs, *extra_columns]) if name]
 
 
@@ -172,6 +202,13 @@ def invalid_label_error(model: CanvasModel, values: Sequence[object]) -> BadInpu
     name = next(iter(model.spine.labels().values())).names()[0]
     examples = [f"{v:g}" if isinstance(v, float) else repr(v) for v in values[:_MAX_EXAMPLES]]
     ellipsis = ", …" if len(values) > _MAX_EXAMPLES else ""
+    if model.spine.window_labels():
+        return BadInput(
+            f"{model.family} cannot train on the label {model.spine.label_text()}, "
+            f"which has the values {', '.join(examples)}{ellipsis}",
+            'Predict a number with answer="value" or a class with answer="classes", or make the '
+            "outcome a comparison, such as count() > 0.",
+        )
     comparison = f"col({name!r}) {'==' if isinstance(values[0], str) else '>'} {examples[0]}"
     return BadInput(
         f"{model.family} cannot train on the label {name!r} of {model.spine.place}, "
@@ -180,6 +217,7 @@ def invalid_label_error(model: CanvasModel, values: Sequence[object]) -> BadInpu
     )
 
 
-def _evaluate(expr: Expr, table: pa.Table) -> pa.Array:
+def evaluate_column(expr: Expr, table: pa.Table) -> pa.Array:
+    """Computes an expression over a table's columns."""
     schema = {name: from_arrow(table.schema.field(name).type) for name in expr.names()}
     return compute_column(Units(schema).convert(expr), schema, table)

@@ -90,7 +90,7 @@ class RollingSplit:
     """Splits rows into three consecutive periods that end at the newest labeled row.
 
     For example: ``RollingSplit(train=days(365), validate=days(30), test=days(30))``. Each run
-    records the periods that it used.
+    records the periods that it used. For delayed labels, gaps are inserted between the periods.
 
     Args:
         train: The length of the training period.
@@ -118,15 +118,17 @@ class RollingSplit:
                 )
             set_fields(self, **{name: validate_duration("RollingSplit", name, length, least=1)})
 
-    def at(self, until: Moment) -> TimeSplit:
-        """Returns the fixed time split that ends at ``until``."""
+    def at(self, until: Moment, gap: int = 0) -> TimeSplit:
+        """Returns the fixed time split that ends at ``until``, with ``gap`` µs between periods."""
         end = _to_micros(until)
-        test_start = end - self.test
-        validate_start = test_start - self.validate
+        validate_end = end - self.test - gap
+        return self._with_ends(validate_end - self.validate - gap, validate_end, end)
+
+    def _with_ends(self, train_end: int, validate_end: int, test_end: int) -> TimeSplit:
         return TimeSplit(
-            (validate_start - self.train, validate_start),
-            (validate_start, test_start),
-            (test_start, end),
+            (train_end - self.train, train_end),
+            (max(train_end, validate_end - self.validate), validate_end),
+            (max(validate_end, test_end - self.test), test_end),
         )
 
     def bounds(self) -> dict[str, tuple[int, int]]:
@@ -150,6 +152,25 @@ class RollingSplit:
         return split._to_time_split("train_until and validate_until").ending(
             train_until, validate_until
         )
+
+    def ending_with_gaps(
+        self,
+        gap: int,
+        train_until: Moment | None = None,
+        validate_until: Moment | None = None,
+        test_until: Moment | None = None,
+    ) -> RollingSplit | TimeSplit:
+        """Returns a copy with new end times, in which the periods keep their lengths if they fit.
+
+        A period whose end is not given ends ``gap`` µs before the next one starts.
+        """
+        split = self if test_until is None else replace(self, until=test_until)
+        if train_until is None and validate_until is None:
+            return split
+        end = split._to_time_split("train_until and validate_until").ends()["test_until"]
+        validate_end = _to_micros(_or_default(validate_until, end - self.test - gap))
+        train_end = _to_micros(_or_default(train_until, validate_end - self.validate - gap))
+        return self._with_ends(train_end, validate_end, end)
 
     def _to_time_split(self, subject: str) -> TimeSplit:
         if self.until is None:

@@ -17,6 +17,7 @@ from tondo.training.caching.values import ValueWriter
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.dataset import TrainingFrame
 from tondo.training.package.digest import combined_digest, file_digest, tree_digest
+from tondo.training.spine_definition import TIMING_OPTIONS
 
 _METADATA_FIELDS = (
     "owner",
@@ -97,6 +98,9 @@ def serialize_definition(model: CanvasModel) -> dict[str, Any]:
         del data["gates"]["fields"]["significance"]
     if not model.map_keys:  # likewise
         del data["map_keys"]
+    if not model.spine.has_delay:  # likewise
+        spine = {k: v for k, v in data["spine"]["fields"].items() if k not in TIMING_OPTIONS}
+        data["spine"] = {"is": "tondo.training.canvas:Spine", "fields": spine}
     pretrained_model = str(model.parameters.get("pretrained", ""))
     if pretrained_model and (folder := Path(pretrained_model).expanduser()).is_dir():
         data["pretrained"] = tree_digest(folder)

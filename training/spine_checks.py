@@ -1,0 +1,126 @@
+"""Checks that a spine with delayed labels fits the model's features and split. Reads no data."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import pairwise
+
+from tondo.features.definitions.periods import Period, format_period
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.sources import Source
+from tondo.features.durations import duration
+from tondo.features.errors import DefinitionError
+from tondo.training.canvas import CanvasModel
+from tondo.training.spine_definition import Spine
+from tondo.training.splits import RollingSplit, TimeSplit
+
+
+def row_source(spine: Spine, sources: Iterable[Source]) -> Source | None:
+    """Returns the source of a spine's table, preferring one with the spine's time column."""
+    if isinstance(spine.table, Source):
+        return spine.table
+    candidates = [each for each in (*spine.sources(), *sources) if each.table == spine.table]
+    return min(candidates, key=lambda each: each.event_time != spine.time, default=None)
+
+
+def check_spine_inputs(
+    model: CanvasModel, plans: Sequence[ServicePlan], source: Source | None
+) -> None:
+    """Raises DefinitionError if the model reads a column that its rows lack or get only later."""
+    spine = model.spine
+    if spine.every is not None:
+        _check_regular_rows(model, plans, source)
+    if spine.label_known_at in ("", spine.time):
+        return
+    for plan in plans:
+        if plan.name == model.service and spine.label_known_at in plan.request_columns:
+            raise DefinitionError(
+                f"{model.family}: service {plan.name!r} reads the request field "
+                f"{spine.label_known_at!r}, which is not known until the label is",
+                "Remove the features that read this field from the service.",
+            )
+
+
+def _check_regular_rows(
+    model: CanvasModel, plans: Sequence[ServicePlan], source: Source | None
+) -> None:
+    spine, keys = model.spine, model.spine.entity_columns
+    if source and source.event_time != spine.time and spine.time in (source.schema or ()):
+        raise DefinitionError(
+            f"{model.family}: with every=, entities become active by their source's event time, "
+            f"not by {spine.time!r}",
+            f"Remove time=, or pass a source with event_time={spine.time!r}.",
+        )
+    labels = spine.window_labels().values()
+    columns_by_reader = {
+        **{f"service {p.name!r}": (*p.key_columns, *p.request_columns) for p in plans},
+        "segments=": model.segments,
+        "the split": model.split.columns,
+        "group=": (spine.group,),
+        "the label": tuple(name for label in labels for name in label.row_columns),
+    }
+    for reader, names in columns_by_reader.items():
+        for name in sorted({*names} - {*keys, spine.time, ""}):
+            raise DefinitionError(
+                f"{model.family}: {reader} needs the column {name!r}, but rows at regular times "
+                f"have only {', '.join((*keys, spine.time))}",
+                f"Use a feature such as last({name!r}) instead, or remove every= to train on the "
+                "table's rows.",
+            )
+
+
+def spine_warnings(model: CanvasModel, plans: Sequence[ServicePlan]) -> Iterator[str]:
+    """Yields warnings about features that can see a delayed label column too early."""
+    spine = model.spine
+    if not (spine.label_delay or spine.label_known_at):
+        return
+    # In an expression of several columns, such as refund / amount, some are known from the start.
+    columns = [{*label.names()} - {spine.time} for label in spine.column_labels().values()]
+    delayed = {spine.label_known_at}.union(*(names for names in columns if len(names) == 1))
+    plans = [plan for plan in plans if plan.name == model.service]
+    for view_plan in (view_plan for plan in plans for view_plan in plan.views):
+        view, source = view_plan.view, view_plan.view.source
+        if source.table != spine.place or source.available_at != spine.time:
+            continue
+        for name, aggregation in view_plan.aggregations.items():
+            for column in sorted(delayed.intersection(aggregation.columns()) - {spine.time}):
+                yield (
+                    f"{view.name}:{name} reads {column} as soon as its row happens, but the spine "
+                    "says that it is known only later, so the metrics may be too good. Read it "
+                    "from a source whose available_at= is the time at which it becomes known."
+                )
+
+
+def split_warnings(model: CanvasModel) -> Iterator[str]:
+    """Yields warnings about a split that a training run is likely to reject."""
+    spine, split = model.spine, model.split
+    if split.columns:
+        if any({*split.columns} - {*label.keys} for label in spine.window_labels().values()):
+            yield (
+                "the random split can separate rows of one entity, and training fails if their "
+                f"label windows overlap. {random_split_hint(spine)}"
+            )
+    elif isinstance(split, RollingSplit):
+        for name in ("train", "validate") if spine.every is not None else ():
+            if getattr(split, name) < Period.of(spine.every).longest:
+                yield (
+                    f"the {name} period of {duration(getattr(split, name))} is shorter than "
+                    f"every={format_period(spine.every)}, so it may have no rows."
+                )
+    elif isinstance(split, TimeSplit) and spine.delay:
+        for (name, (start, _)), (_, (next_start, _)) in pairwise(split.bounds().items()):
+            if start + spine.delay > next_start:
+                yield (
+                    f"a label takes {duration(spine.delay)}, so no row of the {name} period has "
+                    "one before the next period starts. Move the periods apart, or use a "
+                    "RollingSplit, which inserts the gaps."
+                )
+
+
+def random_split_hint(spine: Spine) -> str:
+    """Suggests splits that keep overlapping label windows together."""
+    labels = spine.window_labels().values()
+    keys = tuple(key for key in spine.entity_columns if all(key in each.keys for each in labels))
+    if not keys:
+        return "Use a RollingSplit."
+    return f"Use a RollingSplit, or RandomSplit(by={keys[0] if len(keys) == 1 else keys!r})."
