@@ -55,7 +55,7 @@ def split_with_gaps(model: CanvasModel, spine: LabeledSpine) -> tuple[CanvasMode
         raise BadInput(
             f"{model.family}: no row of {model.spine.place} has a complete label"
             + _needed_history(model, model.spine.delay),
-            " ".join((*spine.notes, *spine.remarks))
+            " ".join(spine.messages)
             or "Check for an empty table, a null label, or a where= filter that matches no rows.",
         )
     if isinstance(split, RandomSplit):
@@ -130,7 +130,7 @@ def _empty_period_error(
     return BadInput(
         f"{model.family}: the {name} period, from {format_time(start)} to {format_time(end)}, has "
         "no rows with a complete label" + (_needed_history(model, gap) if end <= first else ""),
-        " ".join((hint, *spine.notes, *spine.remarks)),
+        " ".join((hint, *spine.messages)),
     )
 
 

@@ -61,6 +61,11 @@ class LabeledSpine:
     notes: tuple[str, ...] = ()
     remarks: tuple[str, ...] = ()
 
+    @property
+    def messages(self) -> tuple[str, ...]:
+        """The notes, followed by the warnings."""
+        return (*self.notes, *self.remarks)
+
 
 def with_applied_sources(model: CanvasModel, sources: Iterable[Source]) -> CanvasModel:
     """Replaces the sources of a delayed spine with the applied ones of the same name and table."""

@@ -32,13 +32,18 @@ def check_spine_inputs(
         _check_regular_rows(model, plans, source)
     if spine.label_known_at in ("", spine.time):
         return
-    for plan in plans:
-        if plan.name == model.service and spine.label_known_at in plan.request_columns:
+    for plan in _model_plans(model, plans):
+        if spine.label_known_at in plan.request_columns:
             raise DefinitionError(
                 f"{model.family}: service {plan.name!r} reads the request field "
                 f"{spine.label_known_at!r}, which is not known until the label is",
                 "Remove the features that read this field from the service.",
             )
+
+
+def _model_plans(model: CanvasModel, plans: Sequence[ServicePlan]) -> list[ServicePlan]:
+    """Returns the model's plan, if given. A later plan with its name is the champion's."""
+    return [plan for plan in plans if plan.name == model.service][:1]
 
 
 def _check_regular_rows(
@@ -77,8 +82,7 @@ def spine_warnings(model: CanvasModel, plans: Sequence[ServicePlan]) -> Iterator
     # In an expression of several columns, such as refund / amount, some are known from the start.
     columns = [{*label.names()} - {spine.time} for label in spine.column_labels().values()]
     delayed = {spine.label_known_at}.union(*(names for names in columns if len(names) == 1))
-    plans = [plan for plan in plans if plan.name == model.service]
-    for view_plan in (view_plan for plan in plans for view_plan in plan.views):
+    for view_plan in (each for plan in _model_plans(model, plans) for each in plan.views):
         view, source = view_plan.view, view_plan.view.source
         if source.table != spine.place or source.available_at != spine.time:
             continue

@@ -170,7 +170,7 @@ class Spine:
 
     @property
     def delay(self) -> int:
-        """The time (µs) from a row until all its labels are known, apart from ``label_known_at``."""
+        """The time (µs) from a row until its labels are known, apart from ``label_known_at``."""
         column_delay = int(self.label_delay) if isinstance(self.label_delay, int) else 0
         return max([column_delay, *(label.delay for label in self._declared_windows().values())])
 
@@ -218,6 +218,10 @@ class Spine:
         """Returns the source of the rows, unless they name a table, and those of the labels."""
         sources = [label.source for label in self._declared_windows().values()]
         return sources if isinstance(self.table, str) else [self.table, *sources]
+
+    def tables(self) -> list[str]:
+        """Returns the table of the rows, followed by any other tables of the labels."""
+        return [*dict.fromkeys([self.place, *(source.table for source in self.sources())])]
 
     def map_sources(self, convert: Callable[[Source], Source]) -> Spine:
         """Returns a copy in which each of the ``sources`` is replaced with ``convert(source)``."""

@@ -116,12 +116,15 @@ def build_training_set(
     splits: Mapping[str, Split] | None = None,
     join: Join | None = None,
     clock: Clock | None = None,
+    spine_snapshots: Mapping[str, int] | None = None,
 ) -> TrainingSet:
     """Builds a training set from a spine and stores it atomically in ``folder/<id>``.
 
     If a training set with the same plan, spine and snapshots exists, returns that one.
+    ``spine_snapshots`` are those that the spine was computed from. They are recorded, and features
+    of the same tables read them too.
     """
-    snapshots = resolve_snapshots(plan, lake)
+    snapshots = {**resolve_snapshots(plan, lake), **(spine_snapshots or {})}
     with staging_folder(Path(folder)) as staging_dir:
         parts = spine_parts(spine, plan, time_column)
         write_tables(

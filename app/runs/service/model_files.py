@@ -14,6 +14,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_project import detect_project
 from tondo.app.installation.home import Home
 from tondo.app.projects.service.loading.paths import find_model, load_model
+from tondo.app.runs.service.spine_sources import resolve_spine_sources
 from tondo.app.runs.service.user_errors import locate_user_errors
 from tondo.features.system.project_folders import DEFINITIONS_FILE, find_import_roots
 from tondo.training.canvas import CanvasModel
@@ -112,9 +113,10 @@ def load_project_model(platform: Platform, file: Path) -> CanvasModel:
         model = load_model(file)
     names = platform.names(TABLE, "FeatureService", "ModelFamily")
     project = detect_project(find_project_dir(file))
+    if (spine := resolve_spine_sources(platform, model, project)) is not model.spine:
+        model = replace(model, spine=spine)
     if not project:
         return model
-    spine = model.spine
     if isinstance(spine.table, str):
         spine = replace(spine, table=names.resolve_reference(TABLE, spine.table, project))
     services = (

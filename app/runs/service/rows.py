@@ -7,6 +7,7 @@ from collections import ChainMap
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -15,7 +16,7 @@ from tondo.app.data.service.derived_state import (
     check_derived_table,
 )
 from tondo.app.data.service.large_work import create_join
-from tondo.app.data.service.origins import RowLineage, record_origin
+from tondo.app.data.service.origins import record_origin
 from tondo.app.errors import BadInput
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
@@ -27,22 +28,23 @@ from tondo.app.runs.service.served_training import (
     build_served_frame,
     compatible_versions,
 )
+from tondo.app.runs.service.spine_origins import spine_origins
 from tondo.app.user_code.service.storing import store_plan_functions
 from tondo.features.definitions.fingerprint import plan_covers
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.language.expressions import Col
 from tondo.features.offline.join import Join, create_local_join, resolve_snapshots
-from tondo.features.offline.training_set import build_training_set
+from tondo.features.offline.training_set import build_training_set, staging_folder
 from tondo.training import comparison
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import TrainingFrame, read_split_columns
 from tondo.training.gallery import Gallery
+from tondo.training.labeled_spine import LabeledSpine, read_labeled_spine
 from tondo.training.learnable_rows import check_rows, drop_rows_outside_splits
 from tondo.training.package import Package
 from tondo.training.progress import Progress, ProgressReporter
 from tondo.training.sampling import sample_spine
-from tondo.training.spine import LABEL, read_spine, spine_columns, spine_table
+from tondo.training.spine import read_spine, spine_columns, spine_table
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +52,7 @@ class RowSource:
     """Builds a run's training frames, using the cluster if one is available.
 
     ``file`` is the model file and ``folder`` is the run directory. If ``sample`` is set, the spine
-    is sampled before the join.
+    is sampled before the join. For delayed labels, ``spine`` holds the rows to join.
     """
 
     platform: Platform
@@ -60,6 +62,7 @@ class RowSource:
     cluster: Cluster | None
     report: ProgressReporter
     sample: str = ""
+    spine: LabeledSpine | None = None
 
     def resolve_plans(self) -> dict[str, ServicePlan]:
         """Returns the service plans for the model and its baselines, by service name."""
@@ -74,17 +77,48 @@ class RowSource:
         self, plans: Mapping[str, ServicePlan], champion: Package | None, gallery: Gallery
     ) -> dict[str, TrainingFrame]:
         """Returns the joined rows by service, including the champion's input columns."""
-        wait_for_erasures(self.platform.home)
-        check_derived_table(self.platform, self.model.spine.place)
+        self._check_tables()
         store_plan_functions(self.platform, plans.values())  # the service may not be applied
-        required_plans = list(plans.values())
-        if champion is not None:
-            names = {*champion.plan.key_columns, *champion.plan.request_columns}
-            if names <= set(spine_table(self.model, self.platform.lake()).names()):
-                required_plans.append(champion.plan)
+        required_plans = self._required_plans(plans, champion)
         if self.model.spine.served:
             return self._served_frames(plans, required_plans, gallery)
         return self._join_frames(plans, required_plans)
+
+    def read_labeled_spine(
+        self, plans: Mapping[str, ServicePlan], champion: Package | None = None
+    ) -> LabeledSpine:
+        """Returns all mature rows with their labels, including the champion's input columns."""
+        self._check_tables()
+        self.report(Progress("compute labels"))
+        # An erasure removes any staging folder that a killed process left behind.
+        with staging_folder(self.platform.home.training_sets) as scratch:
+            return read_labeled_spine(
+                self.model,
+                self.platform.lake(),
+                self._required_plans(plans, champion),
+                self.platform.library().sources(),
+                now=self.platform.clock.now(),
+                join=self._create_join(),
+                scratch=scratch,
+            )
+
+    def _check_tables(self) -> None:
+        wait_for_erasures(self.platform.home)
+        for table in self.model.spine.tables():
+            check_derived_table(self.platform, table)
+
+    def _required_plans(
+        self, plans: Mapping[str, ServicePlan], champion: Package | None
+    ) -> list[ServicePlan]:
+        """Adds the champion's plan if the rows have the columns that it needs."""
+        if champion is None:
+            return [*plans.values()]
+        spine = self.model.spine
+        columns = {*spine.entity_columns, spine.time}
+        if spine.every is None:
+            columns = {*spine_table(self.model, self.platform.lake()).names()}
+        has_columns = {*champion.plan.key_columns, *champion.plan.request_columns} <= columns
+        return [*plans.values(), *([champion.plan] if has_columns else [])]
 
     def _served_frames(
         self,
@@ -102,12 +136,10 @@ class RowSource:
         plan = plans[self.model.service]
         versions = compatible_versions(self.platform, gallery, plan)
         lake = self.platform.lake()
-        record_origin(
-            self.folder, self._spine_lineage(spine_columns(self.model, [plan, *required_plans]))
-        )
+        self._record_origins(self.folder, spine_columns(self.model, [plan, *required_plans]))
         sources = self.platform.library().sources()
         frame = build_served_frame(
-            self.model, plan, lake, versions, self.folder, required_plans, sources
+            self.model, plan, lake, versions, self.folder, required_plans, sources, self.spine
         )
         check_rows(self.model, read_split_columns(self.model, frame))
         return {plan.name: frame}
@@ -120,9 +152,12 @@ class RowSource:
         The service with the most columns is joined first, so that services that use a subset of
         those columns can reuse the result.
         """
-        lake = self.platform.lake()
-        rows, sources = spine_table(self.model, lake), self.platform.library().sources()
-        spine = read_spine(self.model, rows, rows.latest(), required_plans, sources)
+        if self.spine is None:
+            rows = spine_table(self.model, self.platform.lake())
+            sources = self.platform.library().sources()
+            spine = read_spine(self.model, rows, rows.latest(), required_plans, sources)
+        else:
+            spine = self.spine.rows
         check_rows(self.model, spine)
         spine = drop_rows_outside_splits(self.model, spine)
         if self.sample:
@@ -144,21 +179,21 @@ class RowSource:
             splits=self.model.split.bounds(),
             join=self._create_join(),
             clock=self.platform.clock,
+            spine_snapshots=self.spine.snapshots if self.spine else None,
         )
-        record_origin(Path(training_set.folder), self._spine_lineage(spine.column_names))
-        record = {
+        self._record_origins(Path(training_set.folder), spine.column_names)
+        record: dict[str, Any] = {
             "id": training_set.id,
             "snapshots": dict(training_set.snapshots),
             "digest": training_set.digest,
         }
+        if self.spine is not None:
+            record["notes"] = self.spine.messages
         return TrainingFrame(plan, (training_set.path,), record)
 
-    def _spine_lineage(self, names: Iterable[str]) -> RowLineage:
-        """Returns the spine's column lineage. The label is included, since it may be a key."""
-        spine, columns = self.model.spine, {name: name for name in names if name != LABEL}
-        if isinstance(label := spine.labels().get(""), Col):
-            columns[LABEL] = label.name
-        return RowLineage(spine.place, columns, self.model.family)
+    def _record_origins(self, folder: Path, names: Iterable[str]) -> None:
+        for origin in spine_origins(self.model, names):
+            record_origin(folder, origin)
 
     def create_champion_join(self, frames: Iterable[TrainingFrame]) -> comparison.FeatureJoiner:
         """Returns a function that joins the champion's features at the frames' snapshots.

@@ -54,9 +54,9 @@ from tondo.app.runs.service.tuning import check_search, tune_model
 from tondo.app.runs.service.user_errors import locate_user_errors
 from tondo.features.batch.bad_value_remarks import bad_value_remarks, without_tracebacks
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.language.feature_text import format_feature
 from tondo.features.offline.column_history import spine_history_remarks
 from tondo.features.offline.column_periods import column_period_remarks
+from tondo.features.offline.join import pin_snapshots
 from tondo.features.offline.stored_review import stored_data_remarks
 from tondo.features.offline.training_set import load_training_set, read_bad_values
 from tondo.features.outside.table import open_external
@@ -71,10 +71,12 @@ from tondo.training.gallery import Gallery, ModelVersion, aliases_of
 from tondo.training.gpus import check_gpu_requests
 from tondo.training.import_leakage import IMPORTED_KEY
 from tondo.training.label_change import VersionLabel, describe_label_change
+from tondo.training.label_gaps import split_with_gaps
+from tondo.training.labeled_spine import LabeledSpine
 from tondo.training.learnable_rows import check_excluded_columns, with_fixed_split
 from tondo.training.learned_rows import load_seen_rows
 from tondo.training.narrowed_rows import narrowed_row_remarks
-from tondo.training.package import load_package
+from tondo.training.package import Package, load_package
 from tondo.training.package.mlflow import unpack_model
 from tondo.training.parameters import check_parameters
 from tondo.training.progress import Progress
@@ -131,7 +133,7 @@ class Run:
     """A training run and its dependencies.
 
     If ``recorded_inputs`` is set, the feature join is skipped. ``code`` is the digest and Git state
-    of the model's code at load time.
+    of the model's code at load time. ``spine`` holds the rows once delayed labels are computed.
     """
 
     platform: Platform
@@ -144,6 +146,7 @@ class Run:
     code: CodeState
     format_progress: ProgressFormatter = field(default_factory=ProgressFormatter)
     recorded_inputs: RunInputs | None = None
+    spine: LabeledSpine | None = None
 
     @property
     def folder(self) -> Path:
@@ -218,8 +221,31 @@ class Run:
 
     def _run_model(self, model: CanvasModel) -> TrainingResult:
         model = replace(model, baselines=()) if self.request.is_trial else model
+        if model.spine.has_delay and self.recorded_inputs is None:
+            return replace(self, model=model)._train_on_delayed_labels()
         model = with_fixed_split(model, self.platform.lake())
         return replace(self, model=model)._train_and_evaluate()
+
+    def _train_on_delayed_labels(self) -> TrainingResult:
+        """Computes the labels first, because they determine the periods of a rolling split."""
+        row_source = self._row_source
+        version = self._find_champion(controlled_gallery(self.platform, self.commands))
+        champion = None if version is None else self._load_package(version)
+        spine = row_source.read_labeled_spine(row_source.resolve_plans(), champion)
+        model, spine = split_with_gaps(self.model, spine)
+        with pin_snapshots(self.platform.lake(), spine.snapshots):
+            result = replace(self, model=model, spine=spine)._train_and_evaluate()
+        if "remarks" in result:
+            result["remarks"] = [*dict.fromkeys([*spine.messages, *result["remarks"]])]
+        return result
+
+    def _find_champion(self, gallery: Gallery) -> ModelVersion | None:
+        with suppress(NotFound), self.platform.catalog() as catalog:
+            return production_version(catalog, gallery, self.model.family)
+        return None
+
+    def _load_package(self, version: ModelVersion) -> Package:
+        return load_package(self.platform.artifacts().path(version.digest), version.digest)
 
     def _train_and_evaluate(self) -> TrainingResult:
         gallery = controlled_gallery(self.platform, self.commands)
@@ -272,7 +298,8 @@ class Run:
         """Returns data quality warnings for the joined features and their source tables."""
         if self.recorded_inputs is not None:
             return []
-        sources = derived_sources_of_table(self.platform, self.model.spine.place)
+        tables = self.model.spine.tables()
+        sources = [s for table in tables for s in derived_sources_of_table(self.platform, table)]
         if self.model.spine.served:
             return [*derived_table_warnings(self.platform, sources, {})]
         frame = frame_for_service(self.model.service, inputs.frames, inputs.plans)
@@ -305,9 +332,15 @@ class Run:
 
     @property
     def _row_source(self) -> RowSource:
-        report_progress, sample = self._report_progress, self.request.sample
         return RowSource(
-            self.platform, self.model, self.file, self.folder, self.cluster, report_progress, sample
+            self.platform,
+            self.model,
+            self.file,
+            self.folder,
+            self.cluster,
+            self._report_progress,
+            self.request.sample,
+            self.spine,
         )
 
     def _build_ports(self, gallery: Gallery) -> RunPorts:
@@ -331,12 +364,10 @@ class Run:
     def _build_inputs(self, gallery: Gallery) -> RunInputs:
         row_source, champion, seen_rows = self._row_source, None, None
         max_loss = self.platform.settings.training.max_loss
-        version: ModelVersion | None = None
+        version = self._find_champion(gallery)
         champion_metrics: dict[str, float | None] = {}
-        with suppress(NotFound), self.platform.catalog() as catalog:
-            version = production_version(catalog, gallery, self.model.family)
         if version is not None:
-            champion = load_package(self.platform.artifacts().path(version.digest), version.digest)
+            champion = self._load_package(version)
             seen_rows = load_seen_rows(version, self.platform.home.training_sets)
             champion_metrics = {name: version.metric(name) for name in ("auc", self.model.metric)}
         if self.recorded_inputs is not None:
@@ -366,10 +397,7 @@ class Run:
 
     def _with_label(self, inputs: RunInputs, champion: ModelVersion | None) -> RunInputs:
         """Adds the label definition to the inputs, noting if it differs from the champion's."""
-        definition = ", ".join(
-            f"{name}={format_feature(label)}" if name else format_feature(label)
-            for name, label in self.model.spine.labels().items()
-        )
+        definition = self.model.spine.label_text()
         if champion is None or self.request.is_trial:
             return replace(inputs, label=definition)
         frame = frame_for_service(self.model.service, inputs.frames, inputs.plans)

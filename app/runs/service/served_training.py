@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -32,6 +33,7 @@ from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import TrainingFrame
 from tondo.training.gallery import Gallery, having
+from tondo.training.labeled_spine import LabeledSpine
 from tondo.training.spine import read_spine, spine_table
 
 SERVED_AT_COLUMN, SERVED_BY_COLUMN = "__served_at", "__served_by"
@@ -46,15 +48,20 @@ def build_served_frame(
     folder: Path,
     required_plans: Collection[ServicePlan] = (),
     sources: Collection[Source] = (),
+    labeled_spine: LabeledSpine | None = None,
 ) -> TrainingFrame:
     """Joins labeled rows, by request ID, to the features logged for ``versions``.
 
     Unmatched rows are dropped. The result includes the keys and request fields that
-    ``required_plans`` read. See ``read_spine`` for ``sources``. Raises BadInput if no rows match.
+    ``required_plans`` read. See ``read_spine`` for ``sources``. Rows with delayed labels must be
+    passed as ``labeled_spine``. Raises BadInput if no rows match.
     """
-    rows, plans = spine_table(model, lake), [plan, *required_plans]
-    snapshot = rows.latest()
-    spine = read_spine(model, rows, snapshot, plans, sources)
+    if labeled_spine is None:
+        rows, plans = spine_table(model, lake), [plan, *required_plans]
+        snapshots = {model.spine.place: rows.latest()}
+        spine = read_spine(model, rows, snapshots[model.spine.place], plans, sources)
+    else:
+        spine, snapshots = labeled_spine.rows, dict(labeled_spine.snapshots)
     tables, logged_rows = logged_features(lake, plan, versions)
     joined_rows = None if logged_rows is None else _join_log(spine, model.spine.served, logged_rows)
     if joined_rows is None or not joined_rows.num_rows:
@@ -64,9 +71,11 @@ def build_served_frame(
         )
     path = folder / "served.parquet"
     pq.write_table(joined_rows, path)
-    snapshots = {model.spine.place: snapshot}
     snapshots |= {name: lake.describe(name).snapshot or 0 for name in tables}
-    return TrainingFrame(plan, (path,), {"snapshots": snapshots, "digest": file_digest(path)})
+    record: dict[str, Any] = {"snapshots": snapshots, "digest": file_digest(path)}
+    if labeled_spine is not None:
+        record["notes"] = labeled_spine.messages
+    return TrainingFrame(plan, (path,), record)
 
 
 def logged_features(

@@ -1,0 +1,32 @@
+"""Describes which tables a model's spine copies values from, so that erasure can find them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from tondo.app.data.service.origins import RowLineage
+from tondo.features.language.composition import aggregations_in
+from tondo.features.language.expressions import Col
+from tondo.training.canvas import CanvasModel
+from tondo.training.spine import KNOWN_AT, LABEL
+
+_SELECTING_KINDS = ("first", "last", "max", "min", "mode", "top_k")
+"""The aggregations that return values of their input."""
+
+
+def spine_origins(model: CanvasModel, names: Iterable[str]) -> Iterator[RowLineage]:
+    """Yields the lineage of a spine's columns. The label is included, since it may be a key."""
+    spine = model.spine
+    if spine.every is not None:  # the times are not the table's
+        names = spine.entity_columns
+    columns = {name: name for name in names if name not in (LABEL, KNOWN_AT)}
+    if isinstance(expr := spine.column_labels().get(""), Col):
+        columns[LABEL] = expr.name
+    yield RowLineage(spine.place, columns, model.family)
+    for label in spine.window_labels().values():
+        yield RowLineage(label.source.table, label.keys, model.family)
+        if model.answer_kind not in ("classes", "retrieval"):
+            continue
+        for aggregation in aggregations_in(label.outcome):  # such as the next shop that is visited
+            if aggregation.kind in _SELECTING_KINDS and isinstance(aggregation.of, Col):
+                yield RowLineage(label.source.table, {LABEL: aggregation.of.name}, model.family)
