@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from tondo.features.definitions.creations import record_creation
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
@@ -18,8 +18,10 @@ from tondo.features.values.checks import set_fields, validate_duration
 from tondo.features.values.naming import did_you_mean
 from tondo.training.argument_types import check_fields
 from tondo.training.kinds import OUTPUT_KINDS, OutputKind, kind_for_objective
+from tondo.training.metric_names import DEFAULT_TOP_K, RANKED_KINDS, parse_top_k
 from tondo.training.package.python_functions import reject_functions
 from tondo.training.spine_definition import Spine as Spine
+from tondo.training.segment_definitions import Segments, column_names, segment_expressions
 from tondo.training.splits import SPLIT_END_SETTINGS, Split
 from tondo.training.splits import Period as Period
 from tondo.training.splits import RandomSplit as RandomSplit
@@ -45,7 +47,7 @@ SPOT_LABEL = "tondo-spot"
 STEPS = ("prepare", "train", "assemble", "evaluate")
 _FAMILY_PATTERN = re.compile(r"[a-z0-9_]+(\.[a-z0-9_]+)+")
 _LIST_SETTINGS = ("baselines", "without")
-_FIT_SETTINGS = ("half_life", "refit", "map_keys")
+_FIT_SETTINGS = ("half_life", "refit", "map_keys", "item")
 
 
 def _parse_names(value: Any) -> tuple[str, ...]:
@@ -199,10 +201,16 @@ class CanvasModel:
         step_resources: Resources by step name. Each listed step runs in its own process.
         without: Columns to exclude. Features that only these columns use are not read.
         half_life: The age over which a training row's weight halves, such as ``days(90)``.
-        refit: Whether to retrain on the training and validation rows together, for the best
-            number of rounds.
+        refit: True retrains on the training and validation rows together, for the best number of
+            rounds. ``"all"`` tests the model first, then retrains it on all rows from the start
+            of the training period, and registers that model.
         map_keys: How many of a map's most frequent keys become inputs, up to 1,000. If not set,
             only the maps in ``columns`` are read, with 32 keys each.
+        segments: Divides the test rows for separate metrics: spine columns, features as
+            ``"view:feature"``, or a dict of named expressions over both.
+        top_k: The k, or several, for precision and recall at k. Defaults to 10.
+        item: The spine column of the ranked item, for the popularity baseline. Defaults to the
+            entity key that tells a group's rows apart, if there is exactly one.
     """
 
     family: str
@@ -217,7 +225,7 @@ class CanvasModel:
     seed: int = 0
     metric: str = ""
     gates: Gates = field(default_factory=Gates)
-    segments: tuple[str, ...] = ()
+    segments: Segments = ()
     baselines: tuple[str, ...] = ()
     resources: Resources = field(default_factory=Resources)
     owner: str = ""
@@ -234,8 +242,10 @@ class CanvasModel:
     step_resources: Mapping[str, Resources] = field(default_factory=dict)
     without: tuple[str, ...] = ()
     half_life: int = 0
-    refit: bool = False
+    refit: bool | Literal["all"] = False
     map_keys: int = 0
+    top_k: int | tuple[int, ...] = ()
+    item: str = ""
 
     def __post_init__(self) -> None:
         if (duration := as_duration(self.expires_after)) is not self.expires_after:
@@ -282,17 +292,40 @@ class CanvasModel:
         self._check_refit_settings()
         if not self.metric:
             object.__setattr__(self, "metric", self.kind.metrics[0])
-        if self.metric not in self.kind.metrics:
+        self._check_ranking_settings()
+        segment_expressions(self.segments)
+        metrics = dict.fromkeys([*self.kind.metrics, *self.top_k_metrics])
+        if self.metric not in metrics:
             raise DefinitionError(
                 f"{self.family}: metric {self.metric!r} is not supported for {self.objective}",
-                f"Choose one of {', '.join(self.kind.metrics)}.",
+                f"Choose one of {', '.join(metrics)}.",
             )
         record_creation(self)
 
+    def _check_ranking_settings(self) -> None:
+        """Validates the ``top_k`` and ``item`` settings."""
+        if isinstance(self.top_k, bool) or not all(0 < k < 10**9 for k in self._cutoffs):
+            raise DefinitionError(
+                f"{self.family}: top_k={self.top_k} is not a valid number of items",
+                "Pass a positive number or several, such as top_k=(5, 20).",
+            )
+        if self._cutoffs and self.answer_kind not in RANKED_KINDS:
+            raise DefinitionError(
+                f"{self.family}: top_k applies only to ranking and retrieval",
+                'Remove it, or set answer="ranking" and Spine(group=…).',
+            )
+        if self.item and self.answer_kind != "ranking":
+            raise DefinitionError(
+                f"{self.family}: item applies only to ranking",
+                "Remove it. For retrieval, the label is the item.",
+            )
+
     def _check_refit_settings(self) -> None:
         """Validates the ``refit`` and ``half_life`` settings."""
-        if not isinstance(self.refit, bool):
-            raise DefinitionError(f"{self.family}: refit must be true or false, not {self.refit!r}")
+        if not isinstance(self.refit, bool) and not self.refits_all:
+            raise DefinitionError(
+                f"{self.family}: refit must be 'all', true or false, not {self.refit!r}"
+            )
         if not self.half_life:
             return
         half_life = validate_duration(self.family, "half_life", self.half_life, SECOND)
@@ -361,6 +394,30 @@ class CanvasModel:
         return output_counts.get(self.answer_kind, 1) > 1
 
     @property
+    def refits_all(self) -> bool:
+        """Whether the registered model is retrained on all rows after it was tested."""
+        return self.refit == "all"
+
+    @property
+    def _cutoffs(self) -> list[int]:
+        return sorted(map(int, self.top_k if isinstance(self.top_k, Collection) else [self.top_k]))
+
+    @property
+    def top_k_metrics(self) -> tuple[str, ...]:
+        """The names of precision and recall at each ``top_k``, and at the primary metric's k."""
+        if self.answer_kind not in RANKED_KINDS:
+            return ()
+        primary = parse_top_k(self.metric)
+        cutoffs = {*self._cutoffs, *([primary[1]] if primary else [])} or {DEFAULT_TOP_K}
+        return tuple(f"{name}_{k}" for k in sorted(cutoffs) for name in ("precision", "recall"))
+
+    @property
+    def segment_columns(self) -> tuple[str, ...]:
+        """The spine columns that the segments read."""
+        expressions = segment_expressions(self.segments).values()
+        return tuple(dict.fromkeys(name for expr in expressions for name in column_names(expr)))
+
+    @property
     def left_out(self) -> frozenset[str]:
         """The matrix column names that ``without`` excludes."""
         return frozenset(name.replace(":", "__") for name in self.without)
@@ -389,6 +446,9 @@ class CanvasModel:
                 changes[name] = _parse_int(name, value)
             elif name in _LIST_SETTINGS:
                 changes[name] = _parse_names(value)
+            elif name == "top_k" and self.answer_kind in RANKED_KINDS:  # LightGBM has one too
+                cutoffs = value if isinstance(value, list | tuple) else str(value).split(",")
+                changes[name] = tuple(_parse_int(name, str(k)) for k in cutoffs)
             elif name in _FIT_SETTINGS:
                 changes[name] = value
             elif name in SPLIT_END_SETTINGS:
@@ -408,6 +468,8 @@ class CanvasModel:
         """Returns all settings that affect the trained model, for its lineage."""
         settings = {name: getattr(self, name) for name in JOB_SETTINGS}
         settings |= {name: value for name in _FIT_SETTINGS if (value := getattr(self, name))}
+        if self._cutoffs:
+            settings["top_k"] = ",".join(map(str, self._cutoffs))
         if self.without:
             settings["without"] = ",".join(self.without)
         return {**self.parameters, "objective": self.objective, **settings, **self.split.ends()}

@@ -118,8 +118,12 @@ def compare_with_champion(
 
     ``scores`` contains the candidate's predictions. A timeout or outage raises Unavailable, so that
     transient failures never determine the gate result.
+
+    A champion that was refitted on all rows is represented by its held-out model. The refit knows
+    most of the test rows, and on the rest it has the advantage of newer data than the candidate.
     """
-    answer, champion_answer = dataset.answer, champion.package.manifest.answer
+    package = champion.package.held_out()
+    answer, champion_answer = dataset.answer, package.manifest.answer
     # Classes may differ, other parts may not.
     if answer != champion_answer and not answer.kind == champion_answer.kind == "classes":
         return Comparison(
@@ -139,7 +143,7 @@ def compare_with_champion(
         if is_certain:
             return Comparison(problem=f"{problem}; test on newer rows, or use the champion's split")
     try:
-        champion_outcomes = _champion_outcomes(dataset, champion)
+        champion_outcomes = predict_test_rows(dataset, package, champion.join)
     except Unavailable as error:
         raise type(error)(
             f"the champion could not be evaluated: {error.what}", error.hint
@@ -150,7 +154,8 @@ def compare_with_champion(
         return Comparison(problem=str(error).partition("\n")[0])
     if problem:
         return Comparison(
-            problem=problem, flattered=compute_metrics(champion_outcomes, champion_answer)
+            problem=problem,
+            flattered=compute_metrics(champion_outcomes, champion_answer, model.top_k_metrics),
         )
     champion_predictions = Predictions(champion_outcomes.take(unseen_indexes), champion_answer)
 
@@ -161,7 +166,8 @@ def compare_with_champion(
         return significance_margin(metric, candidate, champion_predictions, groups, level)
 
     comparison = Comparison(
-        compute_metrics(champion_predictions.outcomes, champion_answer), margin=compute_margin
+        compute_metrics(champion_predictions.outcomes, champion_answer, model.top_k_metrics),
+        margin=compute_margin,
     )
     if answer.kind == "values":
         rows, champion_scores = candidate.outcomes, champion_predictions.outcomes.score
@@ -180,7 +186,11 @@ def compare_with_champion(
         f"the {len(unseen_indexes):,} of {row_count:,} test rows "
         "that the champion was not trained on"
     )
-    return replace(comparison, candidate=compute_metrics(candidate.outcomes, answer), note=note)
+    return replace(
+        comparison,
+        candidate=compute_metrics(candidate.outcomes, answer, model.top_k_metrics),
+        note=note,
+    )
 
 
 def decline_remark(
@@ -220,22 +230,27 @@ def _has_collapsed(metric: str, value: float, old_value: float | None) -> bool:
 
 
 def unseen_rows(model: CanvasModel, test: Split, seen_rows: SeenRows | None) -> tuple[Ints, bool]:
-    """Returns the indexes of test rows the champion has not seen, and whether that is certain."""
+    """Returns the indexes of test rows the champion has not seen, and whether that is certain.
+
+    For a version that was refitted on all rows, this applies to its held-out model.
+    """
     if seen_rows is None:
         return np.arange(len(test.label)), True
-    is_seen, is_certain = seen_rows.seen_mask(model, test.table)
+    is_seen, is_certain = (seen_rows.held_out or seen_rows).seen_mask(model, test.table)
     if test.group is not None:  # a query is ranked as a whole
         is_seen = np.isin(test.group, test.group[is_seen])
     return np.flatnonzero(~is_seen), is_certain
 
 
-def _champion_outcomes(dataset: Dataset, champion: Champion) -> Outcomes:
-    """Returns the champion's predictions for all test rows. Prediction errors propagate."""
-    package, test, answer = champion.package, dataset.test, champion.package.manifest.answer
-    rows = _join_champion_features(test.table, dataset.plan, package.plan, champion.join)
+def predict_test_rows(
+    dataset: Dataset, package: Package, join: FeatureJoiner | None = None
+) -> Outcomes:
+    """Returns any package's predictions for all test rows. Prediction errors propagate."""
+    test, answer = dataset.test, package.manifest.answer
+    rows = _join_champion_features(test.table, dataset.plan, package.plan, join)
     items = retrieval_items(dataset)
     if items is not None:
-        items = _join_champion_features(items, dataset.plan, package.plan, champion.join)
+        items = _join_champion_features(items, dataset.plan, package.plan, join)
     scores = evaluation_runtime(package, items).predict(package.prepare_table(rows))
     answer.check(scores)
     if answer != dataset.answer:  # the classes of other training rows

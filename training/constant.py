@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 import numpy as np
 import numpy.typing as npt
+import pyarrow as pa
 
 from tondo.features.values.number_text import format_score
 from tondo.training.canvas import CanvasModel, Gates
@@ -18,8 +19,10 @@ from tondo.training.paired import (
     Predictions,
     jackknife_groups,
     metric_improvement,
+    resampled_entity,
     significance_margin,
 )
+from tondo.training.scores import popularity_ranks
 from tondo.training.training_rows import concat_splits, recency_weights
 
 _SIGNIFICANCE_LEVEL = 0.05
@@ -96,7 +99,9 @@ def check_against_constant(
             metric, predictions, other, groups, _SIGNIFICANCE_LEVEL
         )
 
-    training_rows = concat_splits(dataset.train, dataset.validate) if model.refit else dataset.train
+    training_rows = (
+        concat_splits(dataset.train, dataset.validate) if model.refit is True else dataset.train
+    )
     weighted_scores = predict_constant(training_rows, dataset.test, is_weighted=True)
     unweighted_scores = (
         predict_constant(fit_split, dataset.test) for fit_split in (dataset.train, dataset.validate)
@@ -124,12 +129,16 @@ def check_against_constant(
     if is_significant(candidate, best_constant, groups):
         return ConstantCheck()
     splits = [dataset.validate, dataset.test]
-    validation_groups = jackknife_groups(model, dataset.validate.table)
+    if resampled_entity(model, dataset.test.table):  # the same entities recur in both splits
+        groups = jackknife_groups(model, pa.concat_tables(split.table for split in splits))
+    else:
+        validation_groups = jackknife_groups(model, dataset.validate.table)
+        groups = np.concatenate([validation_groups + groups.max() + 1, groups])
     pre_refit_scores = predict_constant(dataset.train, dataset.validate, is_weighted=True)
     if (validation_scores := score_validation()) is not None and is_significant(
         _combine_predictions(answer, splits, np.concatenate([validation_scores, test_scores])),
         build_baseline(splits, np.concatenate([pre_refit_scores, weighted_scores])),
-        np.concatenate([validation_groups + groups.max() + 1, groups]),
+        groups,
     ):
         return ConstantCheck()
     return ConstantCheck(
@@ -146,7 +155,7 @@ def constant_scores(
     For retrieval, the constant is a ranking of items by popularity, shared by all queries.
     """
     if answer.kind == "retrieval":
-        return _popularity_ranks(train_labels, labels, weights)
+        return popularity_ranks(train_labels, labels, weights)
     if answer.kind == "classes":
         # Classes that training does not have are -1.
         counts = np.bincount(train_labels.astype(np.int64) + 1, weights, len(answer.names) + 1)[1:]
@@ -165,13 +174,6 @@ def _quantiles(values: Floats, fractions: npt.ArrayLike, weights: Floats | None)
     if weights is None:
         return np.asarray(np.quantile(values, points, axis=0))
     return np.asarray(np.quantile(values, points, axis=0, weights=weights, method="inverted_cdf"))
-
-
-def _popularity_ranks(train_labels: Floats, labels: Floats, weights: Floats | None) -> Floats:
-    items, indexes = np.unique(np.concatenate([train_labels, labels]), return_inverse=True)
-    counts = np.bincount(indexes[: len(train_labels)], weights, minlength=len(items))
-    ranks = np.argsort(np.argsort(-counts, kind="stable"))
-    return ranks[indexes[len(train_labels) :]].astype(np.float64)
 
 
 def _combine_predictions(answer: Answer, splits: Sequence[Split], scores: Floats) -> Predictions:

@@ -49,11 +49,13 @@ class TrainingFrame:
     """The stored output of a point-in-time join, with its service plan and provenance.
 
     ``record`` contains the training set's ``id`` and the lake ``snapshots`` by table.
+    If ``is_refit`` is set, the frame is being read again to refit a tested model on all rows.
     """
 
     plan: ServicePlan
     paths: tuple[Path, ...]
     record: Mapping[str, Any]
+    is_refit: bool = False
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -123,7 +125,8 @@ class Dataset:
 def make_dataset(model: CanvasModel, frame: TrainingFrame) -> Dataset:
     """Reads a frame and splits it by time; rows keep their order.
 
-    Raises BadInput for a missing column or an empty split.
+    For a refit, ``train`` has all rows, and both other splits repeat the test rows. Raises BadInput
+    for a missing column or an empty split.
     """
     has_label, masks = _assign_rows(model, frame)
     # All columns: with its keys and request fields, a row can be joined with a champion's features.
@@ -133,6 +136,11 @@ def make_dataset(model: CanvasModel, frame: TrainingFrame) -> Dataset:
     outside_rows = read_selected_rows(frame.paths, is_outside)
     labeled_rows = pa.concat_tables([*split_tables.values(), outside_rows])
     columns = _select_columns(model, frame.plan, labeled_rows, split_tables["train"])
+    if frame.is_refit:
+        is_used = has_label & refit_mask(model, read_split_columns(model, frame))
+        all_rows = read_selected_rows(frame.paths, is_used)
+        split_tables |= {"train": all_rows, "validate": split_tables["test"]}
+        columns = _refresh_columns(model, frame.plan, columns, labeled_rows, all_rows)
     answer = _output_type(model, split_tables["train"])
     prepare = compile_table(frame.plan, columns)
     return Dataset(
@@ -147,6 +155,26 @@ def make_dataset(model: CanvasModel, frame: TrainingFrame) -> Dataset:
         answer=answer,
         inputs=unexpanded_columns(frame.plan, columns, model.columns is not None),
     )
+
+
+def refit_mask(model: CanvasModel, rows: pa.Table) -> Mask:
+    """Returns a mask of the rows for ``refit="all"``: those from the training period onward."""
+    period = model.split.bounds()["train"]
+    if not isinstance(period, tuple):
+        return np.ones(rows.num_rows, np.bool_)
+    return _read_timestamps(model, rows) >= period[0]
+
+
+def _refresh_columns(
+    model: CanvasModel,
+    plan: ServicePlan,
+    columns: Sequence[MatrixColumn],
+    rows: pa.Table,
+    train_rows: pa.Table,
+) -> tuple[MatrixColumn, ...]:
+    """Takes categories and map keys from new training rows, without adding untested columns."""
+    new_columns = {each.name: each for each in _select_columns(model, plan, rows, train_rows)}
+    return tuple(new_columns.get(column.name, column) for column in columns)
 
 
 def _assign_rows(model: CanvasModel, frame: TrainingFrame) -> tuple[Mask, dict[str, Mask]]:
@@ -233,7 +261,8 @@ def read_split_columns(model: CanvasModel, frame: TrainingFrame) -> pa.Table:
     required_columns = [
         model.spine.time,
         LABEL,
-        *model.segments,
+        *model.segment_columns,
+        *([model.item] if model.item else []),
         *model.split.columns,
         *([model.spine.group] if model.spine.group else []),
         *(output.column for output in frame.plan.outputs),

@@ -7,7 +7,6 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 import numpy as np
-import pyarrow as pa
 
 from tondo.training import scores
 from tondo.training.dataset import Dataset, Split
@@ -15,11 +14,10 @@ from tondo.training.gallery import Metric
 from tondo.training.metrics import Outcomes, compute_metrics, compute_per_output_metrics
 from tondo.training.package import Runtime
 from tondo.training.package.answer import Answer
-from tondo.training.package.arrays import Floats
+from tondo.training.package.arrays import Floats, Ints
 from tondo.training.scores import CalibrationBin
 
 _CURVE_POINTS = 200
-_MIN_SEGMENT_ROWS = 50
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,12 +56,16 @@ class Evaluation:
 
 
 def evaluate(
-    name: str, dataset: Dataset, runtime: Runtime, segments: Sequence[str] = ()
+    name: str,
+    dataset: Dataset,
+    runtime: Runtime,
+    segments: Mapping[str, Ints] | None = None,
+    top_k_metrics: Sequence[str] = (),
 ) -> Evaluation:
     """Scores every split with the runtime that will serve the model, and computes the metrics.
 
     The test split is also evaluated for each class, target or quantile of the output, and for each
-    value of the ``segments`` columns that has at least 50 rows. Raises DamagedData if a score
+    of the ``segments``, which are indexes of its rows. Raises DamagedData if a score
     should be a probability but is not.
     """
     answer, splits = dataset.answer, dataset.splits()
@@ -75,22 +77,15 @@ def evaluate(
     test_outcomes = split_outcomes["test"]
     metrics = [
         *(
-            metric
+            Metric(metric, value, k)
             for k, rows in split_outcomes.items()
-            for metric in _compute_metrics(rows, answer, k)
+            for metric, value in compute_metrics(rows, answer, top_k_metrics).items()
         ),
         *(
             Metric(metric, value, "test", split_rows)
             for metric, split_rows, value in compute_per_output_metrics(test_outcomes, answer)
         ),
-        *(
-            metric
-            for column in segments
-            for value, indexes in segment_rows(dataset.test.table, column)
-            for metric in _compute_metrics(
-                test_outcomes.take(indexes), answer, "test", f"{column}={value}"
-            )
-        ),
+        *segment_metrics(test_outcomes, answer, segments or {}, top_k_metrics),
     ]
     rows = {k: len(split.label) for k, split in splits.items()}
     curves = (
@@ -106,19 +101,13 @@ def outcomes(split: Split, score: Floats) -> Outcomes:
     return Outcomes(split.label, score, split.group)
 
 
-def _compute_metrics(
-    rows: Outcomes, answer: Answer, split: str, segment: str = ""
+def segment_metrics(
+    rows: Outcomes, answer: Answer, segments: Mapping[str, Ints], top_k_metrics: Sequence[str]
 ) -> Iterator[Metric]:
-    for name, value in compute_metrics(rows, answer).items():
-        yield Metric(name, value, split, segment)
-
-
-def segment_rows(table: pa.Table, column: str) -> list[tuple[str, np.ndarray[Any, Any]]]:
-    """Returns each column value that has enough rows to evaluate, with its row indexes."""
-    values = table.column(column).to_pylist()
-    keys = np.array(["null" if v is None else str(v) for v in values])
-    groups = [(str(key), np.flatnonzero(keys == key)) for key in np.unique(keys)]
-    return [(key, rows) for key, rows in groups if len(rows) >= _MIN_SEGMENT_ROWS]
+    """Yields the metrics of each segment of the test rows."""
+    for segment, indexes in segments.items():
+        for name, value in compute_metrics(rows.take(indexes), answer, top_k_metrics).items():
+            yield Metric(name, value, "test", segment)
 
 
 def _compute_curves(name: str, label: Floats, score: Floats) -> Curves:

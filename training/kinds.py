@@ -26,7 +26,7 @@ OUTPUT_KINDS: Mapping[str, OutputKind] = {
     "value": OutputKind("reg:squarederror", ("rmse", "mae")),
     "values": OutputKind("reg:squarederror", ("rmse", "mae")),
     "quantiles": OutputKind("reg:quantileerror", ("pinball",)),
-    "ranking": OutputKind("rank:ndcg", ("ndcg",)),
+    "ranking": OutputKind("rank:ndcg", ("ndcg",), "ndcg"),
     "retrieval": OutputKind("retrieval", ("recall_10", "recall_100", "mrr"), "mrr"),
 }
 _KINDS_BY_OBJECTIVE = {

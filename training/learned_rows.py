@@ -6,6 +6,7 @@ Validation rows count as training rows, because early stopping and tuning fit a 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -26,11 +27,11 @@ from tondo.training.dataset import Dataset
 from tondo.training.gallery import ModelVersion
 from tondo.training.import_leakage import version_training_cutoff
 from tondo.training.results import ModelInputs
-from tondo.training.spine import LABEL
+from tondo.training.spine import KNOWN_AT, LABEL
 
 Mask = npt.NDArray[np.bool_]
 TRAINING_CUTOFF_KEY: Final = "learned_until"
-"""The key for the training cutoff (UTC µs), recorded if a custom ``prepare`` step moved it."""
+"""The key for the training cutoff (UTC µs), recorded if it is after the validation period."""
 _TIMESTAMP_TYPE = pa.timestamp("us", tz="UTC")
 
 
@@ -44,11 +45,13 @@ class SeenRows:
         until: The exclusive training cutoff, in UTC µs.
         training_set: The training set whose train and validate splits were used.
         is_imported: Whether the version was trained outside Tondo.
+        held_out: The held-out model's rows, if the version was refitted on all rows.
     """
 
     until: int | None = None
     training_set: TrainingSet | None = None
     is_imported: bool = False
+    held_out: SeenRows | None = None
 
     def seen_mask(self, model: CanvasModel, rows: pa.Table) -> tuple[Mask, bool]:
         """Returns a mask of the rows used in training, and whether the mask is certain."""
@@ -64,6 +67,7 @@ class SeenRows:
             return _timestamps(rows, time_column) < self.until, not self.is_imported
         if (
             training_set is not None
+            and self.held_out is None
             and (overlap := _in_training_set(training_set, model, rows)) is not None
         ):
             return overlap
@@ -74,25 +78,34 @@ def load_seen_rows(version: ModelVersion, training_sets: Path) -> SeenRows:
     """Determines a version's training rows from its lineage and stored training set."""
     if (cutoff := version_training_cutoff(version)) is not None:
         return SeenRows(to_epoch_micros(cutoff) + 1, is_imported=True)
-    end_time = version.inputs.get(
-        TRAINING_CUTOFF_KEY, version.lineage.parameters.get("validate_until")
-    )
-    if not version.lineage.training_set:
-        return SeenRows(end_time)
-    try:
-        return SeenRows(end_time, load_training_set(training_sets / version.lineage.training_set))
-    except (NotFound, DamagedData):
-        return SeenRows(end_time)
+    training_set, declared_end = None, version.lineage.parameters.get("validate_until")
+    if version.lineage.training_set:
+        with suppress(NotFound, DamagedData):
+            training_set = load_training_set(training_sets / version.lineage.training_set)
+    refit = version.inputs.get("refit")
+    held_out = SeenRows(refit.get("held_out_until", declared_end), training_set) if refit else None
+    end_time = version.inputs.get(TRAINING_CUTOFF_KEY, None if refit else declared_end)
+    return SeenRows(end_time, training_set, held_out=held_out)
 
 
 def training_cutoff_override(model: CanvasModel, dataset: Dataset) -> ModelInputs:
     """Returns the actual training cutoff if it is later than the split's declared cutoff."""
-    declared_end, time_column = model.split.ends().get("validate_until"), model.spine.time
-    tables = [split.table for split in (dataset.train, dataset.validate)]
-    if declared_end is None or any(time_column not in table.column_names for table in tables):
+    if (declared_end := model.split.ends().get("validate_until")) is None:
         return {}
-    end = max(int(_timestamps(table, time_column).max(initial=0)) for table in tables) + 1
-    return {TRAINING_CUTOFF_KEY: end} if end > declared_end else {}
+    end = knowledge_cutoff(model, [dataset.train.table, dataset.validate.table])
+    return {TRAINING_CUTOFF_KEY: end} if end is not None and end > declared_end else {}
+
+
+def knowledge_cutoff(model: CanvasModel, tables: Sequence[pa.Table]) -> int | None:
+    """Returns the time (UTC µs) up to which rows and their labels reach; None if it is unknown."""
+    time_column, ends = model.spine.time, []
+    for table in tables:
+        if time_column not in table.column_names:
+            return None
+        ends.append(int(_timestamps(table, time_column).max(initial=0)) + 1)
+        if KNOWN_AT in table.column_names:
+            ends.append(int(_timestamps(table, KNOWN_AT).max(initial=0)))
+    return max(ends)
 
 
 def _in_training_set(
@@ -145,7 +158,7 @@ def identity_columns(spine: pa.Table, rows: pa.Table) -> list[str]:
         field.name
         for field in spine.schema
         if field.name in rows.column_names
-        and field.name not in (LABEL, ARRIVAL_COLUMN)
+        and field.name not in (LABEL, KNOWN_AT, ARRIVAL_COLUMN)
         and not pa.types.is_nested(field.type)
     ]
 

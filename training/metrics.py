@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -10,10 +10,11 @@ import numpy as np
 import numpy.typing as npt
 
 from tondo.training import scores
+from tondo.training.metric_names import NamesWithTopK, parse_top_k
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
 
-HIGHER_IS_BETTER = frozenset(
+HIGHER_IS_BETTER = NamesWithTopK(
     {"auc", "accuracy", "f1", "mrr", "ndcg", "precision", "recall", "recall_10", "recall_100"}
 )
 """Metrics for which higher is better. For all others, lower is better."""
@@ -25,12 +26,15 @@ class Outcomes:
 
     ``label`` has shape (rows,), or (rows, targets) for multiple targets. Classes are indexes into
     the output's names, or -1 if the model has not seen them. ``group`` identifies the rows that
-    were ranked together. For retrieval, ``score`` is the rank of the row's item among all items.
+    were ranked together. For retrieval, ``score`` is the rank of the row's item among all items,
+    or its best and worst rank among ties. If ``entity`` is set, rows with the same value depend on
+    each other, and intervals resample them together.
     """
 
     label: Floats
     score: Floats
     group: Ints | None = None
+    entity: Ints | None = None
 
     @property
     def parts(self) -> Floats:
@@ -40,7 +44,10 @@ class Outcomes:
     def take(self, rows: npt.NDArray[Any]) -> Outcomes:
         """Returns the rows selected by an index array or a mask."""
         return Outcomes(
-            self.label[rows], self.score[rows], None if self.group is None else self.group[rows]
+            self.label[rows],
+            self.score[rows],
+            None if self.group is None else self.group[rows],
+            None if self.entity is None else self.entity[rows],
         )
 
 
@@ -49,6 +56,24 @@ MetricFunction = Callable[[Outcomes, Answer], float | None]
 
 def _as_metric_function(formula: Callable[[Floats, Floats], float | None]) -> MetricFunction:
     return lambda rows, answer: formula(rows.label, rows.score)
+
+
+class _RankedMetrics(dict[str, MetricFunction]):
+    """Metric functions by name. Indexing also finds precision and recall at any k."""
+
+    def __missing__(self, name: str) -> MetricFunction:
+        if (top_k := parse_top_k(name)) is None:
+            raise KeyError(name)
+        return lambda rows, answer: _top_k_metric(rows, answer, *top_k)
+
+
+def _top_k_metric(rows: Outcomes, answer: Answer, measure: str, k: int) -> float | None:
+    if answer.kind == "retrieval":  # each query has one relevant item
+        recall = scores.recall(rows.score, k)
+        precision = None if recall is None else recall / k
+    else:
+        precision, recall = scores.precision_and_recall_at(rows.label, rows.score, rows.group, k)
+    return recall if measure == "recall" else precision
 
 
 _REGRESSION_METRICS: dict[str, MetricFunction] = {
@@ -77,27 +102,31 @@ METRIC_FUNCTIONS: Mapping[str, Mapping[str, MetricFunction]] = {
             rows.label, rows.parts, quantile_levels(answer)
         ),
     },
-    "ranking": {
-        "ndcg": lambda rows, answer: scores.ndcg(rows.label, rows.score, rows.group),
-    },
-    "retrieval": {
-        "recall_10": lambda rows, answer: scores.recall(rows.score, 10),
-        "recall_100": lambda rows, answer: scores.recall(rows.score, 100),
-        "mrr": lambda rows, answer: scores.reciprocal_rank(rows.score),
-    },
+    "ranking": _RankedMetrics(
+        ndcg=lambda rows, answer: scores.ndcg(rows.label, rows.score, rows.group),
+    ),
+    "retrieval": _RankedMetrics(
+        recall_10=lambda rows, answer: scores.recall(rows.score, 10),
+        recall_100=lambda rows, answer: scores.recall(rows.score, 100),
+        mrr=lambda rows, answer: scores.reciprocal_rank(rows.score),
+    ),
     "embedding": {},
 }
 """The metric functions by output type, then by name."""
 
 
-def compute_metrics(rows: Outcomes, answer: Answer) -> dict[str, float | None]:
-    """Computes all metrics for these rows, by name. An undefined metric is None.
+def compute_metrics(
+    rows: Outcomes, answer: Answer, top_k_metrics: Iterable[str] = ()
+) -> dict[str, float | None]:
+    """Computes the standard metrics and ``top_k_metrics`` by name. An undefined metric is None.
 
     If any prediction is not finite, all metrics are NaN, even those based only on ranks.
     """
+    functions = METRIC_FUNCTIONS[answer.kind]
+    names = dict.fromkeys([*functions, *top_k_metrics])
     if answer.kind != "retrieval" and not np.isfinite(rows.score).all():
-        return dict.fromkeys(METRIC_FUNCTIONS[answer.kind], float("nan"))
-    return {name: formula(rows, answer) for name, formula in METRIC_FUNCTIONS[answer.kind].items()}
+        return dict.fromkeys(names, float("nan"))
+    return {name: functions[name](rows, answer) for name in names}
 
 
 def compute_per_output_metrics(

@@ -7,7 +7,8 @@ for any metric. Rows that depend on each other stay in one group.
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from statistics import NormalDist
 
 import numpy as np
@@ -35,8 +36,42 @@ class Predictions:
         return METRIC_FUNCTIONS[self.answer.kind][name](outcomes, self.answer)
 
 
+def count_distinct(rows: pa.Table, columns: Sequence[str]) -> int:
+    """Counts the distinct combinations of values in some columns."""
+    return int(rows.group_by([*dict.fromkeys(columns)]).aggregate([]).num_rows)
+
+
+def resampled_entity(model: CanvasModel, rows: pa.Table) -> tuple[str, ...]:
+    """Returns the key of the entities whose rows are resampled together, or () if there is none.
+
+    An entity's labels depend on each other, most of all if their windows overlap.
+    """
+    entity = tuple(model.spine.entity_columns)
+    unit = (model.spine.group,) if model.spine.group else model.split.columns
+    if not entity or not {*entity, *unit} <= {*rows.column_names}:
+        return ()
+    if unit and count_distinct(rows, [*unit, *entity]) > (unit_count := count_distinct(rows, unit)):
+        # A query must stay whole: of a user and an item, only the user can be resampled.
+        entity = tuple(key for key in entity if count_distinct(rows, [*unit, key]) == unit_count)
+        entity = entity or unit
+    return entity if count_distinct(rows, entity) > 1 else ()
+
+
+def entity_ids(model: CanvasModel, rows: pa.Table) -> Ints | None:
+    """Returns a hash of each row's ``resampled_entity``, or None if there is none."""
+    columns = resampled_entity(model, rows)
+    return assign_buckets(rows.select(columns), 2**31 - 1) if columns else None
+
+
+def with_entities(model: CanvasModel, rows: pa.Table, outcomes: Outcomes) -> Outcomes:
+    """Marks the outcomes of ``rows`` with their entities, so that intervals resample those."""
+    return replace(outcomes, entity=entity_ids(model, rows))
+
+
 def jackknife_groups(model: CanvasModel, rows: pa.Table) -> Ints:
-    """Assigns each row to a jackknife group, by query, entity or time span."""
+    """Assigns each row to a jackknife group, by entity, query or time span."""
+    if (entities := entity_ids(model, rows)) is not None:
+        return np.unique(entities, return_inverse=True)[1] % _JACKKNIFE_GROUPS
     columns = (model.spine.group,) if model.spine.group else model.split.columns
     if columns and set(columns) <= set(rows.column_names):
         return np.asarray(
@@ -73,10 +108,10 @@ def significance_margin(
                 differences.append(candidate_score - reference_score)
     if (degrees := len(differences) - 1) < 1:
         return 0.0
-    return _t_quantile(1 - level, degrees) * math.sqrt(degrees * float(np.var(differences)))
+    return t_quantile(1 - level, degrees) * math.sqrt(degrees * float(np.var(differences)))
 
 
-def _t_quantile(probability: float, degrees: int) -> float:
+def t_quantile(probability: float, degrees: int) -> float:
     """Approximates a quantile of Student's t distribution (Abramowitz and Stegun 26.7.5)."""
     z = NormalDist().inv_cdf(probability)
     terms = (

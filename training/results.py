@@ -13,6 +13,17 @@ class ModelAnswer(TypedDict):
     width: NotRequired[int]
 
 
+class ModelRefit(TypedDict):
+    """A refit on all ``rows``. The version's metrics are those of the model in ``metrics_of``.
+
+    ``held_out_until`` is that model's training cutoff in UTC µs, if it is not ``validate_until``.
+    """
+
+    rows: int
+    metrics_of: str
+    held_out_until: NotRequired[int]
+
+
 class ModelInputs(TypedDict, total=False):
     """The keys, request fields and features that a model reads; ``learned_until`` is UTC µs."""
 
@@ -22,6 +33,7 @@ class ModelInputs(TypedDict, total=False):
     label: str
     left_out: list[str]
     learned_until: int
+    refit: ModelRefit
 
 
 class ModelOrigin(TypedDict, total=False):

@@ -15,7 +15,7 @@ from tondo.training.package import Package, Runtime
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.columns import input_names
 from tondo.training.package.towers import prune_plan
-from tondo.training.scores import item_ranks
+from tondo.training.scores import item_rank_ranges
 
 _MAX_PAIRS = 3_000_000_000
 """The maximum number of query-item pairs to score. Above it, rows are sampled evenly."""
@@ -41,7 +41,8 @@ def retrieval_items(dataset: Dataset) -> pa.Table | None:
 def evaluation_runtime(package: Package, items: pa.Table | None) -> Runtime:
     """Returns the runtime that produces the scores for evaluating a package.
 
-    With ``items``, a score is the zero-based rank of the row's item, or NaN if it was not sampled.
+    With ``items``, a row's scores are the best and worst zero-based rank of its item among ties, or
+    NaN if it was not sampled.
     """
     runtime: Any = package.shared_runtime()
     return runtime if items is None else _ItemRankRuntime(runtime, package.prepare_table(items))
@@ -54,9 +55,9 @@ class _ItemRankRuntime(Runtime):
 
     def predict(self, matrix: Matrix) -> Floats:
         step = 1 + len(matrix) * len(self._items) // _MAX_PAIRS
-        scores = np.full(len(matrix), np.nan)
+        scores = np.full((len(matrix), 2), np.nan)
         query, item = self._runtime.vectors(matrix[::step])
-        scores[::step] = item_ranks(query, item, self._items)
+        scores[::step] = item_rank_ranges(query, item, self._items)
         return scores
 
 

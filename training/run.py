@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import partial
@@ -42,6 +43,7 @@ from tondo.training.import_leakage import (
     may_have_seen_test_rows,
     training_cutoff,
 )
+from tondo.training.joined_segments import join_segments, with_segments
 from tondo.training.learnable_rows import overlap_warning
 from tondo.training.learned_rows import SeenRows, training_cutoff_override
 from tondo.training.missing_predictions import (
@@ -50,15 +52,18 @@ from tondo.training.missing_predictions import (
 )
 from tondo.training.output_remarks import quantile_crossing_remarks, unnamed_result_remarks
 from tondo.training.package import Package, Runtime, validate_in_child
-from tondo.training.package.arrays import Floats, Matrix
+from tondo.training.package.arrays import Floats, Ints, Matrix
 from tondo.training.package.child import with_retries
 from tondo.training.package.memory import profile_package
 from tondo.training.plots import plot_evaluation
+from tondo.training.popularity import popularity_metrics, popularity_notes, popularity_remarks
 from tondo.training.progress import Progress, ProgressReporter, ignore_progress
 from tondo.training.promotion import Decision, Hold, Promote, decide
 from tondo.training.provenance import CodeState, library_versions
+from tondo.training.refit import Refit, refit_notes, refit_on_all_rows, refit_problem, refit_record
 from tondo.training.results import ModelInputs
 from tondo.training.retrieval import evaluation_runtime, retrieval_items
+from tondo.training.segments import segment_rows, small_segment_remarks
 from tondo.training.stepping import CacheContext, CompletedStep, RemoteStepRunner, Stepper
 from tondo.training.steps import RunContext
 from tondo.training.target_remarks import label_shift_remarks, weak_target_remarks
@@ -118,6 +123,8 @@ class RunInputs:
     """The label definition to store with the version."""
     label_change: str = ""
     """A description of any label change. If set, the champion comparison is skipped."""
+    segment_plan: ServicePlan | None = None
+    """The features that segments read from outside the model's service."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -148,6 +155,10 @@ class RunResult:
     """The error message if the plotting library is not installed."""
     steps: tuple[CompletedStep, ...]
     remarks: tuple[str, ...]
+    popularity: Mapping[str, float | None] = field(default_factory=dict)
+    """The test metrics of ranking by popularity, if the model has this baseline."""
+    notes: tuple[str, ...] = ()
+    """Facts that help to read the metrics. Unlike remarks, they are not warnings."""
 
 
 def run_model(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunResult:
@@ -160,12 +171,22 @@ def run_model(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunResu
         name: frame_for_service(name, inputs.frames, inputs.plans) for name in model.baselines
     }
     stepper = Stepper(context, inputs.caching, ports.elsewhere)
+    stepper.run_until("prepare")
+    dataset: Dataset = stepper.outputs["prepare"].value
+    segment_rows(model, dataset.plan, dataset.test.table[:1])  # reports a mistake before training
+    segments = join_segments(model, dataset, inputs.segment_plan, inputs.join)
     stepper.run_until("assemble")
     package: Package = stepper.outputs["assemble"].value
-    validate = partial(validate_in_child, package.path, package.digest)
-    validation = stepper.run_cached("validate", [package.digest], lambda: with_retries(validate))
-    with package.share_runtime(with_retries(package.open_runtime)):
-        return _evaluate_and_register(stepper, frames, inputs, ports, validation.resident_bytes)
+    refit = refit_on_all_rows(stepper) if model.refits_all else None
+    served = refit.package if refit else package  # validating a refit covers both models
+    validate = partial(validate_in_child, served.path, served.digest)
+    validation = stepper.run_cached("validate", [served.digest], lambda: with_retries(validate))
+    with ExitStack() as stack:
+        for each in dict.fromkeys([package, served]):
+            stack.enter_context(each.share_runtime(with_retries(each.open_runtime)))
+        return _evaluate_and_register(
+            stepper, frames, inputs, ports, validation.resident_bytes, refit, segments
+        )
 
 
 def _evaluate_and_register(
@@ -174,6 +195,8 @@ def _evaluate_and_register(
     inputs: RunInputs,
     ports: RunPorts,
     resident_bytes: int,
+    refit: Refit | None,
+    joined_segments: Mapping[str, Ints],
 ) -> RunResult:
     """Evaluates and registers a validated package. ``frames`` are for the baselines."""
     context, model = stepper.context, stepper.context.model
@@ -202,26 +225,46 @@ def _evaluate_and_register(
         [stepper.outputs[name].digest for name in ("prepare", "assemble")],
         partial(measured, model, dataset, package),
     )
-    page_data_path = write_numbers(
-        inputs.folder / "evaluation.json",
-        build_page_data(
-            model,
-            package,
-            measurements,
-            evaluation,
-            baselines,
-            None if comparison.note else comparison.champion,  # the page is about all test rows
-            fitted_model,
-            decision,
-        ),
+    if joined_segments:
+        evaluation, measurements = with_segments(
+            model, dataset, package, joined_segments, evaluation, measurements
+        )
+    popularity = popularity_metrics(model, dataset)
+    measurements["remarks"] += [
+        *popularity_remarks(model, evaluation.value(model.metric), popularity),
+        *small_segment_remarks(model, measurements["segments"]),
+    ]
+    notes = _notes(model, inputs, dataset, refit, comparison)
+    if refit:
+        if isinstance(decision, Promote) and (
+            problem := refit_problem(model, dataset, package, refit.package)
+        ):
+            decision = Hold(problem)
+        package = refit.package
+        fitted_model = replace(fitted_model, seconds=fitted_model.seconds + refit.fitted.seconds)
+    page_data = build_page_data(
+        model,
+        package,
+        measurements,
+        evaluation,
+        baselines,
+        None if comparison.note else comparison.champion,  # the page is about all test rows
+        fitted_model,
+        decision,
     )
+    page_data["popularity"] = popularity
+    page_data["notes"] = [*notes, *context.frame.record.get("notes", ())]
+    page_data_path = write_numbers(inputs.folder / "evaluation.json", page_data)
     context.report(Progress("register"))
     ports.commit()
     draft = _build_draft(context, inputs, dataset, package, resident_bytes)
+    if refit:
+        draft = replace(draft, inputs=draft.inputs | refit_record(model, dataset, refit))
     baseline_metrics = [
         Metric(f"{model.metric}_of_{name}", baseline.value(model.metric))
         for name, baseline in baselines.items()
     ]
+    baseline_metrics += [Metric(f"{name}_by_popularity", v) for name, v in popularity.items()]
     digest, evaluation_digest = (
         ports.artifacts.put(path) for path in (package.path, page_data_path)
     )
@@ -249,9 +292,25 @@ def _evaluate_and_register(
         no_plot=no_plot_reason,
         steps=tuple(stepper.done),
         remarks=(*measurements["remarks"], *stepper.remarks),
+        popularity=popularity,
+        notes=tuple(notes),
     )
     _write_report(result)
     return result
+
+
+def _notes(
+    model: CanvasModel,
+    inputs: RunInputs,
+    dataset: Dataset,
+    refit: Refit | None,
+    comparison: Comparison,
+) -> list[str]:
+    """Says which models and baselines the metrics describe."""
+    notes = refit_notes(model, dataset, refit) if refit else []
+    if inputs.champion and inputs.champion.is_refit and not comparison.problem:
+        notes.append("The champion was refitted on all rows, so its held-out model was compared.")
+    return [*notes, *popularity_notes(model, dataset)]
 
 
 def _apply_gates(
@@ -271,7 +330,7 @@ def _apply_gates(
     def score_validation() -> Floats | None:
         return (
             fitted_model.before_refit
-            if model.refit
+            if model.refit is True
             else runtime.predict(package_dataset.validate.matrix)
         )
 
@@ -375,8 +434,8 @@ def _custom_train_remarks(model: CanvasModel, inputs: RunInputs) -> list[str]:
         return []
     return [
         f"{name} has no effect unless the model's train step calls steps.train."
-        for name in ("half_life", "refit")
-        if getattr(model, name)
+        for name, is_set in (("half_life", model.half_life), ("refit", model.refit is True))
+        if is_set
     ]
 
 
@@ -485,6 +544,8 @@ def _write_report(result: RunResult) -> None:
         "decision": {"action": type(result.decision).__name__, "why": result.decision.why},
         "evaluation": result.evaluation.data(),
         "baselines": {name: baseline.data() for name, baseline in result.baselines.items()},
+        "popularity": result.popularity,
+        "notes": result.notes,
         "champion": result.champion,
         "not_compared": result.not_compared,
         "training": {

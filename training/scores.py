@@ -156,14 +156,38 @@ def ndcg(label: Floats, score: Floats, group: Ints | None) -> float | None:
     return float(np.mean(actual_dcg[has_gain] / ideal_dcg[has_gain])) if has_gain.any() else None
 
 
+def precision_and_recall_at(
+    label: Floats, score: Floats, group: Ints | None, k: int
+) -> tuple[float, float] | tuple[None, None]:
+    """Returns the mean precision and recall of each group's top ``k`` rows.
+
+    A row is relevant if its label is above 0, and groups without one are skipped. Precision divides
+    by the size of a group that is shorter than ``k``. Ties get the mean over all their orders.
+    """
+    groups = np.zeros(len(label), dtype=np.int64) if group is None else group
+    index, rank, relevance = _rank_in_groups(groups, -score, (label > 0).astype(np.float64))
+    hits, relevant = np.bincount(index, relevance * (rank < k)), np.bincount(index, relevance)
+    if not (is_used := relevant > 0).any():
+        return None, None
+    if np.isnan(score).any():
+        return float("nan"), float("nan")
+    precision = hits / np.minimum(np.bincount(index), k)
+    return float(precision[is_used].mean()), float(np.mean(hits[is_used] / relevant[is_used]))
+
+
 def item_ranks(query: Floats, item: Floats, items: Floats) -> Floats:
     """Returns the zero-based rank of each query's ``item`` among all ``items``, by dot product.
 
     Ties receive their average rank. An item with a non-finite score is ranked last.
     """
+    return np.asarray(item_rank_ranges(query, item, items).mean(axis=1))
+
+
+def item_rank_ranges(query: Floats, item: Floats, items: Floats) -> Floats:
+    """Returns the best and worst rank of each query's item among its ties, with shape (rows, 2)."""
     query, items = query.astype(np.float64), items.astype(np.float64)
     target_scores = (query * item).sum(axis=1)
-    ranks = np.empty(len(query))
+    ranks = np.empty((len(query), 2))
     for start in range(0, len(query), _BATCH_SIZE):
         batch = slice(start, start + _BATCH_SIZE)
         item_scores = query[batch] @ items.T
@@ -171,8 +195,27 @@ def item_ranks(query: Floats, item: Floats, items: Floats) -> Floats:
         tie_count = (item_scores >= target_scores[batch, None] - _TIE_TOLERANCE).sum(
             axis=1
         ) - higher_count
-        ranks[batch] = higher_count + np.maximum(tie_count - 1, 0) / 2
-    return np.where(np.isfinite(target_scores), ranks, len(items))
+        ranks[batch, 0] = higher_count
+        ranks[batch, 1] = higher_count + np.maximum(tie_count - 1, 0)
+    return np.where(np.isfinite(target_scores)[:, None], ranks, len(items))
+
+
+def popularity_ranks(
+    train_items: Floats,
+    items: Floats,
+    weights: Floats | None = None,
+    other_items: Floats | None = None,
+) -> Floats:
+    """Returns the best and worst rank of each of ``items`` by its count in ``train_items``.
+
+    ``other_items`` are ranked too, but not counted.
+    """
+    parts = [train_items, items, *([] if other_items is None else [other_items])]
+    catalog = np.unique(np.concatenate(parts))
+    keys = -np.bincount(np.searchsorted(catalog, train_items), weights, len(catalog))
+    order, item_keys = np.sort(keys), keys[np.searchsorted(catalog, items)]
+    bounds = np.searchsorted(order, item_keys), np.searchsorted(order, item_keys, "right") - 1
+    return np.column_stack(bounds).astype(np.float64)
 
 
 def in_batch_item_ranks(query: Floats, item: Floats, item_ids: Floats) -> Floats:
@@ -182,13 +225,20 @@ def in_batch_item_ranks(query: Floats, item: Floats, item_ids: Floats) -> Floats
 
 
 def recall(ranks: Floats, k: int) -> float | None:
-    """Returns the fraction of measured rows whose item is ranked in the top ``k``."""
-    valid_ranks = ranks[~np.isnan(ranks)]
-    return float(np.mean(valid_ranks < k)) if len(valid_ranks) else None
+    """Returns the fraction of measured rows whose item is ranked in the top ``k``.
+
+    An item with a range of ranks counts with the part of the range that is in the top ``k``.
+    """
+    if ranks.ndim == 1:
+        hits = np.where(np.isnan(ranks), np.nan, ranks < k)
+    else:
+        hits = np.clip((k - ranks[:, 0]) / (ranks[:, 1] - ranks[:, 0] + 1), 0, 1)
+    return None if np.isnan(hits).all() else float(np.nanmean(hits))
 
 
 def reciprocal_rank(ranks: Floats) -> float | None:
-    """Returns the mean reciprocal rank (MRR) of the measured rows."""
+    """Returns the mean reciprocal rank (MRR) of the measured rows; ties get their average rank."""
+    ranks = ranks if ranks.ndim == 1 else ranks.mean(axis=1)
     valid_ranks = ranks[~np.isnan(ranks)]
     return float(np.mean(1 / (valid_ranks + 1))) if len(valid_ranks) else None
 
@@ -230,10 +280,16 @@ def expected_auc(score: Floats) -> float | None:
 
 def _discounted_gains(group: Ints, key: Floats, gain: Floats) -> Floats:
     """Returns each group's discounted cumulative gain, with rows sorted by ``key``."""
+    index, rank, mean_gain = _rank_in_groups(group, key, gain)
+    return np.asarray(np.bincount(index, mean_gain / np.log2(rank + 2.0)), dtype=np.float64)
+
+
+def _rank_in_groups(group: Ints, key: Floats, gain: Floats) -> tuple[Ints, Ints, Floats]:
+    """Sorts rows by ``key``, and returns their group index, rank, and gain averaged over ties."""
     order = np.lexsort((key, group))
     _, group_starts, index = np.unique(group[order], return_index=True, return_inverse=True)
     rank = np.arange(len(order)) - group_starts[index]
     starts_tie = (rank == 0) | (key[order] != np.roll(key[order], 1))
     tie_ids = np.cumsum(starts_tie) - 1
     mean_gain = (np.bincount(tie_ids, gain[order]) / np.bincount(tie_ids))[tie_ids]
-    return np.asarray(np.bincount(index, mean_gain / np.log2(rank + 2.0)), dtype=np.float64)
+    return index, rank, mean_gain

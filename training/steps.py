@@ -37,6 +37,7 @@ from tondo.training.package.package import compiler_for
 from tondo.training.package.runtimes import FILES, open_runtime
 from tondo.training.progress import Progress, ProgressReporter
 from tondo.training.retrieval import evaluation_runtime, item_column_indexes, retrieval_items
+from tondo.training.segments import segment_rows
 from tondo.training.spilling import release_freed_memory
 from tondo.training.spine import invalid_label_error
 from tondo.training.trainers.named_outputs import select_output_columns
@@ -67,14 +68,14 @@ def prepare(context: RunContext) -> Dataset:
 def train(context: RunContext, dataset: Dataset) -> FittedModel:
     """Trains on the training split, with early stopping on the validation split.
 
-    With ``refit``, it then trains on both splits for the best number of rounds.
+    With ``refit=True``, it then trains on both splits for the best number of rounds.
     Raises BadInput if the objective is binary, but a label is neither 0 nor 1.
     """
     model, labels = context.model, [split.label for split in dataset.splits().values()]
     if model.answer_kind == "probability" and not all(np.isin(x, (0, 1)).all() for x in labels):
         raise invalid_label_error(model, np.unique(np.concatenate(labels)).tolist())
     fitted_model = fit(context, dataset)
-    return _refit(context, dataset, fitted_model) if model.refit else fitted_model
+    return _refit(context, dataset, fitted_model) if model.refit is True else fitted_model
 
 
 def _refit(context: RunContext, dataset: Dataset, initial_fit: FittedModel) -> FittedModel:
@@ -165,7 +166,7 @@ def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Pack
 def evaluate(context: RunContext, dataset: Dataset, package: Package) -> Evaluation:
     """Evaluates every split and segment with the runtime that will serve the model.
 
-    A refitted model has no validation metrics, because it was trained on those rows.
+    With ``refit=True`` there are no validation metrics, because the model learned those rows.
     """
     model = context.model
     package_dataset = dataset.for_package(package)
@@ -173,9 +174,10 @@ def evaluate(context: RunContext, dataset: Dataset, package: Package) -> Evaluat
         model.service,
         package_dataset,
         evaluation_runtime(package, retrieval_items(dataset)),
-        model.segments,
+        segment_rows(model, dataset.plan, dataset.test.table),
+        model.top_k_metrics,
     )
-    if not model.refit:
+    if model.refit is not True:
         return evaluation
     metrics = tuple(metric for metric in evaluation.metrics if metric.split != "validate")
     return replace(evaluation, metrics=metrics)

@@ -322,7 +322,9 @@ def _plan_quantities(plan: ServicePlan) -> dict[str, Quantity]:
     return quantities
 
 
-def convert_output_units(plan: ServicePlan, expr: Expr) -> Expr:
+def convert_output_units(
+    plan: ServicePlan, expr: Expr, other_columns: Mapping[str, DType] | None = None
+) -> Expr:
     """Converts the durations in an expression to the units of the output columns it reads.
 
     Raises DefinitionError if a unit is unclear.
@@ -334,7 +336,7 @@ def convert_output_units(plan: ServicePlan, expr: Expr) -> Expr:
     column_quantities = {
         each.column: quantities[each.ref] for each in plan.outputs if each.ref in quantities
     }
-    return Units(dtypes, measured=column_quantities).convert(expr)
+    return Units({**(other_columns or {}), **dtypes}, measured=column_quantities).convert(expr)
 
 
 def _collect_quantities(views: Iterable[ViewPlan]) -> dict[str, Quantity]:

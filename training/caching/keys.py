@@ -36,6 +36,7 @@ _TRAINING_FIELDS = (
     "resources",
     "half_life",
     "refit",
+    "top_k",
 )
 _PREPARE_PARAMETERS = ("objective", "pretrained", "max_tokens")
 """Parameters that affect how a model's labels or columns are built."""
@@ -96,11 +97,12 @@ def serialize_definition(model: CanvasModel) -> dict[str, Any]:
     data = {name: writer.data(getattr(model, name)) for name in names}
     if model.gates.significance is None:  # keeps the digests that earlier releases recorded
         del data["gates"]["fields"]["significance"]
-    if not model.map_keys:  # likewise
-        del data["map_keys"]
     if not model.spine.has_delay:  # likewise
         spine = {k: v for k, v in data["spine"]["fields"].items() if k not in TIMING_OPTIONS}
         data["spine"] = {"is": "tondo.training.canvas:Spine", "fields": spine}
+    for name in ("map_keys", "top_k", "item"):  # likewise
+        if not getattr(model, name):
+            del data[name]
     pretrained_model = str(model.parameters.get("pretrained", ""))
     if pretrained_model and (folder := Path(pretrained_model).expanduser()).is_dir():
         data["pretrained"] = tree_digest(folder)
@@ -118,6 +120,7 @@ def frame_digest(frame: TrainingFrame) -> str:
     """Returns a digest of a training frame's rows and plan."""
     digest = frame.record.get("digest")
     files = [digest] if digest else [file_digest(path) for path in frame.paths]
+    files += ["refit"] if frame.is_refit else []
     return hashlib.sha256(to_canonical_json([files, to_data(frame.plan)])).hexdigest()
 
 

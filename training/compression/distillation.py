@@ -63,6 +63,8 @@ def _distill(
 ) -> FittedModel:
     from tondo.training.trainers.xgboost import LocalTrainer
 
+    if not context.frame.is_refit:  # a refitted teacher would pass on the test labels
+        teacher = teacher.held_out()
     train_split, validation_split = (
         replace(split, label=_teacher_scores(teacher, split.table), group=None)
         for split in (dataset.train, dataset.validate)
@@ -71,7 +73,9 @@ def _distill(
         train_split = _add_served_rows(train_split, dataset, teacher, served_rows)
     # Ranking scores are distilled as a plain regression.
     kind = "probability" if dataset.answer.kind == "probability" else "value"
-    model = replace(context.model, answer=kind, metric="", parameters=_STUDENT_PARAMETERS)
+    model = replace(
+        context.model, answer=kind, metric="", top_k=(), item="", parameters=_STUDENT_PARAMETERS
+    )
     student_dataset = replace(
         dataset, train=train_split, validate=validation_split, answer=Answer(kind)
     )

@@ -11,7 +11,7 @@ from tondo.features.errors import BadInput
 from tondo.training import steps
 from tondo.training.canvas import CanvasModel
 from tondo.training.compression.distillation import build_student, distillation_blocker
-from tondo.training.dataset import Split
+from tondo.training.dataset import Dataset, Split
 from tondo.training.evaluation import outcomes
 from tondo.training.evaluation_page.importance import permutation_importances
 from tondo.training.gpus import without_train_resources
@@ -64,6 +64,7 @@ def build_variants(
     """
     model, skip_reasons = context.model, dict[str, str]()
     dataset = (model.prepare or steps.prepare)(context)
+    teacher, package = package, package.held_out()  # a refit has learned the test rows
     models = {ORIGINAL: (model, package)}
     if pruned_model := _prune(context, package, dataset.validate, max_loss * _PRUNING_BUDGET):
         models[PRUNED] = pruned_model
@@ -73,7 +74,7 @@ def build_variants(
         skip_reasons[STUDENT] = reason
     else:
         student_model = build_student(
-            pruned_model[0] if pruned_model else model, version, package, served_rows
+            pruned_model[0] if pruned_model else model, version, teacher, served_rows
         )
         models[STUDENT] = _build_variant(context, student_model, STUDENT)
     if package.manifest.framework == "torch":
@@ -181,6 +182,9 @@ def _build_int8(context: RunContext, model: CanvasModel, package: Package) -> Bu
         FittedModel(content, 0, {}, 0.0, manifest.framework, manifest.framework_version)
     )
     parameters = {**model.parameters, "int8": True}
+    if model.refits_all:  # the refit needs the best epoch, which only training can tell
+        int8_model = replace(model, parameters=parameters, train=context.model.train)
+        return _build_variant(context, int8_model, INT8)
     int8_model = replace(
         without_train_resources(model),
         parameters=parameters,
@@ -197,9 +201,13 @@ def _build_variant(context: RunContext, model: CanvasModel, name: str) -> BuiltM
     dataset = (model.prepare or steps.prepare)(variant_context)
     fitted_model = (model.train or steps.train)(variant_context, dataset)
     package = (model.assemble or steps.assemble)(variant_context, dataset, fitted_model)
-    return replace(
-        without_train_resources(model), train=lambda context, dataset: fitted_model
-    ), package
+
+    def train(context: RunContext, dataset: Dataset) -> FittedModel:
+        if context.frame.is_refit:
+            return (model.train or steps.train)(context, dataset)
+        return fitted_model
+
+    return replace(without_train_resources(model), train=train), package
 
 
 def _primary_metric(package: Package, split: Split) -> float:

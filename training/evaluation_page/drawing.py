@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from tondo.training.evaluation_page.charts import Axis, Chart, Series, VerticalMarker, fit_axis
 from tondo.training.evaluation_page.results import PageNumbers, TargetErrors
+from tondo.training.metric_names import parse_top_k
 
 _MAX_CURVES = 2
 _METRIC_DESCRIPTIONS = {
@@ -22,8 +23,6 @@ _METRIC_DESCRIPTIONS = {
     "f1": ("F1", "precision and recall combined, averaged over the classes; 1 is perfect"),
     "pinball": ("Pinball loss", "how far the actual values are from the quantiles; lower is "
                 "better"),
-    "recall_10": ("Recall at 10", "how often the chosen item is in the model's top 10"),
-    "recall_100": ("Recall at 100", "how often the chosen item is in the model's top 100"),
     "mrr": ("Mean reciprocal rank", "the average of 1 / rank of the chosen item; 1 is perfect"),
     "ndcg": ("NDCG", "how close the ranking is to the best order; 1 is perfect"),
 }  # fmt: skip
@@ -161,4 +160,9 @@ def _rank_chart(ranks: list[list[float]]) -> Chart:
 
 def describe_metric(metric: str) -> tuple[str, str]:
     """Returns a metric's title and description. Custom metrics have no description."""
+    match parse_top_k(metric):
+        case "precision", k:
+            return f"Precision at {k}", f"the fraction of the top {k} items that are relevant"
+        case "recall", k:
+            return f"Recall at {k}", f"the fraction of the relevant items that are in the top {k}"
     return _METRIC_DESCRIPTIONS.get(metric, (metric, ""))

@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 
 from tondo.training.evaluation_page.results import FeatureImportance
+from tondo.training.metric_names import parse_top_k
 from tondo.training.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
 from tondo.training.package import Package, Runtime
 from tondo.training.package.answer import Answer
@@ -58,7 +59,9 @@ def permutation_importances(
     columns: Sequence[slice],
 ) -> Sequence[float | None]:
     """Returns each column's permutation importance, or None if it cannot be measured."""
-    compute_metric, rng = METRIC_FUNCTIONS[answer.kind].get(metric), np.random.default_rng(0)
+    functions = METRIC_FUNCTIONS[answer.kind]
+    compute_metric = functions[metric] if parse_top_k(metric) else functions.get(metric)
+    rng = np.random.default_rng(0)
     count = _sample_size(runtime, matrix, len(columns))
     empty_result = [None] * len(columns)
     if compute_metric is None or not count:

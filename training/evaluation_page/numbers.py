@@ -10,18 +10,20 @@ import pyarrow.compute as pc
 from tondo.features.errors import BadInput
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split
-from tondo.training.evaluation import Evaluation, outcomes, segment_rows
+from tondo.training.evaluation import Evaluation, outcomes
 from tondo.training.evaluation_page.answers import output_sections
 from tondo.training.evaluation_page.importance import feature_importances
 from tondo.training.evaluation_page.remarks import evaluation_warnings
 from tondo.training.evaluation_page.results import PageMeasurements, PageNumbers, SegmentSize
 from tondo.training.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
-from tondo.training.package import Package
+from tondo.training.package import Package, Runtime
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Ints
 from tondo.training.package.contributions import raw_output_unit
+from tondo.training.paired import entity_ids, resampled_entity, t_quantile, with_entities
 from tondo.training.promotion import Decision, Promote
 from tondo.training.retrieval import evaluation_runtime, retrieval_items
+from tondo.training.segments import segment_rows
 from tondo.training.trainers.port import FittedModel
 
 FORMAT_VERSION = 1
@@ -29,6 +31,7 @@ _SAMPLE_ROWS = 2_000
 _BOOTSTRAP_SAMPLES = 100
 _MAX_ROWS, _MIN_ROWS, _MAX_CELLS = 5_000, 500, 50_000
 """Size limits for each bootstrap sample. The interval is then scaled to the full row count."""
+_MIN_ENTITIES = 200
 _Z_95 = 1.96
 
 
@@ -37,18 +40,19 @@ def measured(model: CanvasModel, dataset: Dataset, package: Package) -> PageMeas
     runtime, answer = evaluation_runtime(package, retrieval_items(dataset)), dataset.answer
     splits = dataset.for_package(package).splits()
     test_outcomes = outcomes(dataset.test, runtime.predict(splits["test"].matrix))
-    samples = {k: _sample_split(splits[k]) for k in ("train", "validate")}
-    sample_outcomes = {
-        k: outcomes(sample, runtime.predict(sample.matrix)) for k, sample in samples.items()
-    }
+    test_outcomes = with_entities(model, dataset.test.table, test_outcomes)
+    sample_outcomes = {k: _score_sample(model, splits[k], runtime) for k in ("train", "validate")}
+    metrics = [*METRIC_FUNCTIONS[answer.kind], *model.top_k_metrics]
+    segments = segment_rows(model, dataset.plan, dataset.test.table)
     return {
         "rows": {k: len(split.label) for k, split in splits.items()},
-        "periods": {k: _date_range(split, model.spine.time) for k, split in splits.items()},
+        "periods": {k: date_range(split, model.spine.time) for k, split in splits.items()},
         "margins": {
-            k: bootstrap_margins(rows, answer, of=len(splits[k].label))
+            k: bootstrap_margins(rows, answer, metrics, of=len(splits[k].label))
             for k, rows in (sample_outcomes | {"test": test_outcomes}).items()
         },
-        "segments": _measure_segments(model, dataset, test_outcomes),
+        "resampled": list(resampled_entity(model, dataset.test.table)),
+        "segments": measure_segments(test_outcomes, answer, segments, model.metric),
         "features": feature_importances(
             package, runtime, splits["test"].matrix, test_outcomes, model.metric
         ),
@@ -74,7 +78,7 @@ def build_page_data(
         **measurements,
         "answer": package.manifest.answer.data(),
         "metric": model.metric,
-        "rising": sorted(HIGHER_IS_BETTER),
+        "rising": sorted({*HIGHER_IS_BETTER, *model.top_k_metrics}),
         "promote": isinstance(decision, Promote),
         "why": decision.why,
         "metrics": [(m.name, m.split, m.segment, m.value) for m in evaluation.metrics],
@@ -85,15 +89,19 @@ def build_page_data(
     }
 
 
-def _sample_split(split: Split) -> Split:
-    """Samples enough rows to estimate a margin of error. Ranking splits are used in full."""
-    step = len(split.label) // _SAMPLE_ROWS
-    if step < 2 or split.group is not None:
-        return split
-    return Split(split.table, split.matrix[::step], split.label[::step])
+def _score_sample(model: CanvasModel, split: Split, runtime: Runtime) -> Outcomes:
+    """Scores enough rows to estimate a margin of error. Ranking splits are used in full."""
+    step = 1 if split.group is not None else max(1, len(split.label) // _SAMPLE_ROWS)
+    if (entities := entity_ids(model, split.table)) is None:
+        return Outcomes(split.label[::step], runtime.predict(split.matrix[::step]), split.group)
+    keys = np.unique(entities)
+    step = min(step, len(keys) // _MIN_ROWS)
+    rows = np.isin(entities, keys[::step]) if step > 1 else slice(None)
+    scores = runtime.predict(split.matrix[rows])
+    return Outcomes(split.label[rows], scores, split.group, entities[rows])
 
 
-def _date_range(split: Split, time_column: str) -> list[str | None]:
+def date_range(split: Split, time_column: str) -> list[str | None]:
     """Returns a split's first and last dates."""
     if time_column not in split.table.column_names:
         return [None, None]
@@ -104,17 +112,17 @@ def _date_range(split: Split, time_column: str) -> list[str | None]:
     ]
 
 
-def _measure_segments(
-    model: CanvasModel, dataset: Dataset, test_outcomes: Outcomes
+def measure_segments(
+    rows: Outcomes, answer: Answer, segments: Mapping[str, Ints], metric: str
 ) -> dict[str, SegmentSize]:
-    """Returns each segment's row count, and the margin of error of its primary metric."""
-    segments: dict[str, SegmentSize] = {}
-    for column in model.segments:
-        for value, rows in segment_rows(dataset.test.table, column):
-            segment = test_outcomes.take(np.asarray(rows))
-            margin = bootstrap_margins(segment, dataset.answer, [model.metric]).get(model.metric)
-            segments[f"{column}={value}"] = {"rows": len(rows), "margin": margin}
-    return segments
+    """Returns each segment's row count, and the margin of error of one metric."""
+    return {
+        name: {
+            "rows": len(indexes),
+            "margin": bootstrap_margins(rows.take(indexes), answer, [metric]).get(metric),
+        }
+        for name, indexes in segments.items()
+    }
 
 
 def bootstrap_margins(
@@ -122,21 +130,22 @@ def bootstrap_margins(
 ) -> dict[str, float | None]:
     """Returns each metric's 95% margin of error, by bootstrapping with a fixed seed.
 
-    Ranking groups are resampled as a unit. If ``rows`` is a sample, ``of`` is the total row count.
-    The margin is None for a metric that is undefined on these rows.
+    Entities and ranking groups are resampled as units. If ``rows`` is a sample, ``of`` is the total
+    row count. The margin is None if the metric is undefined, or if all rows have the same entity.
     """
     resample, fraction = _row_sampler(rows, np.random.default_rng(0))
     fraction *= len(rows.label) / (of or len(rows.label))
-    metric_functions = {
-        k: v for k, v in METRIC_FUNCTIONS[answer.kind].items() if not metrics or k in metrics
-    }
+    functions, factor = METRIC_FUNCTIONS[answer.kind], _margin_factor(rows)
+    metric_functions = {name: functions[name] for name in metrics or functions}
+    if factor is None:
+        return dict.fromkeys(metric_functions)
     samples = [resample() for _ in range(_BOOTSTRAP_SAMPLES)] if metric_functions else []
     widths: dict[str, float | None] = {}
     for name, compute_metric in metric_functions.items():
         values = [compute_metric(sample, answer) for sample in samples]
         estimates = [value for value in values if value is not None]
         is_finite = bool(estimates) and np.isfinite(estimates).all()
-        widths[name] = float(np.std(estimates) * np.sqrt(fraction) * _Z_95) if is_finite else None
+        widths[name] = float(np.std(estimates) * np.sqrt(fraction) * factor) if is_finite else None
     return widths
 
 
@@ -159,13 +168,24 @@ def paired_difference(a: Outcomes, b: Outcomes, answer: Answer, metric: str) -> 
         if value_a is not None and value_b is not None
     ]
     full_scores = compute_metric(a, answer), compute_metric(b, answer)
-    if full_scores[0] is None or full_scores[1] is None or not deltas:
+    factor = _margin_factor(a)
+    if full_scores[0] is None or full_scores[1] is None or not deltas or factor is None:
         raise BadInput(f"{metric} cannot be measured on these rows", "Use different rows.")
-    return full_scores[1] - full_scores[0], float(np.std(deltas) * np.sqrt(fraction) * _Z_95)
+    return full_scores[1] - full_scores[0], float(np.std(deltas) * np.sqrt(fraction) * factor)
+
+
+def _margin_factor(rows: Outcomes) -> float | None:
+    """Returns the 95% margin in bootstrap standard errors, which is wider for few entities."""
+    if rows.entity is None:
+        return _Z_95
+    count = len(np.unique(rows.entity))
+    return t_quantile(0.975, count - 1) * (count / (count - 1)) ** 0.5 if count > 1 else None
 
 
 def _row_sampler(rows: Outcomes, rng: np.random.Generator) -> tuple[Callable[[], Outcomes], float]:
     """Returns a function that samples rows with replacement, and the fraction it samples."""
+    if rows.entity is not None:
+        return _entity_sampler(rows, rows.entity, rng)
     if rows.group is not None:
         return _group_sampler(rows, rows.group, rng)
     count = len(rows.label)
@@ -187,3 +207,23 @@ def _group_sampler(
         return Outcomes(rows.label[index], rows.score[index], group_ids)
 
     return draw, size / len(members)
+
+
+def _entity_sampler(
+    rows: Outcomes, entity: Ints, rng: np.random.Generator
+) -> tuple[Callable[[], Outcomes], float]:
+    order = np.argsort(entity, kind="stable")
+    _, starts, sizes = np.unique(entity[order], return_index=True, return_counts=True)
+    size = min(len(sizes), max(_MIN_ENTITIES, _MAX_ROWS * len(sizes) // len(entity)))
+
+    def draw() -> Outcomes:
+        entities = rng.integers(0, len(sizes), size)
+        lengths = sizes[entities]
+        draws = np.repeat(np.arange(size), lengths)
+        offsets = starts[entities] - (np.cumsum(lengths) - lengths)
+        sample = rows.take(order[np.arange(len(draws)) + offsets[draws]])
+        # The queries of an entity that is drawn twice must not merge.
+        group = None if sample.group is None else sample.group * size + draws
+        return Outcomes(sample.label, sample.score, group)
+
+    return draw, size / len(sizes)

@@ -3,7 +3,7 @@
 The page must also be able to render data written by earlier releases.
 """
 
-from typing import Any, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 from tondo.training.results import ModelAnswer
 
@@ -81,6 +81,7 @@ class PageMeasurements(AnswerSections):
     margins: dict[str, dict[str, float | None]]
     segments: dict[str, SegmentSize]
     features: list[FeatureImportance]
+    resampled: NotRequired[list[str]]  # the key of the entities that intervals resample
     unit: str
     remarks: list[str]
 
@@ -99,3 +100,5 @@ class PageNumbers(PageMeasurements):
     baselines: dict[str, dict[str, float | None]]
     curve: dict[str, list[float | None]]
     best_round: int
+    popularity: NotRequired[dict[str, float | None]]
+    notes: NotRequired[list[str]]

@@ -128,7 +128,7 @@ def token_columns(
     string_outputs = {name: Col(name) for name, dtype in schema.items() if dtype == STRING_DTYPE}
     input_columns = []
     for name, declared_expr in (string_outputs if columns is None else columns).items():
-        expr = convert_output_units(plan, _resolve_refs(declared_expr))
+        expr = convert_output_units(plan, resolve_refs(declared_expr))
         if _validate_column(name, expr, schema, plan.name) != STRING_DTYPE:
             raise DefinitionError(
                 f"column {name!r} is not a string, but text models only accept strings",
@@ -265,12 +265,12 @@ def matrix_from_columns(columns: Sequence[MatrixColumn], values: Sequence[pa.Arr
     return np.hstack([_encode_column(*pair) for pair in zip(columns, values, strict=True)])
 
 
-def _resolve_refs(expr: Expr) -> Expr:
+def resolve_refs(expr: Expr) -> Expr:
     """Replaces each ``ref("view:feature")`` with its output column."""
     if isinstance(expr, Ref):
         return Col(expr.name.replace(":", "__"))
     if isinstance(expr, Call):
-        return Call(expr.op, tuple(_resolve_refs(arg) for arg in expr.args), expr.params)
+        return Call(expr.op, tuple(resolve_refs(arg) for arg in expr.args), expr.params)
     return expr
 
 
@@ -284,7 +284,7 @@ def _build_columns(
 ) -> tuple[MatrixColumn, ...]:
     schema, input_columns = output_types(plan), []
     for name, declared_expr in columns.items():
-        expr = convert_output_units(plan, _resolve_refs(declared_expr))
+        expr = convert_output_units(plan, resolve_refs(declared_expr))
         dtype = _validate_column(name, expr, schema, plan.name)
         if dtype in MAP_DTYPES:
             if column := _map_column(plan, name, expr, train_rows, map_keys or DEFAULT_MAP_KEYS):

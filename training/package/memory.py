@@ -11,7 +11,7 @@ import psutil
 
 from tondo.training.package.columns import PrepareRows
 from tondo.training.package.digest import list_files
-from tondo.training.package.package import Package, load_package
+from tondo.training.package.package import HELD_OUT_FOLDER, Package, load_package
 from tondo.training.package.runtimes import Runtime
 from tondo.training.package.samples import to_serving_rows
 
@@ -67,7 +67,8 @@ def profile_package(package: Package) -> dict[str, float]:
                 break
         return statistics.median(durations) / 1e3
 
-    size = sum(file.stat().st_size for file in list_files(package.path))
+    held_out = package.path / HELD_OUT_FOLDER  # which serving never loads
+    size = sum(f.stat().st_size for f in list_files(package.path) if held_out not in f.parents)
     return {
         "row_us": median_us([[row] for row in rows]),
         "batch_row_us": median_us([rows] * _PROFILE_BATCHES),

@@ -11,6 +11,7 @@ from typing import Any
 import orjson
 import pyarrow as pa
 
+from tondo.features.definitions.fingerprint import plan_covers
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import DamagedData, NotFound
 from tondo.training.package.arrays import Matrix
@@ -33,6 +34,7 @@ from tondo.training.package.samples import read_samples, to_serving_rows
 
 MANIFEST_FILE = "manifest.json"
 BASELINE_FILE = "baseline.json"
+HELD_OUT_FOLDER = "held-out"
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -65,7 +67,26 @@ class Package:
     @property
     def parts(self) -> tuple[str, ...]:
         """The names of nested packages: the query and item towers of a two-tower model."""
-        return tuple(sorted(path.name for path in self.path.iterdir() if path.is_dir()))
+        folders = {path.name for path in self.path.iterdir() if path.is_dir()}
+        return tuple(sorted(folders - {HELD_OUT_FOLDER}))
+
+    @property
+    def is_refit(self) -> bool:
+        """Whether the model was refitted on all rows, including its test rows."""
+        return (self.path / HELD_OUT_FOLDER).is_dir()
+
+    def held_out(self) -> Package:
+        """Returns the model that was tested: this one, unless it was refitted on all rows."""
+        if not self.is_refit:
+            return self
+        package = load_package(self.path / HELD_OUT_FOLDER, f"{self.digest}/{HELD_OUT_FOLDER}")
+        # Permissions to run code and to read features are checked only for the outer package.
+        if package.has_own_code > self.has_own_code or not plan_covers(self.plan, package.plan):
+            raise DamagedData(
+                "the held-out model needs code or features that the refitted model does not",
+                "Train the model again with --set refit=false.",
+            )
+        return package
 
     def open_runtime(self, device: str = CPU) -> Runtime:
         """Loads the model with the runtime that the parity check chose. Raises GpuRefused."""

@@ -73,7 +73,11 @@ def compare_samples(path: Path, digest: str) -> Validation:
     )
     if max_difference > RECORDED_TOLERANCE:
         raise DamagedData(f"predictions differ from those recorded by {max_difference:.2g}")
-    return Validation(len(expected_scores), max_difference, measure_resident_bytes(package))
+    resident_bytes = measure_resident_bytes(package)
+    if package.is_refit:  # later training runs load the held-out model
+        held_out = package.held_out()
+        compare_samples(held_out.path, held_out.digest)
+    return Validation(len(expected_scores), max_difference, resident_bytes)
 
 
 def difference_from_recorded(expected_scores: Floats, scores: Floats) -> float:

@@ -40,6 +40,8 @@ def packages_with_key(scope: ErasureScope) -> Iterator[str]:
 
 
 def _has_key(scope: ErasureScope, family: str, package: Package) -> bool:
+    if package.is_refit and _has_key(scope, family, package.held_out()):
+        return True
     values = feature_values.input_key_features(scope.lineage, family, scope.model(family).erased)
     subject = scope.subject.with_key_columns(()).with_feature_columns(values)
     if pc.any(subject.row_mask(package.samples())).as_py():
