@@ -20,8 +20,8 @@ from tondo.training.argument_types import check_fields
 from tondo.training.kinds import OUTPUT_KINDS, OutputKind, kind_for_objective
 from tondo.training.metric_names import DEFAULT_TOP_K, RANKED_KINDS, parse_top_k
 from tondo.training.package.python_functions import reject_functions
-from tondo.training.spine_definition import Spine as Spine
 from tondo.training.segment_definitions import Segments, column_names, segment_expressions
+from tondo.training.spine_definition import Spine as Spine
 from tondo.training.splits import SPLIT_END_SETTINGS, Split
 from tondo.training.splits import Period as Period
 from tondo.training.splits import RandomSplit as RandomSplit

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from hashlib import blake2b
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -33,7 +34,8 @@ from tondo.training.package.manifest import serialize_column
 from tondo.training.package.own_code.values import build_model_frame, unexpanded_columns
 from tondo.training.pretrained import pretrained_file
 from tondo.training.spilling import collect_array
-from tondo.training.spine import LABEL
+from tondo.training.spine import KNOWN_AT, LABEL
+from tondo.training.splits import RollingSplit
 from tondo.training.trainers.settings import resolve_network_settings
 
 GROUP_COLUMN = "__group"
@@ -162,7 +164,10 @@ def refit_mask(model: CanvasModel, rows: pa.Table) -> Mask:
     period = model.split.bounds()["train"]
     if not isinstance(period, tuple):
         return np.ones(rows.num_rows, np.bool_)
-    return _read_timestamps(model, rows) >= period[0]
+    times = _read_timestamps(model, rows)
+    if isinstance(model.split, RollingSplit):  # its end is fixed, as in a backfill
+        return (times >= period[0]) & (times < model.split.ends()["test_until"])
+    return times >= period[0]
 
 
 def _refresh_columns(
@@ -234,6 +239,12 @@ def split_rows(model: CanvasModel, rows: pa.Table) -> dict[str, pa.Table]:
 def _split_masks(model: CanvasModel, rows: pa.Table) -> dict[str, Mask]:
     timestamps, split = _read_timestamps(model, rows), model.split
     masks = {k: is_in_split(rows, model.spine.time, bound) for k, bound in split.bounds().items()}
+    if KNOWN_AT in rows.column_names:
+        # Rows whose label reaches into the next period are only there for a refit.
+        known_at = rows.column(KNOWN_AT).cast(pa.int64()).to_numpy()
+        for (name, _), (_, next_period) in pairwise(split.bounds().items()):
+            if isinstance(next_period, tuple):
+                masks[name] = masks[name] & (known_at <= next_period[0])
     for name, mask in masks.items():
         if mask.any():
             continue
@@ -273,7 +284,8 @@ def read_split_columns(model: CanvasModel, frame: TrainingFrame) -> pa.Table:
     tables = []
     for path in frame.paths:
         with pq.ParquetFile(path, pre_buffer=False) as file:
-            tables.append(file.read(names, use_threads=False))
+            known_at = [KNOWN_AT] if KNOWN_AT in file.schema_arrow.names else []
+            tables.append(file.read([*names, *known_at], use_threads=False))
     return pa.concat_tables(tables)
 
 

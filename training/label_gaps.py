@@ -78,6 +78,10 @@ def split_with_gaps(model: CanvasModel, spine: LabeledSpine) -> tuple[CanvasMode
         if is_overlapping[is_inside].all():
             raise _overlapping_period_error(model, name, rows.filter(is_inside))
         is_used |= is_inside & ~is_overlapping
+    if model.refits_all:
+        is_used = times >= split.bounds()["train"][0]
+        if isinstance(model.split, RollingSplit):
+            is_used &= times < split.bounds()["test"][1]
     notes = (*spine.notes, *_gap_notes(split, times, gap, int(is_overlapping.sum())))
     return replace(model, split=split), replace(spine, rows=rows.filter(is_used), notes=notes)
 

@@ -14,7 +14,7 @@ from tondo.features.errors import BadInput
 from tondo.features.offline.lake import Lake
 from tondo.features.values.naming import did_you_mean
 from tondo.training.canvas import CanvasModel
-from tondo.training.dataset import Dataset, split_rows
+from tondo.training.dataset import Dataset, refit_mask, split_rows
 from tondo.training.package.columns import output_types
 from tondo.training.spine import LABEL, build_spine, spine_columns, spine_table
 from tondo.training.splits import RollingSplit
@@ -73,6 +73,8 @@ def check_rows(model: CanvasModel, spine: pa.Table) -> None:
 
 def drop_rows_outside_splits(model: CanvasModel, rows: pa.Table) -> pa.Table:
     """Drops rows outside all splits, so that unused rows do not invalidate cached results."""
+    if model.refits_all:
+        return rows.filter(refit_mask(model, rows))
     return pa.concat_tables(split_rows(model, rows).values())
 
 

@@ -47,13 +47,9 @@ def external_segments(model: CanvasModel, plan: ServicePlan) -> dict[str, Expr]:
     return {name: e for name, e in expressions.items() if not outputs.issuperset(feature_refs(e))}
 
 
-def resolve_segment_plan(
-    model: CanvasModel, plan: ServicePlan, library: Library
-) -> ServicePlan | None:
-    """Returns a plan for the features that only segments read, or None if there are none."""
+def resolve_segment_plan(model: CanvasModel, plan: ServicePlan, library: Library) -> ServicePlan:
+    """Returns a plan for the features that only segments read, given the model's ``plan``."""
     refs = {ref for expr in external_segments(model, plan).values() for ref in feature_refs(expr)}
-    if not refs:
-        return None
     refs -= {output.ref for output in plan.outputs}
     try:
         return replace(resolve(library, ",".join(sorted(refs))), lag=plan.lag)

@@ -160,7 +160,13 @@ def _passthrough_columns(model: CanvasModel, plans: Iterable[ServicePlan]) -> li
     """Returns the table columns that are copied into the spine."""
     spine = model.spine
     inputs = [name for plan in plans for name in (*plan.key_columns, *plan.request_columns)]
-    extra_columns = [*model.segments, *model.split.columns, spine.served, spine.group]
+    extra_columns = [
+        *model.segment_columns,
+        model.item,
+        *model.split.columns,
+        spine.served,
+        spine.group,
+    ]
     extra_columns += spine.entity_columns
     return [name for name in dict.fromkeys([spine.time, *inputs, *extra_columns]) if name]
 

@@ -59,7 +59,7 @@ def _check_regular_rows(
     labels = spine.window_labels().values()
     columns_by_reader = {
         **{f"service {p.name!r}": (*p.key_columns, *p.request_columns) for p in plans},
-        "segments=": model.segments,
+        "segments=": model.segment_columns,
         "the split": model.split.columns,
         "group=": (spine.group,),
         "the label": tuple(name for label in labels for name in label.row_columns),

@@ -11,6 +11,7 @@ from typing import Any, Literal, get_args
 from tondo.app.catalog.conditions import evaluate
 from tondo.features.durations import DAY
 from tondo.training.gallery import Metric, ModelVersion
+from tondo.training.metric_names import NamesWithTopK
 
 VersionVariables = dict[str, Any]
 AlertKind = Literal[
@@ -19,7 +20,9 @@ AlertKind = Literal[
 ALLOWED_VALUES = {"alert": get_args(AlertKind)}
 """The allowed values of enum-like condition variables."""
 _IMPLAUSIBLE_AGE_DAYS = 3_600
-FRACTION_METRICS = frozenset({"accuracy", "auc", "f1", "mrr", "ndcg", "recall_10", "recall_100"})
+FRACTION_METRICS = NamesWithTopK(
+    {"accuracy", "auc", "f1", "mrr", "ndcg", "recall_10", "recall_100"}
+)
 
 
 def condition_variables(

@@ -62,6 +62,8 @@ class TrainingDetails(TypedDict, total=False):
     digest: str
     baselines: dict[str, float | None]
     champion: dict[str, float | None] | None
+    popularity: dict[str, float | None]
+    notes: list[str]
     notCompared: str
     promotable: bool
     held: str

@@ -13,15 +13,14 @@ from tondo.app.runs.service.trainers import in_process_trainer
 from tondo.features.definitions.fingerprint import plan_covers
 from tondo.features.system.progress import ProgressCallback
 from tondo.training import steps
-from tondo.training.comparison import MIN_UNSEEN_ROWS, unseen_rows
-from tondo.training.dataset import Split
-from tondo.training.evaluation import outcomes
+from tondo.training.comparison import MIN_UNSEEN_ROWS, predict_test_rows, unseen_rows
 from tondo.training.evaluation_page.numbers import paired_difference
 from tondo.training.gallery import ModelVersion, check_not_pruned
 from tondo.training.label_change import VersionLabel, describe_label_change
 from tondo.training.learned_rows import load_seen_rows
-from tondo.training.metrics import METRIC_FUNCTIONS, Outcomes
+from tondo.training.metrics import METRIC_FUNCTIONS
 from tondo.training.package import Package, load_package
+from tondo.training.paired import with_entities
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import LazyTrainer
 
@@ -35,6 +34,7 @@ def measure_difference(
     """Compares two versions' primary metric on the newer version's test rows.
 
     The older version's training rows are excluded. ``low`` and ``high`` bound the 95% interval.
+    A version that was refitted on all rows is represented by its held-out model.
     Raises BadInput if too few rows remain, or if the labels, outputs or features differ. Also
     raises the errors of ``restore_run_inputs``.
     """
@@ -59,7 +59,8 @@ def measure_difference(
             platform.clock,
             _ignore_progress,
         )
-        test_split = (run.model.prepare or steps.prepare)(context).test
+        dataset = (run.model.prepare or steps.prepare)(context)
+        test_split = dataset.test
         older_package = packages[older.name]
         output_spec = packages[newer.name].manifest.answer
         if older_package.manifest.answer != output_spec or not plan_covers(
@@ -73,9 +74,10 @@ def measure_difference(
         if len(unseen_indexes) < min(MIN_UNSEEN_ROWS, len(test_split.label)):
             message = f"{older.name} may have been trained on the test rows of {newer.name}"
             raise BadInput(message, "Train a version with a more recent test set.")
+        predictions = (predict_test_rows(dataset, packages[v.name]) for v in (first, second))
         rows = [
-            _score_test_split(packages[version.name], test_split).take(unseen_indexes)
-            for version in (first, second)
+            with_entities(run.model, test_split.table, each).take(unseen_indexes)
+            for each in predictions
         ]
     metric = newer.primary_metric
     first_value, second_value = [
@@ -99,13 +101,7 @@ def measure_difference(
 
 def _load_version_package(artifacts: ArtifactStore, version: ModelVersion) -> Package:
     check_not_pruned(version)
-    return load_package(artifacts.path(version.digest), version.digest)
-
-
-def _score_test_split(package: Package, test_split: Split) -> Outcomes:
-    return outcomes(
-        test_split, package.open_runtime().predict(package.prepare_table(test_split.table))
-    )
+    return load_package(artifacts.path(version.digest), version.digest).held_out()
 
 
 def _ignore_progress(_: object) -> None:

@@ -46,6 +46,7 @@ from tondo.training.package.runtimes import FILES
 from tondo.training.package.samples import recorded_scores
 from tondo.training.package.validation import difference_from_recorded
 from tondo.training.provenance import CodeState, code_state, library_versions
+from tondo.training.refit import refit_on_all_rows
 from tondo.training.run import RunInputs, RunPorts, run_steps
 from tondo.training.trainers.estimators.opaque import reuse_fallback_reason, trust_probes
 from tondo.training.trainers.named_outputs import rebuild_mode
@@ -82,7 +83,7 @@ def restore_run_inputs(platform: Platform, version: ModelVersion) -> Iterator[Re
         plan = _restore_plan(platform, version, file)
         record = {"id": lineage.training_set, "snapshots": lineage.snapshots}
         frame = TrainingFrame(plan, (_restore_rows(platform, version, folder),), record)
-        model = load_model(file).with_settings(lineage.parameters)
+        model = load_model(file).with_settings({"refit": False, **lineage.parameters})
         model = replace(model, family=version.family, service=version.service)
         model = _restore_train_step(platform, version, model)
         yield RecordedRun(file, model, frame, folder)
@@ -242,10 +243,12 @@ def rebuild(platform: Platform, version: ModelVersion, advance: ProgressCallback
             reuse_fallback_reason(_fallback_reason(platform, version)),
             rebuild_mode(),
         ):
-            outputs = run_steps(run.model, inputs, ports, "assemble").outputs
-        package = outputs["assemble"].value
+            stepper = run_steps(run.model, inputs, ports, "assemble")
+            package = stepper.outputs["assemble"].value
+            if run.model.refits_all:
+                package = refit_on_all_rows(stepper).package
         if package.digest != version.digest:
-            package = with_legacy_baseline(package, outputs["prepare"].value)
+            package = with_legacy_baseline(package, stepper.outputs["prepare"].value)
         if package.digest != version.digest:
             raise _digest_mismatch_error(platform, version, package)
         was_lost = version.digest not in ports.artifacts

@@ -334,7 +334,7 @@ def search(
             for field_name, operator, operand in parsed_conditions
         ),
         sort_key,
-        descending=sort_key in HIGHER_IS_BETTER | _DESCENDING_FIELDS,
+        descending=sort_key in HIGHER_IS_BETTER or sort_key in _DESCENDING_FIELDS,
         limit=limit,
         after=cursor,
     )

@@ -226,7 +226,9 @@ def check_drift(
         on_progress("compare", 1, 2)
         if spec.segment:
             folder, set_id = platform.home.training_sets, version.lineage.training_set
-            baseline = reference_rows(folder, set_id, _column_name(spec.segment))
+            baseline = reference_rows(
+                folder, set_id, _column_name(spec.segment), is_refit=package.is_refit
+            )
             training_rows = baseline.rows
             omissions += _describe_sample("segments", baseline, "training")
         calendar_features = _skipped_calendar_columns(
@@ -241,7 +243,8 @@ def check_drift(
     if string_columns and rows:
         try:
             training_set = platform.home.training_sets / version.lineage.training_set
-            sample, baseline = read_rows()[0], sample_training_rows(training_set, string_columns)
+            sample = read_rows()[0]
+            baseline = sample_training_rows(training_set, string_columns, is_refit=package.is_refit)
             report = report.merge(
                 compare_string_columns(
                     string_columns, baseline.rows, sample.rows, _drift_policy(spec)

@@ -25,13 +25,15 @@ StringBins = tuple[tuple[str, ...], BinEdges]
 """A string column's categories and the bin edges for their integer codes."""
 
 
-def reference_rows(training_sets_dir: Path, set_id: str, segment: str) -> RowSample:
+def reference_rows(
+    training_sets_dir: Path, set_id: str, segment: str, *, is_refit: bool = False
+) -> RowSample:
     """Samples a model's training rows, because packages store no per-segment histograms.
 
     Raises NotFound if the training set was deleted, and BadInput if the segment column is unknown.
     """
     try:
-        sample = sample_training_rows(training_sets_dir / set_id)
+        sample = sample_training_rows(training_sets_dir / set_id, is_refit=is_refit)
     except NotFound as error:
         raise NotFound(
             f"training set {set_id or '(not recorded)'} is missing, so segments have no baseline",

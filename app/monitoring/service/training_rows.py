@@ -14,8 +14,13 @@ from tondo.features.offline.splits import EntitySplit, select_split
 from tondo.features.offline.training_set import load_training_set
 
 
-def sample_training_rows(folder: Path, columns: Sequence[str] | None = None) -> RowSample:
-    """Samples the train split of the training set in ``folder``. Raises NotFound if it is gone."""
+def sample_training_rows(
+    folder: Path, columns: Sequence[str] | None = None, *, is_refit: bool = False
+) -> RowSample:
+    """Samples the train split of the training set in ``folder``.
+
+    With ``is_refit``, it samples all rows. Raises NotFound if the training set is gone.
+    """
     try:
         training_set = load_training_set(folder)
         split, time_column = training_set.splits["train"], training_set.time_column
@@ -27,7 +32,7 @@ def sample_training_rows(folder: Path, columns: Sequence[str] | None = None) -> 
             return RowSample(file.read(), 0)
         keys = split.columns if isinstance(split, EntitySplit) else ()
         names = None if columns is None else sorted({*columns, time_column, *keys})
+        tables = (pa.Table.from_batches([batch]) for batch in file.iter_batches(columns=names))
         return sample_rows(
-            select_split(pa.Table.from_batches([batch]), time_column, split)
-            for batch in file.iter_batches(columns=names)
+            rows if is_refit else select_split(rows, time_column, split) for rows in tables
         )

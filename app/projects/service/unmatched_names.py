@@ -33,6 +33,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.values.naming import did_you_mean, short_name
 from tondo.training.gallery import read_reference
 from tondo.training.kinds import OUTPUT_KINDS
+from tondo.training.metric_names import parse_top_k
 
 FieldPath = tuple[str | int, ...]
 _CHECKED_KINDS = ("Chain", "Deployment", "Experiment", "Project", "Quota", "Rule", "Schedule")
@@ -91,6 +92,8 @@ def _family_metrics(family: Resource) -> Sequence[str]:
     """Returns a family's standard metrics. Only multi-output specs state their output kind."""
     if family.spec.get("answer") in OUTPUT_KINDS:
         return OUTPUT_KINDS[family.spec["answer"]].metrics
+    if (metric := family.spec.get("metric", "")) == "ndcg" or parse_top_k(metric):
+        return (*OUTPUT_KINDS["ranking"].metrics, *OUTPUT_KINDS["retrieval"].metrics)
     kinds = (kind for kind in OUTPUT_KINDS.values() if family.spec.get("metric") in kind.metrics)
     return next((kind.metrics for kind in kinds), _STANDARD_METRICS)
 

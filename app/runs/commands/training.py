@@ -22,6 +22,7 @@ from tondo.app.terminal.output import (
     show_result,
 )
 from tondo.app.terminal.progress import progress
+from tondo.training.metric_names import parse_top_k
 
 if TYPE_CHECKING:
     from tondo.app.runs.results import FinishedRun, TrainingResult
@@ -150,6 +151,7 @@ def format_training_result(done: TrainingResult | FinishedRun) -> str:
     if done["version"] is None:
         lines = [f"{done['family']}  {value}" if done["value"] is not None else done["family"]]
         lines += [f"{done['why']}; no version was registered"]
+    lines += [*_format_ranking_metrics(done), *done.get("notes", ())]
     lines += [f"cached steps: {', '.join(done['cached'])}"] if done["cached"] else []
     lines += done["remarks"]
     lines += [f"left out: {format_omitted_features(done['leftOut'])}"] if done["leftOut"] else []
@@ -159,6 +161,17 @@ def format_training_result(done: TrainingResult | FinishedRun) -> str:
     lines += [f"report: {done['report']}"] if done["report"] else []
     lines += [f"evaluation: {done['page']}"] if done["page"] else []
     return "\n".join(lines)
+
+
+def _format_ranking_metrics(done: TrainingResult | FinishedRun) -> list[str]:
+    """Formats a ranking's metrics, each next to that of the popularity baseline."""
+    popularity = done.get("popularity", {})
+    return [
+        f"{name} {format_cell(value)}"
+        + (f" (by popularity: {format_cell(popularity[name])})" if name in popularity else "")
+        for name, value in done.get("metrics", {}).items()
+        if name in popularity or parse_top_k(name)
+    ]
 
 
 def format_omitted_features(features: Sequence[str]) -> str:

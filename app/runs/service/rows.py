@@ -31,7 +31,7 @@ from tondo.app.runs.service.served_training import (
 from tondo.app.runs.service.spine_origins import spine_origins
 from tondo.app.user_code.service.storing import store_plan_functions
 from tondo.features.definitions.fingerprint import plan_covers
-from tondo.features.definitions.library import resolve
+from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.join import Join, create_local_join, resolve_snapshots
 from tondo.features.offline.training_set import build_training_set, staging_folder
@@ -44,6 +44,7 @@ from tondo.training.learnable_rows import check_rows, drop_rows_outside_splits
 from tondo.training.package import Package
 from tondo.training.progress import Progress, ProgressReporter
 from tondo.training.sampling import sample_spine
+from tondo.training.segments import external_segments, resolve_segment_plan
 from tondo.training.spine import read_spine, spine_columns, spine_table
 
 
@@ -66,12 +67,24 @@ class RowSource:
 
     def resolve_plans(self) -> dict[str, ServicePlan]:
         """Returns the service plans for the model and its baselines, by service name."""
+        library = self._library()
+        return {s: resolve(library, s) for s in (self.model.service, *self.model.baselines)}
+
+    def resolve_segment_plan(self, plans: Mapping[str, ServicePlan]) -> ServicePlan | None:
+        """Returns the plan for the features that segments read from outside the model's service."""
+        if not external_segments(self.model, plans[self.model.service]):
+            return None
+        plan = resolve_segment_plan(self.model, plans[self.model.service], self._library())
+        store_plan_functions(self.platform, [plan])
+        return plan
+
+    def _library(self) -> Library:
         library = self.platform.library()
         if all(service.name != self.model.service for service in library.services()):
             library = preview_library(
                 self.platform, find_project_dir(self.file)
             )  # it is not applied
-        return {s: resolve(library, s) for s in (self.model.service, *self.model.baselines)}
+        return library
 
     def build_frames(
         self, plans: Mapping[str, ServicePlan], champion: Package | None, gallery: Gallery
@@ -110,7 +123,9 @@ class RowSource:
     def _required_plans(
         self, plans: Mapping[str, ServicePlan], champion: Package | None
     ) -> list[ServicePlan]:
-        """Adds the champion's plan if the rows have the columns that it needs."""
+        """Adds the segments' plan, and the champion's if the rows have its columns."""
+        if segment_plan := self.resolve_segment_plan(plans):
+            plans = {**plans, segment_plan.name: segment_plan}
         if champion is None:
             return [*plans.values()]
         spine = self.model.spine

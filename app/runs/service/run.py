@@ -271,6 +271,7 @@ class Run:
             return run_result.unchanged_result(model.family, existing_version, self.request.run_id)
         # Erasure does not clean the results of runs.
         data_remarks = [*map(without_tracebacks, self._data_remarks(inputs))]
+        inputs = replace(inputs, segment_plan=self._row_source.resolve_segment_plan(inputs.plans))
         result = run_model(model, inputs, ports)
         result = replace(result, remarks=(*result.remarks, *data_remarks))
         if self.request.search is not None:

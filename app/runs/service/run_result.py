@@ -27,7 +27,11 @@ def registered_result(
 ) -> TrainingResult:
     """Builds the result of a run that registered a version. ``digest`` is the inputs digest."""
     model, decision = result.version, result.decision
-    hold_details: TrainingDetails = {"held": decision.why} if isinstance(decision, Hold) else {}
+    details: TrainingDetails = {"held": decision.why} if isinstance(decision, Hold) else {}
+    if result.popularity:
+        details["popularity"] = dict(result.popularity)
+    if result.notes:
+        details["notes"] = list(result.notes)
     return {
         "run": run_id,
         "family": model.family,
@@ -45,7 +49,7 @@ def registered_result(
         "notCompared": result.not_compared,
         "promotable": isinstance(decision, Promote),
         "why": decision.why,
-        **hold_details,
+        **details,
         "promoted": is_promoted,
         "leftOut": model.inputs.get("left_out", []),
         "trainingSeconds": result.fitted.seconds,

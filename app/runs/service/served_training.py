@@ -31,7 +31,7 @@ from tondo.features.offline.lake import Condition, Lake
 from tondo.features.reading.files import file_digest
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.training.canvas import CanvasModel
-from tondo.training.dataset import TrainingFrame
+from tondo.training.dataset import TrainingFrame, refit_mask
 from tondo.training.gallery import Gallery, having
 from tondo.training.labeled_spine import LabeledSpine
 from tondo.training.spine import read_spine, spine_table
@@ -69,6 +69,8 @@ def build_served_frame(
             f"no row in {model.spine.place} matches a logged request for service {plan.name!r}",
             f"Store each prediction's request_id in {model.spine.served!r}.",
         )
+    if model.refits_all:
+        joined_rows = joined_rows.filter(refit_mask(model, joined_rows))
     path = folder / "served.parquet"
     pq.write_table(joined_rows, path)
     snapshots |= {name: lake.describe(name).snapshot or 0 for name in tables}

@@ -60,9 +60,7 @@ def _column_warnings(
     spine_columns = _spine_columns(model, library, plan)
     if spine_columns:
         yield from _spine_warnings(address, model.spine, spine_columns)
-        yield from _unmatched_warnings(
-            f"{address}: segments", model.segments, [*spine_columns, *outputs]
-        )
+        yield from _unmatched_warnings(f"{address}: segments", model.segment_columns, spine_columns)
     for monitor in monitors:
         patterns = [name.partition("[")[0] for name in monitor.spec["columns"]]
         monitor_columns = [*outputs, *(model.columns or ()), "score"]
