@@ -1,0 +1,1 @@
+"""Building blocks for reports in the terminal, in Markdown and in HTML."""
