@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import cache
 from pathlib import Path
 
 import jinja2
@@ -13,6 +14,11 @@ from tondo.training.evaluation_page.rendering import load_template
 
 def render_page(path: Path, **context: object) -> str:
     """Renders a template, which may extend ``report.html`` and import ``parts.html``."""
+    return _load_page(path).render(context)
+
+
+@cache
+def _load_page(path: Path) -> jinja2.Template:
     shared = load_template(Path(__file__).with_name("report.html")).environment
     loaders = filter(None, [jinja2.FileSystemLoader(path.parent), shared.loader])
     environment = shared.overlay(
@@ -25,4 +31,4 @@ def render_page(path: Path, **context: object) -> str:
         "shorten": shorten,
         "commas": "{:,}".format,
     }
-    return environment.get_template(path.name).render(context)
+    return environment.get_template(path.name)
