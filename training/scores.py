@@ -165,7 +165,7 @@ def precision_and_recall_at(
     by the size of a group that is shorter than ``k``. Ties get the mean over all their orders.
     """
     groups = np.zeros(len(label), dtype=np.int64) if group is None else group
-    index, rank, relevance = _rank_in_groups(groups, -score, (label > 0).astype(np.float64))
+    index, rank, relevance = rank_in_groups(groups, -score, (label > 0).astype(np.float64))
     hits, relevant = np.bincount(index, relevance * (rank < k)), np.bincount(index, relevance)
     if not (is_used := relevant > 0).any():
         return None, None
@@ -280,11 +280,11 @@ def expected_auc(score: Floats) -> float | None:
 
 def _discounted_gains(group: Ints, key: Floats, gain: Floats) -> Floats:
     """Returns each group's discounted cumulative gain, with rows sorted by ``key``."""
-    index, rank, mean_gain = _rank_in_groups(group, key, gain)
+    index, rank, mean_gain = rank_in_groups(group, key, gain)
     return np.asarray(np.bincount(index, mean_gain / np.log2(rank + 2.0)), dtype=np.float64)
 
 
-def _rank_in_groups(group: Ints, key: Floats, gain: Floats) -> tuple[Ints, Ints, Floats]:
+def rank_in_groups(group: Ints, key: Floats, gain: Floats) -> tuple[Ints, Ints, Floats]:
     """Sorts rows by ``key``, and returns their group index, rank, and gain averaged over ties."""
     order = np.lexsort((key, group))
     _, group_starts, index = np.unique(group[order], return_index=True, return_inverse=True)

@@ -6,7 +6,9 @@ from collections.abc import Sequence
 
 import numpy as np
 
+from tondo.training.metric_names import parse_top_k
 from tondo.training.package.arrays import Floats, Ints
+from tondo.training.scores import rank_in_groups
 
 Terms = dict[str, tuple[Floats, Floats | None]]
 """The terms of each metric's numerator and denominator. None stands for ones."""
@@ -45,8 +47,6 @@ def ranking_terms(label: Floats, scores: Floats, requests: Ints, metric: str) ->
 
     Requests without a relevant item do not count.
     """
-    from tondo.training.metric_names import parse_top_k
-    from tondo.training.scores import rank_in_groups
 
     def discounted_gains(key: Floats) -> Floats:
         index, rank, gain = rank_in_groups(requests, -key, 2.0**label - 1)
