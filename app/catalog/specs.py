@@ -241,12 +241,20 @@ class ModelFamilySpec(Spec):
     """A group of model versions for one prediction task, defined in ``models/*/model.py``.
 
     ``answer`` is the output kind for multi-output models, and "" for scalar models.
+    ``label_delay`` is the time from a prediction until its label is complete, if that is declared.
     """
 
     service: Name
     metric: str = ""
     owner: str = ""
     answer: str = ""
+    label_delay: Duration = 0
+
+    @model_serializer(mode="wrap")
+    def _omit_defaults(self, write: SerializerFunctionWrapHandler) -> dict[str, Any]:
+        """Omits an undeclared ``label_delay``, so that older stored specs compare equal."""
+        data: dict[str, Any] = write(self)
+        return {n: v for n, v in data.items() if n != "label_delay" or self.label_delay}
 
 
 class FallbackSpec(Spec):
@@ -628,6 +636,8 @@ LOG_METRICS = ("latency_ms", "degraded")
 """Experiment metrics that come from the prediction log."""
 QUALITY_METRIC = "quality"
 """An alias for the first entry of ``MODEL_METRICS`` that supports the model's output type."""
+LABEL_METRIC = "label"
+"""The experiment metric whose value is the label of a unit's first prediction."""
 MODEL_METRICS = ("logloss", "rmse", "pinball", "ndcg", "brier", "mae", "accuracy")
 """Model metrics that can be computed per unit. AUC is excluded as it needs both classes."""
 
@@ -649,8 +659,8 @@ class MetricSpec(Spec):
     If ``table`` is set, the metric aggregates the unit's rows in that lake table with ``sum`` or
     ``mean`` (of ``column``), or ``any``. ``within`` is the length of the window, which starts at
     the unit's first prediction. ``time`` is the timestamp column (default: the source's event
-    time). Without a table, ``name`` must be ``latency_ms``, ``degraded``, ``quality`` or a model
-    metric such as ``logloss``.
+    time). Without a table, ``name`` must be ``latency_ms``, ``degraded``, ``quality``, a model
+    metric such as ``logloss``, or ``label`` for the label of the unit's first prediction.
     """
 
     name: Name
@@ -667,19 +677,40 @@ class MetricSpec(Spec):
             raise ValueError(f"{self.name}: column is required for table {self.table}")
         if not self.table and (self.column or self.time):
             raise ValueError(f"{self.name}: table is required when column or time is set")
-        if not self.table and self.name not in (*LOG_METRICS, QUALITY_METRIC, *MODEL_METRICS):
-            builtin_metrics = ", ".join((*LOG_METRICS, QUALITY_METRIC, *MODEL_METRICS))
+        builtin_metrics = (*LOG_METRICS, QUALITY_METRIC, *MODEL_METRICS, LABEL_METRIC)
+        if not self.table and self.name not in builtin_metrics:
             raise ValueError(
                 f"custom metric {self.name!r} needs a table; "
-                f"the built-in metrics are {builtin_metrics}"
+                f"the built-in metrics are {', '.join(builtin_metrics)}"
             )
+        if self.is_label and "better" not in self.model_fields_set:
+            raise ValueError("metric label needs better: higher (sales) or better: lower (churn)")
+        if self.is_label and self.per_unit != "sum":
+            raise ValueError("per_unit does not apply to metric label")
         return self
 
+    @model_serializer(mode="wrap")
+    def _omit_defaults(self, write: SerializerFunctionWrapHandler) -> dict[str, Any]:
+        """Omits the default ``within`` for the label, whose definition may have its own window."""
+        data: dict[str, Any] = write(self)
+        if self.is_label and "within" not in self.model_fields_set:
+            data.pop("within", None)
+        return data
+
     @property
-    def outcome_delay(self) -> int:
-        """The delay (µs) from a unit's first prediction until its metric value is final."""
-        # The outcome of the last prediction in the window can take another full window.
-        return self.within * (1 if self.table or self.name in LOG_METRICS else 2)
+    def is_label(self) -> bool:
+        """Whether the metric is the model's label itself."""
+        return self.name == LABEL_METRIC and not self.table
+
+    def final_after(self, label_delay: int = 0) -> int:
+        """Returns the time (µs) from a unit's first prediction until its value is final.
+
+        A label without a declared delay may take as long as ``within``.
+        """
+        if self.table or self.name in LOG_METRICS:
+            return self.within
+        # A model metric also waits for the outcome of the last prediction in the window.
+        return (label_delay or self.within) + (0 if self.is_label else self.within)
 
 
 class ExperimentSpec(Spec):
@@ -719,13 +750,15 @@ class ExperimentSpec(Spec):
             raise ValueError("the arms' share values must not sum to more than 1")
         if self.shadow and (len(self.arms) > 2 or any(metric.table for metric in self.metrics)):
             raise ValueError("a shadow experiment needs exactly two arms and no table metrics")
+        if self.shadow and any(metric.is_label for metric in self.metrics):
+            raise ValueError("a shadow cannot affect the label; use the metric quality")
         if self.shadow and self.adapt:
             raise ValueError("adapt cannot be used with shadow")
-        slowest_metric = max(self.metrics, key=lambda metric: metric.outcome_delay)
-        if self.adapt and self.adapt <= slowest_metric.outcome_delay:
+        slowest_metric = max(self.metrics, key=MetricSpec.final_after)
+        if self.adapt and self.adapt <= slowest_metric.final_after():
             reason = (
                 f"metric {slowest_metric.name} has a delay of "
-                f"{duration(slowest_metric.outcome_delay)}"
+                f"{duration(slowest_metric.final_after())}"
             )
             raise ValueError(f"{reason}, so the adapt interval must be longer than that")
         if self.start is not None and self.stop is not None and self.stop <= self.start:

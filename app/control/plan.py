@@ -33,6 +33,7 @@ from tondo.app.deployments.policy.checks import (
     single_gpu_replica_warnings,
     unused_gpu_warnings,
 )
+from tondo.app.deployments.policy.label_delays import short_stage_warnings
 from tondo.app.errors import DefinitionError
 from tondo.app.installation.table_size import TableSize
 from tondo.app.quotas.policy.replicas import check_replica_quotas, replica_quota_warnings
@@ -176,6 +177,7 @@ def plan(
         *retention_warnings(old_resources, new_resources, nonempty_tables),
         *consequences.warnings(desired_by_address),
         *missing_rollout_warnings(new_resources, desired_by_address),
+        *short_stage_warnings(visible_resources, desired_by_address),
         *_duplicate_model_warnings(new_resources, desired_by_address, hidden_addresses),
         *unit_check.warnings(hidden_addresses),
         *feature_warnings(desired_by_address.values()),

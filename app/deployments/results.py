@@ -4,6 +4,8 @@ from typing import Any, NotRequired
 
 from typing_extensions import TypedDict
 
+from tondo.app.monitoring.results.quality import PendingOutcomes
+
 RolloutStage = TypedDict(
     "RolloutStage",
     {"arm": str, "percent": float, "for": str, "since": str | None, "until": str | None},
@@ -25,7 +27,8 @@ class RolloutOutcomes(TypedDict):
 
     ``new`` and ``current`` count each version's labeled predictions since ``began``, the stage's
     start time (UTC µs). ``worse`` is the reason for a rollback, and ``lacks`` is the reason the
-    comparison was skipped. Both are empty if they do not apply.
+    comparison was skipped. Both are empty if they do not apply. ``pending`` describes the new
+    version's incomplete outcomes, if the label has a declared delay.
     """
 
     began: int
@@ -33,13 +36,15 @@ class RolloutOutcomes(TypedDict):
     current: int
     worse: str
     lacks: str
+    pending: NotRequired[PendingOutcomes]
+    notes: NotRequired[list[str]]
 
 
 class RolloutStatus(TypedDict):
     """The status of a rollout.
 
     ``counts`` is keyed by arm. ``candidate`` is null unless a shadow or canary stage is in
-    progress.
+    progress. ``warning`` names the stages that are too short for the model's label.
     """
 
     deployment: str
@@ -51,6 +56,7 @@ class RolloutStatus(TypedDict):
     stages: list[RolloutStage]
     counts: dict[str, RolloutCounts]
     outcomes: RolloutOutcomes | None
+    warning: NotRequired[str]
 
 
 UndoneRollout = TypedDict("UndoneRollout", {"from": int, "to": int})

@@ -13,6 +13,7 @@ from tondo.app.terminal.output import (
     OutputOption,
     align_columns,
     format_cell,
+    format_short_time,
     print_note,
     show_result,
 )
@@ -91,6 +92,14 @@ def _format_report(report: ExperimentReport) -> str:
     if comparisons:
         names = ["METRIC", "ARM", "SEGMENT", "UNITS", "CONTROL", "DIFFERENCE", "LOW", "HIGH", "P"]
         lines += ["", *align_columns([names, *map(_format_comparison, comparisons)])]
+    if pending := report.get("pending"):
+        rows = [
+            [name, f"{units['count']:,}", *map(format_short_time, (units["first"], units["last"]))]
+            for name, units in pending.items()
+        ]
+        lines += ["", *align_columns([["METRIC", "PENDING UNITS", "NEXT", "COMPLETE BY"], *rows])]
+    if notes := report.get("notes"):
+        lines += ["", *notes]
     return "\n".join(lines)
 
 

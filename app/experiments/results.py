@@ -1,6 +1,10 @@
 """Results of the operations on experiments. Times are RFC 3339 in UTC unless stated otherwise."""
 
+from typing import NotRequired
+
 from typing_extensions import TypedDict
+
+from tondo.app.monitoring.results.quality import PendingOutcomes
 
 
 class ExperimentArm(TypedDict):
@@ -48,6 +52,7 @@ class ExperimentReport(_Period, TypedDict):
     ``metrics`` is empty if the traffic assignment is invalid. ``sampleRatio`` is the p-value of the
     sample ratio mismatch test, or null for a shadow experiment. ``course`` is each arm's timeline
     for the primary metric, as (timestamp in UTC µs, difference, lower bound, upper bound) tuples.
+    ``pending`` counts, by metric, the units that wait for a label with a declared delay.
     """
 
     experiment: str
@@ -58,6 +63,8 @@ class ExperimentReport(_Period, TypedDict):
     metrics: list[ArmComparison]
     segments: list[ArmComparison]
     course: dict[str, list[tuple[int, float, float, float]]]
+    pending: NotRequired[dict[str, PendingOutcomes]]
+    notes: NotRequired[list[str]]
 
 
 class DecidedExperiment(TypedDict):

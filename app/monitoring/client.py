@@ -54,7 +54,7 @@ class MonitoringMethods(OperationClient):
         since: TimestampLike | None = None,
         until: TimestampLike | None = None,
         every: DurationLike | None = None,
-        within: DurationLike = "7d",
+        within: DurationLike | None = None,
     ) -> LiveQuality:
         """Evaluates each version's logged predictions against ground truth.
 
@@ -63,7 +63,8 @@ class MonitoringMethods(OperationClient):
             since: Use only predictions made at or after this time.
             until: Use only predictions made before this time.
             every: Return one row per version and interval of this length, such as ``1d``.
-            within: The maximum delay between a prediction and its outcome.
+            within: The maximum delay between a prediction and its outcome. Defaults to the
+                label's own delay, or else seven days.
         """
         request = {"from": format_time_arg(since), "until": format_time_arg(until)}
         request |= {"every": format_duration_arg(every), "within": format_duration_arg(within)}

@@ -84,8 +84,12 @@ def quality(
         str | None, typer.Option(metavar="STEP", help="Group by this interval, such as 1d or 6h.")
     ] = None,
     within: Annotated[
-        str, typer.Option(metavar="TIME", help="Maximum delay from prediction to outcome.")
-    ] = "7d",
+        str | None,
+        typer.Option(
+            metavar="TIME",
+            help="Maximum delay from prediction to outcome. Default: the label's, or else 7d.",
+        ),
+    ] = None,
     output: OutputOption = Output.table,
 ) -> None:
     """Evaluate each version's logged predictions against ground truth."""
@@ -97,10 +101,14 @@ def quality(
         "PREDICTIONS": lambda row: row["predictions"],
         "SAMPLED": lambda row: row.get("sampled", row["predictions"]),
         "LABELLED": lambda row: row["labelled"],
+        "PENDING": lambda row: row["pending"]["count"],
+        "COMPLETE BY": lambda row: format_short_time(row["pending"]["last"]),
         **{name.upper(): _metric_getter(name) for name in names},
     }
     if not any("sampled" in row for row in scores["versions"]):
         del columns["SAMPLED"]
+    if not any("pending" in row and row["pending"]["count"] for row in scores["versions"]):
+        del columns["PENDING"], columns["COMPLETE BY"]
     metric = scores["metric"]
     if any(metric in row["expected"] for row in scores["versions"]):
         columns[f"{metric.upper()} EXPECTED"] = lambda row: row["expected"].get(metric)
@@ -109,6 +117,8 @@ def quality(
         for version, remark in {r["version"]: r.get("remark") for r in scores["versions"]}.items():
             if remark:
                 print_note(f"version {version} could not be evaluated: {remark}")
+        for note in scores.get("notes", ()):
+            print_note(note)
     else:
         show_result(scores, output, str)
 

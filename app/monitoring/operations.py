@@ -31,7 +31,7 @@ class Quality(BaseModel):
     since: Annotated[str | None, Field(alias="from")] = None
     until: str | None = None
     every: str | None = None
-    within: str = "7d"
+    within: str | None = None
 
 
 @operation("POST", "/monitors/{monitor}/check", Role.VIEWER, changes=False)
@@ -52,8 +52,8 @@ def quality(
     with usage():
         start, end = (parse_time(t) if t else None for t in (request.since, request.until))
         period = EvaluationPeriod(start, end, parse_duration(request.every) if request.every else 0)
-        max_label_delay = parse_duration(request.within)
-    return live_quality(platform, family, period, max_label_delay, advance)
+        within = None if request.within is None else parse_duration(request.within)
+    return live_quality(platform, family, period, within, advance)
 
 
 @operation("POST", "/services/{service}/check", Role.VIEWER)

@@ -15,6 +15,7 @@ from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.run_status import ACTIVE_PHASES
 from tondo.app.catalog.specs import DeploymentSpec, ExperimentSpec, MonitorSpec
 from tondo.app.catalog.store import Catalog
+from tondo.app.deployments.policy.label_delays import label_delay
 from tondo.app.deployments.policy.rollout import stage_at
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.ray_jobs import unfinished_jobs
@@ -229,12 +230,16 @@ class RolloutCheckScheduler:
             )
             progress = progress_from_status(deployment.status)
             stage = stage_at(spec.rollout, progress.stage)
+            family = self.catalog.find("ModelFamily", spec.family)
+            delay = label_delay(family.resource if family else None)
+            if stage is None:
+                continue
+            # Outcomes arrive only after the label's delay, so check that part just as often.
+            has_outcomes = delay < stage.length and now >= progress.began + delay
+            period = stage.length - delay if has_outcomes else stage.length
             interval_start = max(progress.began, self._last_start_times.get(name, 0))
-            if (
-                stage
-                and now >= interval_start + max(stage.length // _CHECKS_PER_STAGE, _MIN_INTERVAL)
-                and self.check(name)
-            ):
+            interval = max(period // _CHECKS_PER_STAGE, _MIN_INTERVAL)
+            if now >= interval_start + interval and self.check(name):
                 self._last_start_times[name] = now
                 return True
         return False

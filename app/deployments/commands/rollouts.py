@@ -19,7 +19,7 @@ from tondo.app.terminal.output import (
 )
 
 if TYPE_CHECKING:
-    from tondo.app.deployments.results import RolloutStage, RolloutStatus
+    from tondo.app.deployments.results import RolloutOutcomes, RolloutStage, RolloutStatus
 
 app = typer.Typer(help="Watch and control the rollout of new versions.", no_args_is_help=True)
 
@@ -72,14 +72,22 @@ def check(name: DeploymentArgument, output: OutputOption = Output.table) -> None
     this check automatically.
     """
     result = current_client().check_rollout(name)
+    show_result(result, output, lambda: _format_outcomes(result))
+
+
+def _format_outcomes(result: RolloutOutcomes) -> str:
     counts = f"{result['new']:,} (new version), {result['current']:,} (current version)"
-    text = result["worse"] or result["lacks"] or f"predictions with a known outcome: {counts}"
-    show_result(result, output, lambda: text)
+    lines = [result["worse"] or result["lacks"] or f"predictions with a known outcome: {counts}"]
+    if (pending := result.get("pending")) and pending["count"]:
+        due = f", the first until {format_short_time(pending['first'])}" if pending["first"] else ""
+        lines.append(f"pending outcomes of the new version: {pending['count']:,}{due}")
+    return "\n".join([*lines, *result.get("notes", ())])
 
 
 def _format_status(data: RolloutStatus) -> str:
     lines = [f"{data['deployment']}: {data['phase'] or 'no status yet'}: {data['message']}"]
     lines += [f"Hint: {data['hint']}"] if data["hint"] else []
+    lines += [f"Warning: {data['warning']}"] if "warning" in data else []
     if data["stages"]:
         rows = [
             [
@@ -98,6 +106,8 @@ def _format_status(data: RolloutStatus) -> str:
             for arm, arm_counts in data["counts"].items()
         ]
         lines += ["", *align_columns([["VERSION", *map(str.upper, names)], *rows])]
+    if data["outcomes"]:
+        lines += ["", _format_outcomes(data["outcomes"])]
     return "\n".join(lines)
 
 

@@ -13,6 +13,7 @@ from tondo.app.catalog.served_models import (
     services_by_family,
 )
 from tondo.app.catalog.specs import DeploymentSpec, ProjectSpec
+from tondo.app.deployments.policy.label_delays import check_experiment_delays
 from tondo.app.deployments.policy.rollout import build_stages
 from tondo.app.errors import DefinitionError
 from tondo.features.definitions.library import Library
@@ -99,8 +100,10 @@ def check_rollouts(resources: Sequence[Resource], library: Library) -> None:
 def check_experiments(resources: Sequence[Resource], library: Library) -> None:
     """Raises DefinitionError if an experiment splits on unknown fields or has no key.
 
-    Without a key, the same customer could get a different version on each request.
+    Without a key, the same customer could get a different version on each request. Its durations
+    must also fit the model's label.
     """
+    check_experiment_delays(resources)
     services, deployments = services_by_family(resources), deployed_models(resources)
     for resource in resources:
         if resource.kind != "Experiment" or resource.spec["model"] not in deployments:

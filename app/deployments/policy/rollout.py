@@ -26,7 +26,7 @@ _Z_SCORE = NormalDist().inv_cdf(1 - ALPHA)
 _NUM_ALTERNATIVE_RATES = 10
 _EPSILON = 1e-6
 _QUANTILES = np.linspace(0.005, 0.995, 100)
-_MIN_OUTCOMES, _TYPICAL_OUTCOMES = 100, 1_000
+MIN_OUTCOMES, _TYPICAL_OUTCOMES = 100, 1_000
 """The minimum and the typical number of outcomes in a comparison."""
 
 
@@ -204,7 +204,7 @@ def mean_lower_bound(values: Floats) -> float:
     narrowest after about ``_TYPICAL_OUTCOMES`` values.
     """
     count = len(values)
-    if count < _MIN_OUTCOMES:
+    if count < MIN_OUTCOMES:
         return -math.inf
     log_term = -2 * math.log(ALPHA)
     scaled_count = count * (log_term + math.log(log_term) + 1) / _TYPICAL_OUTCOMES

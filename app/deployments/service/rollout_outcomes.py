@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
 import orjson
+import pyarrow as pa
 
 from tondo.app.catalog.deployment_status import progress_from_status
 from tondo.app.catalog.specs import DeploymentSpec, RolloutSpec
 from tondo.app.data.service.served_log import request_ids
-from tondo.app.deployments.policy.rollout import has_error_regression
+from tondo.app.deployments.policy.rollout import MIN_OUTCOMES, has_error_regression
 from tondo.app.deployments.results import RolloutOutcomes
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.compose import Platform
@@ -22,23 +23,37 @@ from tondo.app.monitoring.service.live_quality import (
     known_outcomes,
     read_prediction_logs,
 )
-from tondo.app.runs.service.model_files import load_project_model, model_file
+from tondo.app.monitoring.service.logged_outcomes import concat_outcomes
+from tondo.app.monitoring.service.outcome_versions import label_mismatch, log_outcomes
+from tondo.app.monitoring.service.outcomes import LoggedOutcomes, describe_outcomes, load_live_model
+from tondo.features.batch.queries import Ints
 from tondo.features.definitions.library import resolve
-from tondo.features.durations import DAY
+from tondo.training.canvas import CanvasModel
 from tondo.training.package.arrays import Floats
 
-_OUTCOME_WINDOW = 7 * DAY
-"""The maximum label delay. Matches the default of ``tondo monitor quality``."""
 _COMPARABLE_KINDS = ("probability", "value")
 """The output kinds whose errors can be compared row by row."""
 
 
 @dataclass(frozen=True, slots=True)
 class PredictionErrors:
-    """The request ids and squared errors of a version's labeled predictions."""
+    """The request ids and squared errors of a version's labeled predictions.
+
+    Predictions with the same value in ``units`` have dependent outcomes.
+    """
 
     ids: Any
     errors: Floats
+    units: Ints
+
+    def take(self, indices: Ints) -> PredictionErrors:
+        """Selects predictions by index."""
+        return PredictionErrors(self.ids[indices], self.errors[indices], self.units[indices])
+
+    def unit_means(self) -> Floats:
+        """Returns each unit's mean error, ordered by unit."""
+        _, codes, counts = np.unique(self.units, return_inverse=True, return_counts=True)
+        return np.bincount(codes, self.errors) / counts
 
 
 def compare_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
@@ -55,24 +70,11 @@ def compare_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
     )
     if progress.secondary_version is None or progress.primary_version is None or not progress.began:
         raise Conflict(f"{name} has no active rollout stage", f"Run: tondo rollout status {name}")
-    errors, problem = dict[int, PredictionErrors](), ""
+    versions = progress.secondary_version.version, progress.primary_version.version
     try:
-        errors = _errors_by_version(platform, spec.family, progress.began)
+        result = _compare_versions(platform, spec, versions, progress.began)
     except (BadInput, NotFound) as error:
-        problem = error.what
-    no_errors = PredictionErrors(np.empty(0, str), np.empty(0))
-    new_errors, current_errors = (
-        errors.get(candidate.version, no_errors)
-        for candidate in (progress.secondary_version, progress.primary_version)
-    )
-    tolerance = (spec.rollout or RolloutSpec()).abort_if.outcomes
-    result: RolloutOutcomes = {
-        "began": progress.began,
-        "new": len(new_errors.ids),
-        "current": len(current_errors.ids),
-        "worse": _describe_regression(new_errors, current_errors, tolerance),
-        "lacks": problem,
-    }
+        result = {"began": progress.began, "new": 0, "current": 0, "worse": "", "lacks": error.what}
     path = platform.home.checks / f"{name}.rollout"
     path.parent.mkdir(parents=True, exist_ok=True)
     write_json_atomically(path, result)
@@ -88,28 +90,65 @@ def latest_comparison(home: Home, name: str, started_at: int) -> RolloutOutcomes
     return result if result["began"] == started_at else None
 
 
-def _errors_by_version(platform: Platform, family: str, since: int) -> dict[int, PredictionErrors]:
-    """Returns each version's prediction errors from ``since`` (UTC µs) onward."""
-    model = load_project_model(platform, model_file(platform, family))
+def _compare_versions(
+    platform: Platform, spec: DeploymentSpec, versions: tuple[int, int], since: int
+) -> RolloutOutcomes:
+    """Compares the new and the current version on predictions from ``since`` (UTC µs) onward."""
+    model = load_live_model(platform, spec.family)
+    for version in versions:
+        if mismatch := label_mismatch(platform, model, version):
+            raise BadInput(
+                f"version {version} cannot be compared on outcomes: {mismatch}",
+                "Compare versions that were trained on the same label.",
+            )
     plan = resolve(platform.library(), model.service)
-    batches_by_version: dict[int, list[PredictionErrors]] = {}
-    for log in read_prediction_logs(platform.lake(), model, plan, EvaluationPeriod(since)):
-        ids, versions = request_ids(log).to_numpy(), log.column("version").to_numpy()
-        for output_spec, indices, rows in known_outcomes(
-            platform, model, plan, log, _OUTCOME_WINDOW
-        ):
-            if output_spec.kind in _COMPARABLE_KINDS:
-                errors = (rows.score - rows.label) ** 2
-                batches_by_version.setdefault(int(versions[indices[0]]), []).append(
-                    PredictionErrors(ids[indices], errors)
-                )
-    return {
-        version: PredictionErrors(
-            np.concatenate([batch.ids for batch in batches]),
-            np.concatenate([batch.errors for batch in batches]),
-        )
-        for version, batches in batches_by_version.items()
+    logs = [
+        (log, log_outcomes(platform, model, plan, log))
+        for log in read_prediction_logs(platform, model, EvaluationPeriod(since))
+    ]
+    new, current = (_version_errors(platform, model, logs, version) for version in versions)
+    tolerance = (spec.rollout or RolloutSpec()).abort_if.outcomes
+    result: RolloutOutcomes = {
+        "began": since,
+        "new": len(new.ids),
+        "current": len(current.ids),
+        "worse": _describe_regression(new, current, tolerance),
+        "lacks": "",
     }
+    unit_count = min(len(np.unique(errors.units)) for errors in (new, current))
+    if unit_count < MIN_OUTCOMES <= min(len(new.ids), len(current.ids)):
+        result["lacks"] = (
+            f"repeated predictions count once, which leaves {unit_count} independent outcomes "
+            f"({MIN_OUTCOMES} required)"
+        )
+    if model.spine.has_delay:
+        outcomes = concat_outcomes(
+            [
+                part.take(np.flatnonzero(log["version"].to_numpy() == versions[0]))
+                for log, part in logs
+            ]
+        )
+        result["pending"] = outcomes.summarize_pending()
+        result["notes"] = describe_outcomes(model, outcomes.counts)
+    return result
+
+
+def _version_errors(
+    platform: Platform,
+    model: CanvasModel,
+    logs: list[tuple[pa.Table, LoggedOutcomes]],
+    version: int,
+) -> PredictionErrors:
+    ids, errors, units = [np.empty(0, object)], [np.empty(0)], [np.empty(0, np.int64)]
+    for log, outcomes in logs:
+        version_rows = np.flatnonzero(log["version"].to_numpy() == version)
+        predictions, labels = log.take(version_rows), outcomes.take(version_rows)
+        for output_spec, indices, rows in known_outcomes(platform, model, predictions, labels):
+            if output_spec.kind in _COMPARABLE_KINDS:
+                ids.append(request_ids(predictions).to_numpy()[indices])
+                errors.append((rows.score - rows.label) ** 2)
+                units.append(labels.units[indices])
+    return PredictionErrors(np.concatenate(ids), np.concatenate(errors), np.concatenate(units))
 
 
 def _describe_regression(
@@ -118,15 +157,16 @@ def _describe_regression(
     """Describes a significant increase in the new version's error, or returns "".
 
     If both versions scored mostly the same requests, as in a shadow stage, this uses a paired test,
-    which is more sensitive.
+    which is more sensitive. The test counts each unit once, however often it was scored.
     """
     _, new_rows, current_rows = np.intersect1d(candidate.ids, baseline.ids, return_indices=True)
-    new_errors, current_errors = candidate.errors, baseline.errors
-    if is_paired := 2 * len(new_rows) >= len(new_errors) > 0:
-        new_errors, current_errors = new_errors[new_rows], current_errors[current_rows]
+    if is_paired := 2 * len(new_rows) >= len(candidate.ids) > 0:
+        candidate = candidate.take(new_rows)
+        baseline = replace(baseline.take(current_rows), units=candidate.units)
+    new_errors, current_errors = candidate.unit_means(), baseline.unit_means()
     if not has_error_regression(new_errors, current_errors, tolerance, is_paired=is_paired):
         return ""
     return (
-        f"mean squared error was {new_errors.mean():.4g} over {len(new_errors):,} predictions, "
+        f"mean squared error was {new_errors.mean():.4g} over {len(candidate.ids):,} predictions, "
         f"versus {current_errors.mean():.4g} for the current version (outcomes: {tolerance:g})"
     )

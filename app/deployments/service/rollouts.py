@@ -5,6 +5,7 @@ from __future__ import annotations
 from tondo.app.catalog.deployment_status import RolloutProgress, progress_from_status
 from tondo.app.catalog.specs import DeploymentSpec, RolloutSpec
 from tondo.app.control.client import control
+from tondo.app.deployments.policy.label_delays import describe_short_stages, label_delay
 from tondo.app.deployments.policy.rollout import build_stages
 from tondo.app.deployments.results import (
     RolloutOutcomes,
@@ -28,12 +29,13 @@ def get_rollout_status(platform: Platform, name: str) -> RolloutStatus:
     name = platform.resolve_name("Deployment", name)
     with platform.catalog() as catalog:
         deployment = catalog.get("Deployment", name)
+        family = catalog.find("ModelFamily", deployment.resource.spec["family"])
     spec = DeploymentSpec.model_validate(deployment.resource.spec).rollout
     progress, ready_condition = (
         progress_from_status(deployment.status),
         deployment.status.condition("Ready"),
     )
-    return {
+    status: RolloutStatus = {
         "deployment": name,
         "phase": deployment.status.phase,
         "message": ready_condition.message if ready_condition else "",
@@ -44,6 +46,10 @@ def get_rollout_status(platform: Platform, name: str) -> RolloutStatus:
         "counts": deployment.status.detail.get("counts", {}),
         "outcomes": latest_comparison(platform.home, name, progress.began),
     }
+    delay = label_delay(family.resource if family else None)
+    if spec and (warning := describe_short_stages(build_stages(spec), delay)):
+        status["warning"] = warning
+    return status
 
 
 def order(platform: Platform, name: str, action: str, reason: str) -> RolloutStatus | UndoneRollout:

@@ -15,6 +15,7 @@ from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.experiments.policy.statistics import Floats, mean_and_error
 from tondo.app.experiments.results import AdaptedExperiment, DecidedExperiment
 from tondo.app.experiments.service.comparing import MIN_UNITS
+from tondo.app.experiments.service.outcome_metrics import OutcomeMetrics
 from tondo.app.experiments.service.report import find_assignment_problem, measure_arms, units_by_arm
 from tondo.app.experiments.service.study import load_study
 from tondo.app.installation import entry_point
@@ -121,7 +122,9 @@ def _reallocate_traffic(platform: Platform, name: str) -> AdaptedExperiment:
     if problem:
         raise Conflict(problem, f"Run: tondo experiment report {name}")
     metric = study.spec.metrics[0]
-    values = measure_arms(platform, study, exposures, metric)
+    values = measure_arms(
+        platform, study, exposures, metric, OutcomeMetrics(platform, study, exposures)
+    )
     if min(len(arm_values.unit) for arm_values in values) < MIN_UNITS:
         return unchanged_result
     means, errors = np.array(

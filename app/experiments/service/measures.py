@@ -66,20 +66,21 @@ def log_metric_values(exposures: Exposures, metric: MetricSpec, arm: int, now: i
     """Returns each unit's mean of a metric from the prediction log."""
     rows = (exposures.arm == arm) & _in_complete_window(exposures, metric, now)
     unit_ids, value = unit_means(exposures.unit[rows], LOG_METRICS[metric.name](exposures)[rows])
-    return UnitValues(
-        unit_ids, value, exposures.first_exposure_times[unit_ids] + metric.outcome_delay
-    )
+    return UnitValues(unit_ids, value, exposures.first_exposure_times[unit_ids] + metric.within)
 
 
 def model_metric_values(
     exposures: Exposures,
     metric: MetricSpec,
     arm: int,
-    now: int,
+    final_at: Ints,
     labeled_rows: Sequence[LabeledRows],
 ) -> UnitValues:
-    """Computes a model metric for each unit from its predictions with known outcomes."""
-    mask = (exposures.arm == arm) & _in_complete_window(exposures, metric, now)
+    """Computes a model metric for each unit from its predictions with known outcomes.
+
+    ``final_at`` is the time at which each unit's value is final.
+    """
+    mask = (exposures.arm == arm) & in_window(exposures, metric)
     units, values = [np.empty(0, np.int64)], [np.empty(0)]
     for output_spec, indices, outcomes in labeled_rows:
         rows = np.flatnonzero(mask[indices])
@@ -91,9 +92,7 @@ def model_metric_values(
         units.append(unit_ids)
         values.append(np.array([np.nan if v is None else v for v in scores]))
     unit_ids, value = unit_means(np.concatenate(units), np.concatenate(values))
-    return UnitValues(
-        unit_ids, value, exposures.first_exposure_times[unit_ids] + metric.outcome_delay
-    )
+    return UnitValues(unit_ids, value, final_at[unit_ids])
 
 
 def table_metric_values(
@@ -157,9 +156,12 @@ def _in_complete_window(
 ) -> npt.NDArray[np.bool_]:
     """Returns a mask of the rows that fall in their unit's completed observation window."""
     window_starts = exposures.first_exposure_times[exposures.unit]
-    return (exposures.at < window_starts + metric.within) & (
-        window_starts + metric.outcome_delay <= now
-    )
+    return in_window(exposures, metric) & (window_starts + metric.within <= now)
+
+
+def in_window(exposures: Exposures, metric: MetricSpec) -> npt.NDArray[np.bool_]:
+    """Returns a mask of the rows that fall in their unit's observation window."""
+    return exposures.at < exposures.first_exposure_times[exposures.unit] + metric.within
 
 
 def _float_column(exposures: Exposures, column: str) -> Floats:

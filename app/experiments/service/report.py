@@ -29,15 +29,13 @@ from tondo.app.experiments.service.comparing import (
 from tondo.app.experiments.service.exposures import Exposures, unit_keys, unit_types
 from tondo.app.experiments.service.measures import (
     LOG_METRICS,
-    LabeledRows,
     UnitValues,
     log_metric_values,
-    model_metric_values,
     table_metric_values,
 )
+from tondo.app.experiments.service.outcome_metrics import OutcomeMetrics
 from tondo.app.experiments.service.study import ExperimentStudy, load_study
 from tondo.app.installation.compose import Platform
-from tondo.app.monitoring.service.live_quality import known_outcomes
 from tondo.app.times import format_time
 from tondo.features.system.progress import ProgressCallback
 
@@ -65,9 +63,10 @@ def build_report(
     unit_counts = units_by_arm(study, exposures)
     problem = find_assignment_problem(study, exposures, unit_counts)
     pairs: list[ArmPair] = []
+    outcomes = OutcomeMetrics(platform, study, exposures)
     if not problem:
         advance("measure", 1, 3)
-        pairs = list(_arm_pairs(platform, study, exposures))
+        pairs = list(_arm_pairs(platform, study, exposures, outcomes))
         # The A/A check: detect arms that already differed before the experiment.
         imbalances = [
             f"{pair.metric.name} of {pair.arm}" for pair in find_imbalanced_pairs(pairs, study.spec)
@@ -87,6 +86,10 @@ def build_report(
         "segments": [],
         "course": {},
     }
+    if outcomes.pending:
+        result["pending"] = outcomes.pending
+    if notes := outcomes.notes():
+        result["notes"] = notes
     if problem:
         result["decisions"] = [
             ArmAssessment(arm, BROKEN, problem).data() for arm in study.treatment_arms
@@ -113,17 +116,21 @@ def _summarize_arms(
 
 
 def _arm_pairs(
-    platform: Platform, study: ExperimentStudy, exposures: Exposures
+    platform: Platform, study: ExperimentStudy, exposures: Exposures, outcomes: OutcomeMetrics
 ) -> Iterator[ArmPair]:
     """Yields a control-treatment pair for each metric and treatment arm."""
     for metric in study.spec.metrics:
-        control, *treatments = measure_arms(platform, study, exposures, metric)
+        control, *treatments = measure_arms(platform, study, exposures, metric, outcomes)
         for arm, treatment in zip(study.treatment_arms, treatments, strict=True):
             yield ArmPair(metric, arm, control, treatment)
 
 
 def measure_arms(
-    platform: Platform, study: ExperimentStudy, exposures: Exposures, metric: MetricSpec
+    platform: Platform,
+    study: ExperimentStudy,
+    exposures: Exposures,
+    metric: MetricSpec,
+    outcomes: OutcomeMetrics,
 ) -> list[UnitValues]:
     """Returns a metric's values per arm, omitting units that may have seen several arms."""
     arms = range(len(study.spec.arms))
@@ -134,8 +141,7 @@ def measure_arms(
     elif metric.name in LOG_METRICS:
         values = [log_metric_values(exposures, metric, arm, study.now) for arm in arms]
     else:
-        outcomes = list(_labeled_rows(platform, study, exposures, metric.within))
-        values = [model_metric_values(exposures, metric, arm, study.now, outcomes) for arm in arms]
+        values = outcomes.measure(metric)
     if study.spec.shadow:
         return values
     values_by_arm = [
@@ -157,20 +163,6 @@ def measure_arms(
         replace(arm_values, weight=1 / fractions[arm_values.unit, arm])
         for arm, arm_values in enumerate(stable_values)
     ]
-
-
-def _labeled_rows(
-    platform: Platform, study: ExperimentStudy, exposures: Exposures, max_label_delay: int
-) -> Iterator[LabeledRows]:
-    """Yields the rows with a known outcome, indexed across all logs."""
-    assert study.model is not None
-    offset = 0
-    for log in exposures.logs:
-        for output_spec, indices, rows in known_outcomes(
-            platform, study.model, study.plan, log, max_label_delay
-        ):
-            yield output_spec, indices + offset, rows
-        offset += log.num_rows
 
 
 def _add_comparisons(

@@ -24,7 +24,8 @@ from tondo.app.experiments.service.exposures import (
 )
 from tondo.app.experiments.service.measures import resolve_metric_name
 from tondo.app.installation.compose import Platform
-from tondo.app.runs.service.model_files import load_project_model, model_file
+from tondo.app.monitoring.service.outcome_versions import logged_services
+from tondo.app.monitoring.service.outcomes import load_live_model
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.lake import Condition, Lake
@@ -44,7 +45,8 @@ _LOG_COLUMNS = (
 class ExperimentStudy:
     """An experiment with its model's feature plan, its history, and the analysis cutoff ``now``.
 
-    Timestamps are in UTC µs. ``model`` is loaded only if a metric requires it.
+    Timestamps are in UTC µs. ``model`` is loaded only if a metric requires it. ``services``
+    are the feature services under which its versions log their predictions.
     """
 
     name: str
@@ -53,6 +55,7 @@ class ExperimentStudy:
     plan: ServicePlan
     course: ExperimentState
     now: int
+    services: tuple[str, ...]
     model: CanvasModel | None = None
 
     @property
@@ -91,7 +94,7 @@ class ExperimentStudy:
         filters = [
             Condition("at", ">=", max(self.spec.start or 0, self.course.began)),
             Condition("at", "<", min(end for end in end_times if end)),
-            Condition("service", "==", self.plan.name),
+            Condition("service", "in", self.services),
             Condition("arm", "in", arms),
         ]
         tables = prediction_tables(lake, table_name(self.family))
@@ -126,11 +129,7 @@ def load_study(platform: Platform, name: str, until: int | None) -> ExperimentSt
     needs_model = any(
         not metric.table and metric.name not in LOG_METRICS for metric in spec.metrics
     )
-    model = (
-        load_project_model(platform, model_file(platform, deployment.family))
-        if needs_model
-        else None
-    )
+    model = load_live_model(platform, deployment.family) if needs_model else None
     kind = EMBEDDING if deployment.part else model.answer_kind if model else ""
     metrics = tuple(_fill_defaults(metric, time_columns, kind) for metric in spec.metrics)
     if deployment.part:  # a part's feature plan is stored only in its package
@@ -145,6 +144,9 @@ def load_study(platform: Platform, name: str, until: int | None) -> ExperimentSt
         plan,
         state,
         now if until is None else min(until, now),
+        (plan.name,)
+        if deployment.part
+        else logged_services(platform, deployment.family, plan.name),
         model,
     )
 
@@ -161,6 +163,13 @@ def _fill_defaults(metric: MetricSpec, time_columns: Mapping[str, str], kind: st
 
     ``kind`` is the model's output kind.
     """
+    if metric.is_label:
+        if kind not in ("probability", "value", "quantiles"):
+            raise BadInput(
+                f"metric label needs one number per unit, which a model of kind {kind!r} lacks",
+                "Use a metric with a table instead.",
+            )
+        return metric
     if not metric.table:
         name = metric.name if metric.name in LOG_METRICS else resolve_metric_name(metric, kind)
         return metric.model_copy(

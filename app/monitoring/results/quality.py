@@ -7,19 +7,31 @@ from typing_extensions import TypedDict
 _Start = TypedDict("_Start", {"from": str})
 
 
+class PendingOutcomes(TypedDict):
+    """The number of outcomes that are not complete yet, and when the first and the last are due.
+
+    The times are null if they are unknown, and in the past if the label's data is behind.
+    """
+
+    count: int
+    first: str | None
+    last: str | None
+
+
 class VersionQuality(_Start):
     """A version's live metrics for one period.
 
     A metric is null if it cannot be computed from the available labels. ``expected`` contains
     label-free estimates that assume calibrated scores. ``remark`` explains why a version has no
     metrics. If only a random sample of the predictions was evaluated, ``sampled`` is its size, and
-    ``labelled`` counts the labels within it.
+    ``labelled`` and ``pending`` count within it. ``pending`` needs a label with a declared delay.
     """
 
     version: int
     predictions: int
     sampled: NotRequired[int]
     labelled: int
+    pending: NotRequired[PendingOutcomes]
     metrics: dict[str, float | None]
     expected: dict[str, float | None]
     remark: NotRequired[str]
@@ -32,6 +44,7 @@ class LiveQuality(TypedDict):
     metric: str
     within: int
     versions: list[VersionQuality]
+    notes: NotRequired[list[str]]
 
 
 class ModelHealthFinding(TypedDict):

@@ -19,6 +19,7 @@ import pyarrow as pa
 from tondo.app.catalog.resources import StoredResource, is_default_monitor
 from tondo.app.catalog.selecting import FamilyScope, family_scopes, rule_applies_to
 from tondo.app.catalog.specs import DRIFT, MonitorSpec, RuleSpec
+from tondo.app.deployments.policy.label_delays import label_delay
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.policy.retraining import (
@@ -45,6 +46,7 @@ from tondo.app.monitoring.service.watched_version import resolve_monitored_versi
 from tondo.app.runs.service.training_quota import TrainingQuotas
 from tondo.app.times import format_time
 from tondo.features.algebra.view import to_micros_array
+from tondo.features.durations import duration
 from tondo.features.errors import DamagedData
 from tondo.features.offline.row_sample import RowSample
 from tondo.features.system.progress import ProgressCallback
@@ -196,6 +198,7 @@ def check_drift(
     with platform.catalog() as catalog:
         resource = catalog.get("Monitor", monitor).resource
         spec = MonitorSpec.model_validate(resource.spec)
+        family = catalog.find("ModelFamily", spec.family)
         with platform.gallery() as gallery:
             version, remarks = resolve_monitored_version(catalog, gallery, resource)
     package = load_package(platform.artifacts().path(version.digest), version.digest)
@@ -236,8 +239,17 @@ def check_drift(
         )
         report = compare_rows(package, table, spec, training_rows, calendar_features)
     freshness: tuple[Freshness, ...] = ()
+    sources = [view.view.source for view in package.plan.views]
+    if spec.rows == "labelled" and (delay := label_delay(family.resource if family else None)):
+        from tondo.app.monitoring.service.outcomes import load_live_model
+
+        labels = load_live_model(platform, spec.family).spine.window_labels()
+        sources += [label.source for label in labels.values()]
+        omissions.append(
+            f"rows count once their label is complete, {duration(delay)} later "
+            "(rows: served has no delay)"
+        )
     if spec.freshness is not None:
-        sources = (view.view.source for view in package.plan.views)
         freshness = tuple(check_freshness(platform.lake(), sources, window[1], spec.freshness))
     on_progress("done", 2, 2)
     if string_columns and rows:

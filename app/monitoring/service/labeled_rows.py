@@ -10,7 +10,7 @@ import pyarrow as pa
 from tondo.app.data.service.derived_state import (
     check_derived_table,
 )
-from tondo.app.data.service.large_work import join_in_small_tasks
+from tondo.app.data.service.large_work import create_join, join_in_small_tasks
 from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.model_files import load_project_model, model_file
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
@@ -20,16 +20,22 @@ from tondo.features.offline.lake import Condition
 from tondo.features.offline.row_sample import RowSample, sample_rows
 from tondo.features.offline.spill import SPILL_BUCKETS, SpillBuffer
 from tondo.features.offline.training_set import staging_folder
+from tondo.training.canvas import CanvasModel
 
 
 def read_labeled_rows(
     platform: Platform, family: str, plan: ServicePlan, window: tuple[int, int]
 ) -> tuple[RowSample, str]:
-    """Returns a sample of the spine in a window (UTC µs) with features, and its time column."""
+    """Returns a sample of the spine in a window (UTC µs) with features, and its time column.
+
+    If the label takes time, these are the rows whose label became complete in the window.
+    """
     from tondo.training.spine import build_spine, columns_to_read, spine_table
 
     model = load_project_model(platform, model_file(platform, family))
     check_derived_table(platform, model.spine.place)
+    if model.spine.has_delay:
+        return _read_matured_rows(platform, model, plan, window), model.spine.time
     table, time_column = spine_table(model, platform.lake()), model.spine.time
     time_filters = [Condition(time_column, ">=", window[0]), Condition(time_column, "<", window[1])]
     batches = table.pieces(table.latest(), columns_to_read(model, [plan], table), time_filters)
@@ -39,6 +45,31 @@ def read_labeled_rows(
         spine = sample_rows(build_spine(model, batch, [plan]) for batch in batches)
     rows = join_in_small_tasks(platform, plan, spine.rows, time_column)
     return RowSample(rows, spine.total), time_column
+
+
+def _read_matured_rows(
+    platform: Platform, model: CanvasModel, plan: ServicePlan, window: tuple[int, int]
+) -> RowSample:
+    from tondo.training.labeled_spine import read_labeled_spine, read_times
+    from tondo.training.spine import KNOWN_AT
+
+    for source in model.spine.sources():
+        check_derived_table(platform, source.table)
+    with staging_folder(platform.home.training_sets) as folder:
+        rows = read_labeled_spine(
+            model,
+            platform.lake(),
+            [plan],
+            platform.library().sources(),
+            now=platform.clock.now(),
+            join=create_join(platform),
+            scratch=folder,
+        ).rows
+    known_at = read_times(rows, KNOWN_AT)
+    sample = sample_rows([rows.filter((known_at >= window[0]) & (known_at < window[1]))])
+    return RowSample(
+        join_in_small_tasks(platform, plan, sample.rows, model.spine.time), sample.total
+    )
 
 
 def _regroup_by_key(

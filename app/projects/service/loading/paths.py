@@ -39,6 +39,7 @@ from tondo.features.definitions.library import Library
 from tondo.features.definitions.mistakes.units import bare_number_warnings
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import FeatureService, FeatureView, RequestView
+from tondo.features.durations import Duration
 from tondo.features.system.project_folders import (
     DEFINITIONS_FILE,
     PROJECT_FILE,
@@ -417,7 +418,12 @@ def _family_resource(file: Path, module: ModuleType) -> Resource:
     model = _extract_model(module, file)
     with locate_errors(file):
         check_parameters(model)
-    spec = {"service": model.service, "metric": model.metric, "owner": model.owner}
+    spec: dict[str, object] = {
+        "service": model.service,
+        "metric": model.metric,
+        "owner": model.owner,
+        "label_delay": Duration(model.spine.delay),
+    }
     if model.answers_several:
         spec["answer"] = model.answer_kind
     metadata = {"owner": model.owner, "description": model.description, "origin": str(file)}
