@@ -38,8 +38,8 @@ _TRAINING_FIELDS = (
     "refit",
     "top_k",
 )
-_PREPARE_PARAMETERS = ("objective", "pretrained", "max_tokens")
-"""Parameters that affect how a model's labels or columns are built."""
+_PREPARE_PARAMETERS = ("objective", "pretrained", "max_tokens", "items")
+"""Parameters that affect how a model's labels or columns are built, or that it requires."""
 _FULL_ACCESS_NAMES = frozenset(
     {"__dict__", "asdict", "fields", "getattr", "settings", "train", "vars"}
 )

@@ -223,4 +223,5 @@ def with_import_metadata(
     parameters = {"objective": model.objective, IMPORTED_KEY: file.name}
     if training_cutoff is not None:
         parameters[CUTOFF_KEY] = format_time(training_cutoff)
-    return replace(model, parameters=parameters, baselines=())
+    refit = False if model.refits_all else model.refit
+    return replace(model, parameters=parameters, baselines=(), refit=refit)
