@@ -32,7 +32,33 @@ def init(
         list[Path] | None,
         typer.Option(metavar="FILES", help="Data files or folder to use instead of sample data."),
     ] = None,
-    predict: Annotated[str, typer.Option(metavar="COLUMN", help="The label column.")] = "",
+    predict: Annotated[
+        str,
+        typer.Option(
+            metavar="LABEL",
+            help="The label column. With --next: event, churn, count or sum:COLUMN.",
+        ),
+    ] = "",
+    horizon: Annotated[
+        str,
+        typer.Option(
+            "--next",
+            metavar="DURATION",
+            help="Compute the label from the events in this window, such as 30d.",
+        ),
+    ] = "",
+    where: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="CONDITION", help="With --next, the events that count, such as type=purchase."
+        ),
+    ] = None,
+    every: Annotated[
+        str,
+        typer.Option(
+            metavar="DURATION", help="With --next, how often to predict: such as 7d, or event."
+        ),
+    ] = "",
     time: Annotated[
         list[str] | None,
         typer.Option(
@@ -90,7 +116,7 @@ def init(
             from tondo.app.starter.service.draft.project import draft_project
             from tondo.features.reading.format import Format
 
-            notes = draft_project(
+            report = draft_project(
                 folder,
                 project_name(folder),
                 [*data, *(more or [])],
@@ -107,11 +133,18 @@ def init(
                 ask=_prompt_user,
                 answer=answer,
                 blank_is_no=blank_is_no,
+                horizon=parse_duration(horizon) if horizon else 0,
+                every=every,
+                where=where or (),
             )
+            notes, commands = report.notes, report.commands
         elif any(
             (
                 more,
                 predict,
+                horizon,
+                where,
+                every,
                 ahead,
                 time,
                 key,
@@ -127,11 +160,11 @@ def init(
             raise BadInput("no training data specified", "Pass your files with --data.")
         else:
             create_project(folder, template, datetime.now(UTC))
-            notes = []
+            notes, commands = [], ["tondo deploy"]
     for line in notes:
         print_note(line)
     echo(f"Created the project {folder.resolve().name} in {folder}. Next:")
-    for command in (f"cd {shlex.quote(str(folder))}", "tondo deploy"):
+    for command in (f"cd {shlex.quote(str(folder))}", *commands):
         echo(f"  {command}")
 
 

@@ -249,13 +249,13 @@ def choose_features_and_split(
             f"Earlier values of {label} are not used, because their arrival times are unknown. To "
             "use them, add a table with each label and its arrival time."
         )
-    facts = [_drop_suspected_leaks(each, screening) for each in facts]
+    facts = [drop_suspected_leaks(each, screening) for each in facts]
     histories = [
         *(
             replace(each, categories=classes)
             for each in _main_table_histories(main_table, time, entity_keys, quantities)
         ),
-        *(_drop_suspected_leaks(each, screening) for each in linked_views.histories),
+        *(drop_suspected_leaks(each, screening) for each in linked_views.histories),
     ]
     histories = [align_windows_to_calendar(history, main_table, time, lag) for history in histories]
     split_key, split_notes = _choose_split(main_table, outcome, time, subject)
@@ -398,10 +398,10 @@ def choose_features_and_split(
             *assumptions,
         ],
     )
-    return _with_preprocessing_steps(choices, routes.changes)
+    return with_preprocessing_steps(choices, routes.changes)
 
 
-def _drop_suspected_leaks(view: _View, screening: Screening) -> _View:
+def drop_suspected_leaks(view: _View, screening: Screening) -> _View:
     """Removes suspected leaks from a view, even those detected through another link."""
 
     def drop_suspects(names: Iterable[str]) -> list[str]:
@@ -615,7 +615,7 @@ def _no_features_error(
     )
 
 
-def _with_preprocessing_steps(
+def with_preprocessing_steps(
     choices: DraftChoices, changes: Mapping[str, Sequence[str]]
 ) -> DraftChoices:
     """Returns the choices with each table's preprocessing steps filled in."""

@@ -48,6 +48,11 @@ def find_column(tables: Sequence[Table], query: str, option: str) -> tuple[Table
     return table, table.columns[name]
 
 
+def has_column(tables: Sequence[Table], query: str) -> bool:
+    """Checks whether a name matches any column, even one that could not be read."""
+    return bool(query and _find_matches(tables, query))
+
+
 def _same_headers_hint(tables: Sequence[Table]) -> str:
     """Returns a hint on combining files with identical columns into one table, or ""."""
     if len({t.name for t in tables}) < 2 or len({frozenset(t.headers) for t in tables}) > 1:

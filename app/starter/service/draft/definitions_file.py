@@ -16,20 +16,19 @@ from tondo.app.starter.service.draft.key_names import singular_table_name, strip
 from tondo.app.starter.service.draft.measures import is_unique
 from tondo.app.starter.service.draft.preparing import unused_name
 from tondo.app.starter.service.draft.reading_options import render_format_options
-from tondo.app.starter.service.draft.source_text import MAX_LINE_WIDTH, to_feature_name, to_literal
+from tondo.app.starter.service.draft.source_text import (
+    MAX_LINE_WIDTH,
+    render_column,
+    render_duration,
+    to_feature_name,
+    to_literal,
+)
 from tondo.app.starter.service.draft.tables import Table
 from tondo.app.starter.service.draft.views import HistoryView, LookupView
-from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND, duration
+from tondo.features.durations import DAY, HOUR, duration
 from tondo.features.reading.preview import format_python_type
 from tondo.features.values.windows import default_hop
 
-_DURATION_UNITS = (
-    ("days", DAY),
-    ("hours", HOUR),
-    ("minutes", MINUTE),
-    ("seconds", SECOND),
-    ("milliseconds", MILLISECOND),
-)
 _LABEL_COMMENT = "  # what the model predicts"
 _MARGIN_SUFFIX = " + DST_MARGIN"
 _MARGIN_DEFINITION = f"""\
@@ -45,13 +44,17 @@ class DefinitionsFile:
     """Generates the feature definitions for predicting the column ``name``.
 
     ``text`` is the Python source, and ``view_names`` has a name for each of ``choices.views``.
+    ``source_names`` maps each table to the variable of its source.
     """
 
-    def __init__(self, choices: DraftChoices, name: str) -> None:
+    def __init__(
+        self, choices: DraftChoices, name: str, reserved_names: Iterable[str] = ()
+    ) -> None:
         self._choices = choices
         self._used_names = {*keyword.kwlist, *_RESERVED_NAMES, f"this_{name}", f"{name}_inputs"}
-        self._sources = {table: self._reserve_name(table) for table in choices.sources()}
-        self._used_names |= set(self._sources)
+        self._used_names.update(reserved_names)
+        self.source_names = {table: self._reserve_name(table) for table in choices.sources()}
+        self._used_names |= set(self.source_names)
         self._entities: dict[tuple[str, str], str] = {}
         self._views: dict[str, str] = {}
         self._needs_margin = choices.ahead % DAY == 0 and follows_daylight_saving(
@@ -60,12 +63,13 @@ class DefinitionsFile:
         self.view_names = [self._define_view(view) for view in choices.views]
         parts = [f'{n} = f.Entity("{n}", {text})' for (text, _), n in self._entities.items()]
         parts += [self._define_source(table, time) for table, time in choices.sources().values()]
+        parts += self._shared_expressions()
         parts += [f'{n} = f.FeatureView(\n    "{n}",\n{text})' for text, n in self._views.items()]
         members = [*self._service_members()]
-        if request := _render_request_view(choices, name):
+        if request := _render_request_view(choices, name, self._calendar_features()):
             parts.append(request)
             members.append(f"this_{name}")
-        lag = _render_duration(choices.ahead) if choices.ahead else ""
+        lag = render_duration(choices.ahead) if choices.ahead else ""
         lag += _MARGIN_SUFFIX if lag and self._needs_margin else ""
         parts.append(_render_service(f"{name}_inputs", members, lag))
         if any(_MARGIN_SUFFIX in part for part in parts):
@@ -73,6 +77,26 @@ class DefinitionsFile:
         imports = "from datetime import datetime\n\n" if "datetime" in "\n".join(parts) else ""
         title = f'"""What is known when {name} is predicted."""'
         self.text = "\n\n".join([title, f"{imports}import tondo.features as f", *parts]) + "\n"
+
+    def _shared_expressions(self) -> Iterator[str]:
+        """Yields the code between the sources and the views."""
+        yield from ()
+
+    def _label_column(self, table: str) -> str:
+        return self._choices.outcome.column.name if table == self._choices.main.name else ""
+
+    def _calendar_features(self) -> dict[str, str]:
+        choices = self._choices
+        return calendar_features(choices.main, choices.time) if choices.time else {}
+
+    def _view_features(self, view: HistoryView | LookupView, margin: str) -> Iterator[FeatureEntry]:
+        if isinstance(view, LookupView):
+            return _facts(view)
+        if view.table.name == self._choices.main.name:
+            return _main_history_features(view, margin, is_forecast=bool(self._choices.ahead))
+        return _linked_history_features(
+            view, margin, is_predicted_once=is_unique(self._choices.main, view.columns)
+        )
 
     def _reserve_name(self, *candidates: str) -> str:
         """Reserves the first candidate name that is not a keyword or in use."""
@@ -105,8 +129,7 @@ class DefinitionsFile:
         lines = [f'"{table.name}"', f'table="lake.{table.name}"']
         lines += [f"event_time={to_literal(time)}"] if time else []
         lines += render_format_options(table)
-        is_main = table.name == self._choices.main.name
-        label = self._choices.outcome.column.name if is_main else ""
+        label = self._label_column(table.name)
         schema = [
             f"{to_literal(name)}: "
             f"{format_python_type(dtype)},{_LABEL_COMMENT if name == label else ''}"
@@ -114,7 +137,9 @@ class DefinitionsFile:
         ]
         body = "".join(f"    {line},\n" for line in lines)
         columns = "".join(f"        {line}\n" for line in schema)
-        return f"{self._sources[table.name]} = f.Source(\n{body}    schema={{\n{columns}    }},\n)"
+        return (
+            f"{self.source_names[table.name]} = f.Source(\n{body}    schema={{\n{columns}    }},\n)"
+        )
 
     def _define_view(self, view: HistoryView | LookupView) -> str:
         """Defines a feature view, or reuses an identical view, and returns its name."""
@@ -126,20 +151,13 @@ class DefinitionsFile:
         )
         # The margin of a lag already moves both ends of a window.
         margin = _MARGIN_SUFFIX if has_daily_windows and not self._choices.ahead else ""
-        if isinstance(view, LookupView):
-            features = _facts(view)
-        elif view.table.name == self._choices.main.name:
-            features = _main_history_features(view, margin, is_forecast=bool(self._choices.ahead))
-        else:
-            features = _linked_history_features(
-                view, margin, is_predicted_once=is_unique(self._choices.main, view.columns)
-            )
+        features = self._view_features(view, margin)
         head = (
             f"    entity={self._define_entity(view)},\n    "
-            f"source={self._sources[view.table.name]},\n"
+            f"source={self.source_names[view.table.name]},\n"
         )
         if has_daily_windows and isinstance(view, HistoryView):
-            head += f"    hop={_render_duration(min(HOUR, default_hop(min(view.windows))))},\n"
+            head += f"    hop={render_duration(min(HOUR, default_hop(min(view.windows))))},\n"
         text = f"{head}    features={{\n{_format_entries(features)}    }},\n"
         if text not in self._views:
             entity_name = _entity_name(view.keys, view.table)
@@ -186,7 +204,7 @@ def _render_period(history: HistoryView, margin: str = "") -> tuple[str, str]:
 
 
 def _window_parts(window: int, margin: str) -> tuple[str, str]:
-    return f"_{duration(window).replace(' ', '')}", f".over({_render_duration(window)}{margin})"
+    return f"_{duration(window).replace(' ', '')}", f".over({render_duration(window)}{margin})"
 
 
 def _main_history_features(
@@ -195,14 +213,14 @@ def _main_history_features(
     suffix, over_call = _render_period(history, margin)
     yield count_feature_name(history), f"f.count(){over_call}"
     for name in history.numbers:
-        yield f"{name}_mean{suffix}", f"f.mean({_render_column(name)}){over_call}"
+        yield f"{name}_mean{suffix}", f"f.mean({render_column(name)}){over_call}"
         if is_forecast:
-            yield f"{name}_last", f"f.last({_render_column(name)})"
+            yield f"{name}_last", f"f.last({render_column(name)})"
     for name, values in history.categories.items():
         for value in values:
-            condition = f"{_render_column(name)} == {to_literal(value)}"
+            condition = f"{render_column(name)} == {to_literal(value)}"
             yield f"{name}_{value}_share{suffix}", f"f.mean({condition}){over_call}"
-        yield f"{name}_last", f"f.last({_render_column(name)})"
+        yield f"{name}_last", f"f.last({render_column(name)})"
 
 
 def _linked_history_features(
@@ -222,28 +240,28 @@ def _linked_history_features(
         yield from _days_since_features(history.time, f"last_{history.time}")
     for name in history.numbers:
         if over_call:
-            yield f"{name}_mean{suffix}", f"f.mean({_render_column(name)}){over_call}"
-        yield f"{name}_mean", f"f.mean({_render_column(name)})"
+            yield f"{name}_mean{suffix}", f"f.mean({render_column(name)}){over_call}"
+        yield f"{name}_mean", f"f.mean({render_column(name)})"
         if history.table.columns[name].dtype != "bool":
-            yield f"{name}_sum{suffix}", f"f.sum({_render_column(name)}){over_call}"
-        yield f"{name}_last", f"f.last({_render_column(name)})"
+            yield f"{name}_sum{suffix}", f"f.sum({render_column(name)}){over_call}"
+        yield f"{name}_last", f"f.last({render_column(name)})"
     for name, values in history.categories.items():
         for value in values:
-            condition = f"{_render_column(name)} == {to_literal(value)}"
+            condition = f"{render_column(name)} == {to_literal(value)}"
             yield f"{name}_{value}_count{suffix}", f"f.count().where({condition}){over_call}"
             yield f"{name}_{value}_share", f"f.mean({condition})"
-        yield f"{name}_last", f"f.last({_render_column(name)})"
+        yield f"{name}_last", f"f.last({render_column(name)})"
 
 
 def _facts(facts: LookupView) -> Iterator[FeatureEntry]:
     if not facts.features:
-        yield "is_listed", f"f.last({_render_column(facts.keys[0])}.is_not_null())"
+        yield "is_listed", f"f.last({render_column(facts.keys[0])}.is_not_null())"
     has_versions = bool(facts.time) and not is_unique(facts.table, facts.keys)
     for name in facts.features:
         column = facts.table.columns[name]
         feature, value = name, _render_value(name, facts.categories)
         if column.dtype.startswith("list"):
-            feature, value = f"{name}_length", f"{_render_column(name)}.length()"
+            feature, value = f"{name}_length", f"{render_column(name)}.length()"
         if has_versions and column.values.null_count:
             yield from _current_value_features(feature, value)
         else:
@@ -267,7 +285,7 @@ def _current_value_features(name: str, value: str) -> Iterator[FeatureEntry]:
 
 
 def _days_since_features(time: str, name: str) -> Iterator[FeatureEntry]:
-    yield name, f"f.last({_render_column(time)})"
+    yield name, f"f.last({render_column(time)})"
     yield _age_feature(name)
 
 
@@ -275,17 +293,15 @@ def _age_feature(name: str) -> FeatureEntry:
     return f"days_since_{name}", f'(f.query_time() - f.ref("{to_feature_name(name)}")) / f.days(1)'
 
 
-def _render_request_view(choices: DraftChoices, name: str) -> str:
+def _render_request_view(choices: DraftChoices, name: str, calendar: dict[str, str]) -> str:
     """Generates the code for the request view, with input and calendar features."""
     features = [*request_features(choices)]
-    if choices.time:
-        input_names = {feature for feature, _ in features}
-        calendar = calendar_features(choices.main, choices.time)
-        for part, text in calendar.items():
-            if part not in input_names:
-                features.append((part, text))
-            elif not duplicates_calendar_feature(choices.main, choices.time, part):
-                features.append((f"{part}_of_request", text))
+    input_names = {feature for feature, _ in features}
+    for part, text in calendar.items():
+        if part not in input_names:
+            features.append((part, text))
+        elif not duplicates_calendar_feature(choices.main, choices.time, part):
+            features.append((f"{part}_of_request", text))
     if not features:
         return ""
     types = {n: format_python_type(choices.main.columns[n].dtype) for n in choices.inputs}
@@ -304,10 +320,10 @@ def request_features(choices: DraftChoices) -> Iterator[FeatureEntry]:
         if column.dtype == "time":
             yield (
                 f"days_since_{to_feature_name(name)}",
-                f"(f.query_time() - {_render_column(name)}) / f.days(1)",
+                f"(f.query_time() - {render_column(name)}) / f.days(1)",
             )
         elif column.dtype.startswith("list"):
-            yield f"{to_feature_name(name)}_length", f"{_render_column(name)}.length()"
+            yield f"{to_feature_name(name)}_length", f"{render_column(name)}.length()"
         else:
             yield to_feature_name(name), _render_value(name, choices.categories)
 
@@ -322,13 +338,9 @@ def _render_service(name: str, members: Sequence[str], lag: str) -> str:
     return f'{name} = f.FeatureService(\n    "{name}",\n    [\n{lines}    ],\n{lag_line})'
 
 
-def _render_column(name: str) -> str:
-    return f"f.col({to_literal(name)})"
-
-
 def _render_value(name: str, categories: Sequence[str]) -> str:
     """Returns a column's expression, casting numeric ids to strings to make them categorical."""
-    return f"{_render_column(name)}.cast(str)" if name in categories else _render_column(name)
+    return f"{render_column(name)}.cast(str)" if name in categories else render_column(name)
 
 
 def _format_entries(features: Iterable[FeatureEntry]) -> str:
@@ -343,8 +355,3 @@ def _format_entry(name: str, expression: str) -> str:
     if len(f'"{name}": {expression},') <= MAX_LINE_WIDTH:
         return f'        "{name}": {expression},\n'
     return f'        "{name}": (\n            {expression}\n        ),\n'
-
-
-def _render_duration(window: int) -> str:
-    unit, size = next((u, s) for u, s in _DURATION_UNITS if window % s == 0)
-    return f"f.{unit}({window // size})"

@@ -58,15 +58,15 @@ def render_model_file(choices: DraftChoices, family: str, name: str, question: s
         "gates": "Gates(significance=0.01)",
         "description": to_literal(question),
     }
-    lines = "".join(_format_argument(key, value) for key, value in arguments.items() if value)
+    lines = "".join(format_argument(key, value) for key, value in arguments.items() if value)
     header = "\n".join([f'"""{question}"""\n', *imports])
     return (
-        f"{header}\n\n{constants}{_format_assumptions(choices.assumptions)}MODEL = "
+        f"{header}\n\n{constants}{format_assumptions(choices.assumptions)}MODEL = "
         f"CanvasModel(\n{lines})\n"
     )
 
 
-def _format_argument(name: str, value: str) -> str:
+def format_argument(name: str, value: str) -> str:
     """Formats a keyword argument on one line, or on several if it is long."""
     if len(name) + len(value) < MAX_LINE_WIDTH or not value.endswith(")"):
         return f"    {name}={value},\n"
@@ -80,7 +80,8 @@ def _label_expression(outcome: Outcome) -> str:
     return name if outcome.happened is None else f"col({name}) == {to_literal(outcome.happened)}"
 
 
-def _format_assumptions(assumptions: Sequence[str]) -> str:
+def format_assumptions(assumptions: Sequence[str]) -> str:
+    """Formats the assumptions as a comment."""
     if not assumptions:
         return ""
     lines = [f"# {ASSUMPTIONS_HEADING}"]

@@ -59,6 +59,11 @@ class PriorEvents:
             (sums[self._end_indices] - sums[self._start_indices]) / np.where(count, count, np.nan)
         )
 
+    def later_sum(self, values: Floats, end: float) -> Floats:
+        """Sums ``values`` over the events from each row's timestamp to the offset ``end`` (µs)."""
+        sums = np.concatenate([[0], np.cumsum(np.nan_to_num(values[self._rows]))])
+        return np.asarray(sums[self._index(self._moments + end)] - sums[self._end_indices])
+
     def latest(self, end: float = 0) -> Ints:
         """Returns the index of each row's last event before the offset ``end`` (µs), or -1."""
         rows = np.append(self._rows, -1)

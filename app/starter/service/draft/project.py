@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pyarrow as pa
@@ -13,12 +13,20 @@ from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.assumptions import ASSUMPTIONS_HEADING
 from tondo.app.starter.service.draft.calendar_features import calendar_notes
 from tondo.app.starter.service.draft.choices import DraftChoices, choose_features_and_split
-from tondo.app.starter.service.draft.column_names import find_column
 from tondo.app.starter.service.draft.coverage import coverage_notes
 from tondo.app.starter.service.draft.damaged_cells import REEXPORT_HINT
 from tondo.app.starter.service.draft.dominant_keys import dominant_key_notes
 from tondo.app.starter.service.draft.duplicates import without_duplicates
 from tondo.app.starter.service.draft.early_rows import mixed_zone_notes
+from tondo.app.starter.service.draft.events.choices import choose_event_features
+from tondo.app.starter.service.draft.events.notes import data_notes, label_notes
+from tondo.app.starter.service.draft.events.options import (
+    SUM_PREFIX,
+    reject_column_options,
+    reject_duration_as_scope,
+)
+from tondo.app.starter.service.draft.events.roles import find_event_table
+from tondo.app.starter.service.draft.events.writing import generate_event_files
 from tondo.app.starter.service.draft.file_names import file_name_notes
 from tondo.app.starter.service.draft.future_times import future_time_notes
 from tondo.app.starter.service.draft.guidance import (
@@ -41,20 +49,34 @@ from tondo.app.starter.service.draft.row_counts import gap_note, incomplete_row_
 from tondo.app.starter.service.draft.sentinels import early_time_notes, sentinel_notes
 from tondo.app.starter.service.draft.source_text import to_feature_name
 from tondo.app.starter.service.draft.tables import Table, read_tables
+from tondo.app.starter.service.draft.target_option import find_label_column, resolve_event_options
 from tondo.app.starter.service.draft.text_features import text_feature_notes
 from tondo.app.starter.service.draft.time_option import resolve_time_options, time_option_columns
 from tondo.app.starter.service.draft.total_rows import total_row_notes
 from tondo.app.starter.service.draft.unread_input import unread_file_notes
 from tondo.app.starter.service.draft.writing import generate_files
 from tondo.app.starter.service.gitignore import write_gitignore
+from tondo.features.durations import duration
 from tondo.features.reading.files import data_file
 from tondo.features.reading.format import Format
+from tondo.features.reading.names import normalize_name
 
 _OUTPUT_DESCRIPTIONS = {
     "probability": "The probability that {} is {}",
     "classes": "Which {} it is",
     "value": "The value of {}",
 }
+
+
+@dataclass(frozen=True, slots=True)
+class DraftReport:
+    """The notes on a drafted project, which iteration yields, and the commands to run next."""
+
+    notes: Sequence[str]
+    commands: Sequence[str]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.notes)
 
 
 def draft_project(
@@ -75,8 +97,11 @@ def draft_project(
     ask: PromptCallback = skip_prompt,
     answer: str = "",
     blank_is_no: bool = False,
-) -> list[str]:
-    """Generates a project, copies the data into it and returns the report lines.
+    horizon: int = 0,
+    every: str = "",
+    where: str | Sequence[str] = (),
+) -> DraftReport:
+    """Generates a project, copies the data into it and returns a report.
 
     Raises BadInput or NotFound before writing anything if the input is invalid.
 
@@ -90,15 +115,30 @@ def draft_project(
         duplicates: ``TABLE=drop`` or ``TABLE=keep``.
         answer: The output type for an integer label, ``classes`` or ``value``.
         blank_is_no: Whether a blank label means the negative class.
+        horizon: The window (µs) of a label that is computed from events. ``predict`` is then
+            ``event``, ``churn``, ``count`` or ``sum:COLUMN``.
+        every: The time between an entity's rows, such as ``7d``, or ``event``.
+        where: Conditions on the events that count for the label, such as ``type=purchase``.
     """
+    reject_duration_as_scope(_as_sequence(within))
     time_options = [text for text in _as_sequence(time) if text]
     id_columns = split_names(_as_sequence(ids))
-    tables = read_tables(data, format, time_option_columns(time_options), predict, id_columns)
+    # A summed column must not be mistaken for times.
+    label_column = predict.partition(SUM_PREFIX)[2] if horizon else predict
+    tables = read_tables(data, format, time_option_columns(time_options), label_column, id_columns)
     # Before the project is written, as it may be inside a folder of the data.
     paths = [file for table in tables for file in table.files]
     file_notes = [*unread_file_notes(data, paths), *_unused_option_notes(format, paths, tables)]
-    main, label = find_column(tables, predict or _prompt_for_label(tables, ask), "--predict")
-    target = main.name, label.name
+    key_names = [normalize_name(column) for column in split_names(_as_sequence(key))]
+    event_options = resolve_event_options(
+        tables, predict, key_names, horizon, every, _as_sequence(where)
+    )
+    if event_options:
+        reject_column_options(ahead=ahead, answer=answer, blank_is_no=blank_is_no)
+        target = find_event_table(tables, event_options, key_names).name, ""
+    else:
+        target = find_label_column(tables, predict, key_names, ask, ahead=ahead)
+    main, label = target
     guidance = resolve_init_options(
         tables,
         target,
@@ -118,22 +158,30 @@ def draft_project(
     )
     original_tables = tables
     tables = prefix_restarting_ids(tables, target, guidance)
-    tables = [deduplicate_across_files(t, guidance, is_main=t.name == main.name) for t in tables]
+    tables = [deduplicate_across_files(t, guidance, is_main=t.name == main) for t in tables]
     tables = distinct_tables = [without_duplicates(table, guidance) for table in tables]
-    tables = [t if t.name == main.name else fill_period_starts(t) for t in tables]
+    tables = [t if t.name == main else fill_period_starts(t) for t in tables]
     tables, time_choice = resolve_time_options(
         time_options, tables, target, guidance, is_forecast=ahead > 0
     )
-    tables = [
-        with_blanks_as_no(table, label.name, guidance, is_requested=blank_is_no)
-        if table.name == main.name
-        else table
-        for table in tables
-    ]
-    choices = choose_features_and_split(tables, target, ahead, time_choice, guidance)
+    if event_options:
+        events = choose_event_features(tables, main, event_options, time_choice, guidance)
+        choices, generated_files = events.draft, generate_event_files(name, events)
+        choice_notes = [*label_notes(events), *_feature_notes(choices), *data_notes(events)]
+        backtest_step = events.sample.backtest_step
+    else:
+        tables = [
+            with_blanks_as_no(table, label, guidance, is_requested=blank_is_no)
+            if table.name == main
+            else table
+            for table in tables
+        ]
+        choices = choose_features_and_split(tables, target, ahead, time_choice, guidance)
+        generated_files = generate_files(name, choices, describe_prediction(choices.outcome))
+        choice_notes = [*_label_column_notes(choices, has_answer=bool(answer))]
+        backtest_step = 0
     _reject_scientific_keys(choices)
     _require_ascii_source_names(choices)
-    generated_files = generate_files(name, choices, describe_prediction(choices.outcome))
     prepared_tables = [t for t, _ in choices.sources().values() if t.name in choices.prepared]
     script = PrepareFile(prepared_tables, original_tables, distinct_tables)
     generated_files |= script.files if prepared_tables else {}
@@ -153,11 +201,7 @@ def draft_project(
         table.copy_to(folder / RAW_FOLDER)
     used_tables = [table for table in tables if table.name not in choices.unused]
     lines = [
-        *_decision_notes(choices),
-        *(() if answer else output_type_notes(choices.outcome)),
-        *pending_label_notes(choices),
-        *_excluded_row_notes(choices),
-        *dict.fromkeys(coverage_notes(choices)),
+        *choice_notes,
         *file_notes,
         *_parsing_notes(tables),
         *(note for t in used_tables for note in total_row_notes(t)),
@@ -167,7 +211,7 @@ def draft_project(
             if t.name not in choices.unused
             for note in sentinel_notes(t)
         ),
-        *(note for t in used_tables for note in revised_row_notes(t, is_main=t.name == main.name)),
+        *(note for t in used_tables for note in revised_row_notes(t, is_main=t.name == main)),
         *dict.fromkeys(qualifier_notes(choices, used_tables)),
         *text_feature_notes(choices),
         *dominant_key_notes(choices),
@@ -183,7 +227,11 @@ def draft_project(
     ]
     if choices.assumptions:
         lines += [ASSUMPTIONS_HEADING, *(f"- {text}" for text in choices.assumptions)]
-    return lines
+    commands = ["tondo deploy"]
+    if backtest_step:
+        family = f"{name}.{choices.outcome.column.name}"
+        commands.append(f"tondo backtest {family} --every {duration(backtest_step)}")
+    return DraftReport(lines, commands)
 
 
 def _unused_option_notes(
@@ -230,26 +278,13 @@ def _as_sequence(option: str | Sequence[str]) -> Sequence[str]:
     return [option] if isinstance(option, str) else option
 
 
-def _prompt_for_label(tables: Sequence[Table], prompt: PromptCallback) -> str:
-    columns = [
-        name if len(tables) == 1 else f"{table.name}.{name}"
-        for table in tables
-        for name in table.columns
-    ]
-    if reply := prompt("Which column should be predicted?", columns):
-        return reply
-    raise BadInput(
-        "no target column was specified", f"Add --predict COLUMN: {', '.join(columns[:20])}."
-    )
-
-
 def describe_prediction(outcome: Outcome) -> str:
     """Returns a short description of what the model predicts."""
     positive_class = "true" if outcome.happened is None else outcome.happened
     return f"{_OUTPUT_DESCRIPTIONS[outcome.answer].format(outcome.column.name, positive_class)}."
 
 
-def _decision_notes(choices: DraftChoices) -> Iterator[str]:
+def _label_column_notes(choices: DraftChoices, *, has_answer: bool) -> Iterator[str]:
     main, outcome = choices.main, choices.outcome
     yield (
         f"{to_feature_name(outcome.column.name)}: {describe_prediction(outcome)} Trained on "
@@ -259,6 +294,15 @@ def _decision_notes(choices: DraftChoices) -> Iterator[str]:
         split = "" if choices.by else "; the newest rows are the test set"
         yield f"The event time of {main.name} is {choices.time}{split}. Use --time to change it."
     yield from calendar_notes(main, choices.time)
+    yield from _feature_notes(choices)
+    if not has_answer:
+        yield from output_type_notes(outcome)
+    yield from pending_label_notes(choices)
+    yield from _excluded_row_notes(choices)
+    yield from dict.fromkeys(coverage_notes(choices))
+
+
+def _feature_notes(choices: DraftChoices) -> Iterator[str]:
     if choices.inputs:
         yield f"Requests supply {', '.join(choices.inputs)}."
     for history in choices.histories:

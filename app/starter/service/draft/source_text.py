@@ -6,8 +6,17 @@ import json
 import re
 import unicodedata
 
+from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND
+
 MAX_LINE_WIDTH = 92
 """The length above which a generated line is wrapped."""
+_DURATION_UNITS = (
+    ("days", DAY),
+    ("hours", HOUR),
+    ("minutes", MINUTE),
+    ("seconds", SECOND),
+    ("milliseconds", MILLISECOND),
+)
 
 
 def to_feature_name(name: str) -> str:
@@ -20,3 +29,14 @@ def to_feature_name(name: str) -> str:
 def to_literal(value: object) -> str:
     """Formats a string or number as a Python literal."""
     return json.dumps(value, ensure_ascii=False)
+
+
+def render_column(name: str) -> str:
+    """Returns the expression for a column."""
+    return f"f.col({to_literal(name)})"
+
+
+def render_duration(length: int) -> str:
+    """Returns the expression for a duration (µs), such as ``f.days(7)``."""
+    unit, size = next((u, s) for u, s in _DURATION_UNITS if length % s == 0)
+    return f"f.{unit}({length // size})"

@@ -22,9 +22,16 @@ def generate_files(project: str, choices: DraftChoices, question: str) -> dict[s
     return {
         "definitions.py": definitions.text,
         f"models/{name}/model.py": render_model_file(choices, family, name, question),
-        "deployment.yaml": _DEPLOYMENT_TEMPLATE.format(name=name, family=family),
-        "project.yaml": _PROJECT_TEMPLATE.format(project=project, question=json.dumps(question)),
+        **resource_files(project, name, question),
         "test_definitions.py": _generate_test(choices, definitions, name),
+    }
+
+
+def resource_files(project: str, name: str, question: str) -> dict[str, str]:
+    """Returns the YAML files of the project and its deployment, by path."""
+    return {
+        "deployment.yaml": _DEPLOYMENT_TEMPLATE.format(name=name, family=f"{project}.{name}"),
+        "project.yaml": _PROJECT_TEMPLATE.format(project=project, question=json.dumps(question)),
     }
 
 

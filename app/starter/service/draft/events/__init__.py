@@ -1,0 +1,1 @@
+"""Drafts a project from a table of events, with a label computed from the later events."""

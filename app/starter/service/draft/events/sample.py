@@ -1,0 +1,180 @@
+"""Labels a sample of the future training rows in memory, and fits a split to their history.
+
+The sample only guides init's choices. Training computes its labels from the lake.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.events.label import EventLabel
+from tondo.app.starter.service.draft.horizons import format_duration_words
+from tondo.app.starter.service.draft.measures import Ints, key_codes, take_rows, to_floats
+from tondo.app.starter.service.draft.outcomes import Outcome
+from tondo.app.starter.service.draft.preparing import select_columns
+from tondo.app.starter.service.draft.prior_events import PriorEvents
+from tondo.app.starter.service.draft.tables import DraftColumn
+from tondo.features.durations import DAY, HOUR, MINUTE, SECOND, Duration, duration
+from tondo.features.labels.schedule import Schedule
+from tondo.training.package.arrays import Floats
+
+_MAX_SAMPLE_ROWS = 100_000
+_HELD_OUT_FRACTION = 0.15
+"""The fraction of the usable time for validation, and again for testing."""
+_MIN_STEPS = 4
+"""The minimum number of row times: two for training, and one each for validation and testing."""
+_MIN_MINORITY_ROWS = 5
+"""The minimum number of rows in each period that differ from its most common label."""
+_HORIZONS = (5 * MINUTE, HOUR, 6 * HOUR, *(n * DAY for n in (1, 3, 7, 14, 30, 60, 90, 180, 365)))
+
+
+@dataclass(frozen=True, slots=True)
+class LabeledSample:
+    """A sample of mature rows, and the period lengths (µs) of their rolling split.
+
+    Attributes:
+        events: For each row, the index of its own event, or else of its entity's latest one.
+        row_count: The number of mature rows from which the sample was drawn.
+        held_out: The length of the validation period, and of the test period.
+        backtest_step: A time between backtest dates that gives several folds.
+    """
+
+    events: Ints
+    times: Ints
+    outcome: Outcome
+    row_count: int
+    train: int
+    held_out: int
+    backtest_step: int
+
+
+class _Unlearnable(Exception):
+    """Raised if no model can be trained and tested on a label. The message gives the reason."""
+
+
+def sample_rows(label: EventLabel) -> LabeledSample:
+    """Returns a labeled sample. Raises BadInput for a short history or a nearly constant label."""
+    try:
+        return _sample_rows(label)
+    except _Unlearnable as problem:
+        hint = "Add more history or more entities to the data."
+        if horizon := find_learnable_horizon(label):
+            hint = f"Use --next {duration(horizon)}, or add more data."
+        elif label.options.every:
+            hint += " Otherwise, try without --every."
+        raise BadInput(str(problem), hint) from None
+
+
+def find_learnable_horizon(label: EventLabel) -> int:
+    """Returns the usual horizon closest to the label's for which a model can be trained, or 0."""
+    horizons = {label.options.horizon, *(h for h in _HORIZONS if h >= DAY or not label.period)}
+    for horizon in sorted(horizons, key=lambda h: abs(np.log(h / label.options.horizon))):
+        try:
+            _sample_rows(replace(label, options=replace(label.options, horizon=horizon)))
+        except _Unlearnable:
+            continue
+        return horizon
+    return 0
+
+
+def _sample_rows(label: EventLabel) -> LabeledSample:
+    options, window = label.options, label.options.horizon
+    start, end = label.history
+    usable_time = end - start - 3 * window  # two gaps, and the test rows' own window
+    unit = options.step or (DAY if label.period else _round_unit(usable_time))
+    if (steps := usable_time // unit) < _MIN_STEPS:
+        raise _Unlearnable(
+            f"{label.table.name} covers {_format_span(end - start)}, but --next "
+            f"{duration(options.horizon)} needs {_format_span(3 * window + _MIN_STEPS * unit)}: "
+            "the training, validation and test periods are each followed by a label window"
+        )
+    held_out = max(1, round(_HELD_OUT_FRACTION * steps)) * unit
+    events, times, row_count = _draw_rows(label, start, end - window)
+    values = _compute_labels(label, events, times)
+    train = steps * unit - 2 * held_out
+    period_end = times.max(initial=start) + 1
+    for name, length in (("test", held_out), ("validation", held_out), ("training", train)):
+        in_period = (times >= period_end - length) & (times < period_end)
+        _require_variation(label, values[in_period], name)
+        period_end -= length + window
+    column = DraftColumn(label.name, "float", pa.array(values))
+    if options.answer == "probability":
+        column = DraftColumn(label.name, "bool", pa.array(values > 0))
+    outcome, backtest_step = Outcome(column, options.answer), max(1, steps // 16) * unit
+    return LabeledSample(events, times, outcome, row_count, train, held_out, backtest_step)
+
+
+def _round_unit(span: int) -> int:
+    return next((unit for unit in (DAY, HOUR, MINUTE) if span >= 7 * unit), SECOND)
+
+
+def _format_span(span: int) -> str:
+    return format_duration_words(span - span % _round_unit(span))
+
+
+def _draw_rows(label: EventLabel, start: int, end: int) -> tuple[Ints, Ints, int]:
+    """Samples the rows in [start, end]. Returns their events and times, and the total count."""
+    events, codes, times = _distinct_events(label)
+    if step := label.options.step:
+        row_times = Schedule(Duration(step), zone=label.zone).times(start, end)
+        # An event gives rows until its entity's next event, or until it is too old.
+        next_times = np.where(np.diff(codes, append=-1) != 0, end, np.roll(times, -1))
+        last_times = np.minimum(next_times, times + label.options.active_within)
+        firsts = np.searchsorted(row_times, times, "right")
+        counts = np.searchsorted(row_times, last_times, "right") - firsts
+    else:
+        row_times, firsts = times, np.arange(len(times))
+        counts = ((times >= start) & (times <= end)).astype(np.int64)
+    ends, row_count = np.cumsum(counts), int(counts.sum())
+    size = min(row_count, _MAX_SAMPLE_ROWS)
+    rows = np.sort(np.random.default_rng(0).choice(row_count, size, replace=False))
+    indices = np.searchsorted(ends, rows, "right")
+    return events[indices], row_times[rows + (firsts + counts - ends)[indices]], row_count
+
+
+def _distinct_events(label: EventLabel) -> tuple[Ints, Ints, Ints]:
+    """Returns a row index, the key code and the time for each distinct key and time, sorted."""
+    codes, column = key_codes(label.table, label.key), label.table.columns[label.time].values
+    times = np.asarray(column.cast(pa.int64()).fill_null(0))
+    is_valid = (codes >= 0) & np.asarray(column.is_valid())
+    rows = np.flatnonzero(is_valid & label.is_counted if label.filters_rows else is_valid)
+    rows = rows[np.lexsort((times[rows], codes[rows]))]
+    rows = rows[(np.diff(codes[rows], prepend=-1) != 0) | (np.diff(times[rows], prepend=0) != 0)]
+    return rows, codes[rows], times[rows]
+
+
+def _compute_labels(label: EventLabel, events: Ints, times: Ints) -> Floats:
+    table, kind = label.table, label.options.kind
+    rows = np.flatnonzero(label.is_counted)
+    if label.basket and kind == "count":
+        baskets = key_codes(table, [*label.key, label.basket])[rows]
+        rows = rows[np.unique(baskets, return_index=True)[1]]
+    keys = select_columns(table, label.key)
+    join = PriorEvents(
+        [take_rows(key, events) for key in keys],
+        (times + (0 if label.options.step else 1)).astype(np.float64),
+        [take_rows(key, rows) for key in keys],
+        take_rows(table.columns[label.time], rows),
+    )
+    if kind == "sum":
+        amounts = np.prod([to_floats(table.columns[name])[rows] for name in label.factors], axis=0)
+        return join.later_sum(amounts, label.options.horizon)
+    counts = join.count(0, label.options.horizon)
+    return np.asarray({"event": counts > 0, "churn": counts == 0}.get(kind, counts), np.float64)
+
+
+def _require_variation(label: EventLabel, values: Floats, period: str) -> None:
+    if not len(values):
+        raise _Unlearnable(f"{label.table.name} has no events for the {period} period")
+    distinct_values, counts = np.unique(values.round(6), return_counts=True)
+    if len(values) - counts.max() < _MIN_MINORITY_ROWS:
+        mode = distinct_values[counts.argmax()]
+        text = f"{mode:g}" if label.options.answer == "value" else str(bool(mode)).lower()
+        raise _Unlearnable(
+            f"{label.name} would be {text} in {counts.max():,} of {len(values):,} rows in the "
+            f"{period} period, which is too uniform to train and test a model"
+        )
