@@ -14,7 +14,7 @@ from tondo.app.starter.service.draft.choices import DraftChoices
 from tondo.app.starter.service.draft.horizons import duration_parts
 from tondo.app.starter.service.draft.learner import half_life_days, training_arguments
 from tondo.app.starter.service.draft.outcomes import Outcome
-from tondo.app.starter.service.draft.periods import find_split_boundaries
+from tondo.app.starter.service.draft.periods import find_split_boundaries, without_immature_labels
 from tondo.app.starter.service.draft.source_text import MAX_LINE_WIDTH, to_literal
 from tondo.app.starter.service.draft.splitting import find_balanced_seed
 
@@ -30,7 +30,10 @@ def render_model_file(choices: DraftChoices, family: str, name: str, question: s
     spine_arguments += [f"label={_label_expression(outcome)}"]
     imports, constants = [], ""
     if not choices.by:
-        constants = f"{_render_split_constants(choices)}\n\n"
+        mature = without_immature_labels(main_table.columns[choices.time], outcome, choices.gap)
+        spine_arguments += ["label_delay=GAP"] if choices.gap else []
+        spine_arguments += [] if mature else ["complete_until=END + GAP"]
+        constants = f"{_render_split_constants(choices, mature or outcome)}\n\n"
         imports.append(f"from datetime import datetime{', timedelta' if choices.gap else ''}\n")
         gap = " - GAP" if choices.gap else ""
         periods = f"train=(START, VALIDATE{gap}), validate=(VALIDATE, TEST{gap}), test=(TEST, END)"
@@ -92,11 +95,9 @@ def format_assumptions(assumptions: Sequence[str]) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def _render_split_constants(choices: DraftChoices) -> str:
+def _render_split_constants(choices: DraftChoices, outcome: Outcome) -> str:
     """Generates the code that defines the split's boundary and gap constants."""
-    periods = find_split_boundaries(
-        choices.main.columns[choices.time], choices.outcome, choices.gap
-    )
+    periods = find_split_boundaries(choices.main.columns[choices.time], outcome, choices.gap)
     try:
         bounds = {
             n: _EPOCH + timedelta(microseconds=timestamp)

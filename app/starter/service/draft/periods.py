@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
+import pyarrow.compute as pc
 
 from tondo.app.starter.service.draft.future_times import plausible_time_mask
 from tondo.app.starter.service.draft.measures import Ints
 from tondo.app.starter.service.draft.outcomes import Outcome
 from tondo.app.starter.service.draft.tables import DraftColumn
 from tondo.features.durations import DAY, SECOND
+from tondo.features.labels.timeline import Timeline
 
 _VALIDATION_QUANTILE, _TEST_QUANTILE = 0.7, 0.85
 """The quantiles of the event time at which the validation and test periods start."""
@@ -70,6 +72,23 @@ def has_room_for_gap(time_column: DraftColumn, outcome: Outcome, gap: int) -> bo
     training_end = find_split_boundaries(time_column, outcome, gap).validate - gap
     return bool(
         (labeled_times(time_column, outcome) < training_end).mean() >= _MIN_TRAINING_FRACTION
+    )
+
+
+def without_immature_labels(time_column: DraftColumn, outcome: Outcome, gap: int) -> Outcome | None:
+    """Clears the labels that ``label_delay`` omits: those within ``gap`` µs of the last row.
+
+    Returns None if that would leave too few rows for a split with gaps.
+    """
+    if not gap:
+        return outcome
+    timeline = Timeline()
+    timeline.add(time_column.times[plausible_time_mask(time_column.times)])
+    is_mature = pc.less_equal(time_column.values.cast("int64"), timeline.end() - int(gap))
+    labels = replace(outcome.column, values=pc.if_else(is_mature, outcome.column.values, None))
+    outcome = replace(outcome, column=labels)
+    return (
+        outcome if labels.non_null_count and has_room_for_gap(time_column, outcome, gap) else None
     )
 
 

@@ -11,7 +11,11 @@ from tondo.app.starter.service.draft.key_names import is_primary_key_name, strip
 from tondo.app.starter.service.draft.links import Links
 from tondo.app.starter.service.draft.measures import matching_rows
 from tondo.app.starter.service.draft.outcomes import Outcome
-from tondo.app.starter.service.draft.periods import find_split_boundaries, labeled_times
+from tondo.app.starter.service.draft.periods import (
+    find_split_boundaries,
+    labeled_times,
+    without_immature_labels,
+)
 from tondo.app.starter.service.draft.preparing import select_columns
 from tondo.app.starter.service.draft.routes import JoinPaths
 from tondo.app.starter.service.draft.tables import DraftColumn, Table
@@ -31,13 +35,19 @@ def incomplete_row_notes(table: Table, required_names: Sequence[str], effect: st
 
 def gap_note(time_column: DraftColumn, outcome: Outcome, gap: int) -> str:
     """Returns a note on how many labeled rows fall in the gaps of a time-based split."""
+    mature = without_immature_labels(time_column, outcome, gap)
     periods, times = (
-        find_split_boundaries(time_column, outcome, gap),
+        find_split_boundaries(time_column, mature or outcome, gap),
         labeled_times(time_column, outcome),
     )
     starts = np.array([periods.validate, periods.test])
     count = (np.searchsorted(times, starts) - np.searchsorted(times, starts - gap)).sum()
-    return f"Excluded from training: {count:,} rows in the gaps between splits (GAP in model.py)."
+    note = f"Excluded from training: {count:,} rows in the gaps between splits (GAP in model.py)"
+    if mature is None:
+        return f"{note}. The newest labels are assumed to be final: see complete_until there."
+    if immature_count := len(times) - len(labeled_times(time_column, mature)):
+        note += f", and the newest {immature_count:,}, whose labels may not be final"
+    return f"{note}."
 
 
 def join_notes(

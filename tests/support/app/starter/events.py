@@ -14,6 +14,7 @@ import typer
 
 from tondo.app.starter.commands.init import init
 from tondo.features.durations import DAY, SECOND
+from tondo.training import load_training_set
 
 START = 1_704_067_200 * SECOND  # 2024-01-01
 
@@ -89,3 +90,25 @@ def reference_labels(
         GROUP BY r.who, r.t ORDER BY r.t, r.who""",
         events=events,
     )
+
+
+def training_rows(store: Any, key: str, time: str, zone: str = "UTC") -> list[pa.Table]:
+    """Returns ``who``, the local time ``t`` and ``label`` for each split of the only training."""
+    (record,) = store.sets()
+    training_set = load_training_set(Path(record["data"]).parent)
+    sql = f"SELECT {key} AS who, timezone('{zone}', {time}) AS t, __label::DOUBLE AS label FROM r"
+    return [query(sql, r=training_set.table(name)) for name in ("train", "validate", "test")]
+
+
+def assert_same_labels(rows: pa.Table, reference: pa.Table) -> None:
+    """Asserts that ``rows`` are exactly the reference's rows in their period."""
+    actual = query("SELECT DISTINCT * FROM r ORDER BY t, who", r=rows)
+    expected = query(
+        "FROM e WHERE t BETWEEN (SELECT min(t) FROM r) AND (SELECT max(t) FROM r) ORDER BY t, who",
+        e=reference,
+        r=rows,
+    )
+    assert len(actual) == len(expected) > 0
+    for name in ("who", "t"):
+        np.testing.assert_array_equal(actual[name], expected[name])
+    np.testing.assert_allclose(actual["label"], expected["label"], rtol=1e-6, atol=1e-9)

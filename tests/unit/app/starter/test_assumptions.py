@@ -68,6 +68,7 @@ def test_overlapping_labels_get_a_gap(draft: Drafter, random: Random, horizon: i
     model = runpy.run_path(str(project.folder / "models/y/model.py"))["MODEL"]
     train, validate, test = model.split.bounds().values()
     assert horizon * DAY <= test[0] - validate[1] == validate[0] - train[1] <= 2 * horizon * DAY
+    assert model.spine.delay == test[0] - validate[1]
     assert "increase GAP" in assumptions(project)[-1]
 
 

@@ -38,7 +38,7 @@ def test_without_a_label_the_offered_options_work(tmp_path: Path, columns: str) 
 
 
 @pytest.mark.parametrize(
-    ("horizon", "problem"), [("180d", "needs 568 days"), ("10min", "too uniform")]
+    ("horizon", "problem"), [("180d", "needs 568 days"), ("1min", "too uniform")]
 )
 def test_an_unlearnable_horizon_is_refused_with_one_that_works(
     tmp_path: Path, horizon: str, problem: str

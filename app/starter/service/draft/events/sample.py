@@ -75,7 +75,7 @@ def find_learnable_horizon(label: EventLabel) -> int:
     for horizon in sorted(horizons, key=lambda h: abs(np.log(h / label.options.horizon))):
         try:
             _sample_rows(replace(label, options=replace(label.options, horizon=horizon)))
-        except _Unlearnable:
+        except (_Unlearnable, BadInput):  # a schedule refuses too many times
             continue
         return horizon
     return 0
@@ -85,7 +85,9 @@ def _sample_rows(label: EventLabel) -> LabeledSample:
     options, window = label.options, label.options.horizon
     start, end = label.history
     usable_time = end - start - 3 * window  # two gaps, and the test rows' own window
-    unit = options.step or (DAY if label.period else _round_unit(usable_time))
+    unit = DAY if label.period else _round_unit(usable_time)
+    if options.step and unit % options.step:
+        unit = options.step
     if (steps := usable_time // unit) < _MIN_STEPS:
         raise _Unlearnable(
             f"{label.table.name} covers {_format_span(end - start)}, but --next "
