@@ -129,7 +129,7 @@ def test_labels_equal_those_of_sql(
             assert len(rows) == len(pq.read_table(project / "data" / f"{table}.parquet"))
 
 
-@pytest.mark.parametrize(("days", "has_room"), [(30, True), (65, False)])
+@pytest.mark.parametrize(("days", "has_room"), [(30, True), (55, False)])
 def test_a_label_column_that_looks_ahead_declares_its_delay(
     tmp_path: Path, days: int, has_room: bool
 ) -> None:
