@@ -21,6 +21,7 @@ from tondo.app.api.console import commands as console
 from tondo.app.api.tracking import commands as tracking
 from tondo.app.audit.commands import audit, watch
 from tondo.app.automation import commands as automation
+from tondo.app.backtests.commands import backtest
 from tondo.app.backup import commands as backup
 from tondo.app.capacity.commands import plan as capacity
 from tondo.app.client.session import new_session
@@ -112,6 +113,7 @@ for command in (
     resources.why,
     training.train,
     tuning.tune,
+    backtest,
     predictions.predict,
     predictions.explain,
     slo.slo,

@@ -108,13 +108,13 @@ def parse_time_range(text: str) -> tuple[int, int]:
             f"invalid time range {text!r}",
             "Specify a date, such as 2013-11-01, or FROM/UNTIL with time zones.",
         )
-    start, end = map(_parse_range_bound, parts)
+    start, end = map(parse_time_or_date, parts)
     if end <= start:
         raise BadInput(f"time range {text} must end after it starts", "Use the format FROM/UNTIL.")
     return start, end
 
 
-def _parse_range_bound(text: str) -> int:
+def parse_time_or_date(text: str) -> int:
     """Parses a timestamp into µs. A UTC date resolves to the start of that day."""
     date_match = _DATE_PATTERN.fullmatch(text)
     return parse_time(f"{date_match[1]}Z" if date_match else text)

@@ -42,7 +42,7 @@ class ConstantCheck:
         return self.problem or (self.doubt if gates.significance else "")
 
 
-class _RandomBaseline(Predictions):
+class RandomBaseline(Predictions):
     """A stratified random baseline, which has the best macro F1 possible without features."""
 
     def metric(self, name: str, rows: Ints | None = None) -> float | None:
@@ -84,7 +84,7 @@ def check_against_constant(
     def build_baseline(splits: Sequence[Split], scores: Floats) -> Predictions:
         constant_predictions = _combine_predictions(answer, splits, scores)
         return (
-            _RandomBaseline(constant_predictions.outcomes, answer)
+            RandomBaseline(constant_predictions.outcomes, answer)
             if metric == "f1"
             else constant_predictions
         )
@@ -112,7 +112,7 @@ def check_against_constant(
     best_constant = min(baselines, key=lambda baseline: compute_lead(candidate, baseline))
     baseline_score = best_constant.metric(metric) or 0.0
     baseline_name = (
-        "random guessing" if isinstance(best_constant, _RandomBaseline) else "a constant prediction"
+        "random guessing" if isinstance(best_constant, RandomBaseline) else "a constant prediction"
     )
     if compute_lead(candidate, best_constant) <= _RELATIVE_TOLERANCE * abs(baseline_score):
         return ConstantCheck(

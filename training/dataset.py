@@ -408,7 +408,8 @@ def write_split(path: Path, split: Split, weight: Floats | None = None) -> Path:
     # If a custom step left these with different lengths, a part must fail instead of losing rows.
     row_count = max(len(a) for a in (rows.matrix, rows.label, rows.group, weight) if a is not None)
     path.parent.mkdir(parents=True, exist_ok=True)
-    with pq.ParquetWriter(path, schema, compression="lz4") as writer:
+    # Dictionary encoding would take most of the time.
+    with pq.ParquetWriter(path, schema, compression="lz4", use_dictionary=False) as writer:
         for part in row_slices(row_count, len(schema)):
             writer.write_table(_to_table(rows.take(part)), row_group_size=PART_VALUES)
     return path

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 import numpy as np
 import pyarrow as pa
@@ -33,12 +33,17 @@ def popularity_scores(model: CanvasModel, dataset: Dataset) -> Floats | None:
     labels = np.concatenate([split.label for split in splits])
     if dataset.answer.kind == "retrieval":
         return popularity_ranks(labels, dataset.test.label, other_items=dataset.validate.label)
-    columns = _item_columns(model, dataset)
+    columns = item_columns(model, dataset.plan.key_columns, dataset.train.table)
     if len(columns) != 1:
         return None
     items = pa.concat_tables(split.table.select(columns) for split in splits).column(0)
+    return item_popularity(items, labels, dataset.test.table.column(columns[0]))
+
+
+def item_popularity(items: pa.ChunkedArray, labels: Floats, candidates: pa.ChunkedArray) -> Floats:
+    """Counts how often each candidate is among the ``items`` that have a positive label."""
     counts = pc.value_counts(items.filter(labels > 0).drop_null())
-    indexes = pc.index_in(dataset.test.table.column(columns[0]), counts.field("values"))
+    indexes = pc.index_in(candidates, counts.field("values"))
     return np.asarray(counts.field("counts").take(indexes).fill_null(0), np.float64)
 
 
@@ -53,7 +58,7 @@ def popularity_notes(model: CanvasModel, dataset: Dataset) -> list[str]:
     """Says which column a ranking's popularity baseline counts, or how to choose one."""
     if dataset.answer.kind != "ranking":
         return []
-    columns = _item_columns(model, dataset)
+    columns = item_columns(model, dataset.plan.key_columns, dataset.train.table)
     if len(columns) == 1:
         return [f"The popularity baseline ranks each {columns[0]} by its relevant training rows."]
     reason = f"could be {' or '.join(columns)}" if columns else "is unknown"
@@ -76,14 +81,14 @@ def popularity_remarks(
     ]
 
 
-def _item_columns(model: CanvasModel, dataset: Dataset) -> list[str]:
+def item_columns(model: CanvasModel, keys: Iterable[str], rows: pa.Table) -> list[str]:
     """Returns the declared item column, or the entity keys that tell a group's rows apart."""
-    rows, group = dataset.train.table, model.spine.group
+    group = model.spine.group
     if model.item:
         return [model.item] if model.item in rows.column_names else []
     return [
         key
-        for key in dataset.plan.key_columns
+        for key in keys
         if {key, group} <= {*rows.column_names}
         and (pairs := count_distinct(rows, [group, key])) >= _MIN_DISTINCT_FRACTION * len(rows)
         and pairs > count_distinct(rows, [group])

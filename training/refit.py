@@ -53,10 +53,8 @@ def refit_on_all_rows(stepper: Stepper) -> Refit:
     Raises BadInput if a custom ``prepare`` step does not pass the additional rows on.
     """
     stepper.run_until("assemble")
-    refit_stepper = _create_stepper(stepper)
-    refit_stepper.run_until("prepare")
+    refit_stepper = prepare_refit(stepper)
     dataset: Dataset = refit_stepper.outputs["prepare"].value
-    _check_rows(stepper.context.model, stepper.outputs["prepare"].value, dataset)
     refit_stepper.run_until("assemble")
     stepper.done.extend(replace(step, name=f"refit {step.name}") for step in refit_stepper.done)
     fitted_model, package = (refit_stepper.outputs[name].value for name in ("train", "assemble"))
@@ -68,6 +66,15 @@ def refit_on_all_rows(stepper: Stepper) -> Refit:
         (package.path / BASELINE_FILE).write_bytes(orjson.dumps(baseline.data()))
     shutil.copytree(held_out.path, package.path / HELD_OUT_FOLDER)
     return Refit(dataset, fitted_model, load_package(package.path, tree_digest(package.path)))
+
+
+def prepare_refit(stepper: Stepper) -> Stepper:
+    """Returns a stepper that has prepared all rows, given one that has trained."""
+    refit_stepper = _create_stepper(stepper)
+    refit_stepper.run_until("prepare")
+    held_out, dataset = (each.outputs["prepare"].value for each in (stepper, refit_stepper))
+    _check_rows(stepper.context.model, held_out, dataset)
+    return refit_stepper
 
 
 def refit_problem(model: CanvasModel, dataset: Dataset, held_out: Package, refit: Package) -> str:

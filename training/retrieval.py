@@ -45,10 +45,12 @@ def evaluation_runtime(package: Package, items: pa.Table | None) -> Runtime:
     NaN if it was not sampled.
     """
     runtime: Any = package.shared_runtime()
-    return runtime if items is None else _ItemRankRuntime(runtime, package.prepare_table(items))
+    return runtime if items is None else ItemRankRuntime(runtime, package.prepare_table(items))
 
 
-class _ItemRankRuntime(Runtime):
+class ItemRankRuntime(Runtime):
+    """Scores a row with the rank of its item among ``items``, by a two-tower runtime."""
+
     def __init__(self, runtime: Any, items: Matrix) -> None:
         self._runtime = runtime
         _, self._items = runtime.vectors(items)

@@ -103,7 +103,7 @@ class Spine:
     def _set_delay(self, context: str) -> None:
         if self.label_delay is not None:
             is_zero = not validate_duration(context, "label_delay", self.label_delay, least=0)
-            delay = None if is_zero else validate_duration(context, "label_delay", self.label_delay)
+            delay = 0 if is_zero else validate_duration(context, "label_delay", self.label_delay)
             set_fields(self, label_delay=delay)
         until = validate_time(context, "complete_until", self.complete_until, None)
         set_fields(self, complete_until=until)

@@ -37,6 +37,7 @@ _AREA_BY_MODULE = {
     "monitoring.operations": _PLATFORM_AREA,
     "alerts.operations": _PLATFORM_AREA,
     "runs.operations": _PLATFORM_AREA,
+    "backtests.operations": _PLATFORM_AREA,
     "automation.operations": _PLATFORM_AREA,
     "llm.operations": ApiArea("GenAI Gateway", "llm"),
     "audit.operations": _ADMINISTRATION_AREA,

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from tondo.app.alerts.client import AlertMethods
 from tondo.app.audit.client import AuditMethods
 from tondo.app.automation.client import AutomationMethods
+from tondo.app.backtests.client import BacktestMethods
 from tondo.app.data.client import DataMethods
 from tondo.app.deployments.client import DeploymentMethods
 from tondo.app.derived.client import DerivedTableMethods
@@ -38,6 +39,7 @@ class Installation(
     AlertMethods,
     AuditMethods,
     AutomationMethods,
+    BacktestMethods,
     DataMethods,
     DerivedTableMethods,
     DeploymentMethods,

@@ -12,7 +12,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.resources import Resource
-from tondo.app.errors import Conflict, NotFound, TondoError, usage
+from tondo.app.errors import BadInput, Conflict, NotFound, TondoError, usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.code_permission import authorize_code_upload
 from tondo.app.operations.declaring import Scope, file_field, operation
@@ -20,13 +20,20 @@ from tondo.app.operations.permissions import require_role, require_visible, scop
 from tondo.app.operations.project_lookup import projects_by_family, resource_project
 from tondo.app.runs.results import ListedRun, RunDetails, RunState, StartedRun
 from tondo.app.runs.service import runs, training
+from tondo.app.runs.service.backtesting.options import Backtest
 from tondo.app.runs.service.code_uploads import unpack_project
 from tondo.app.runs.service.model_files import (
     find_project_dir,
     latest_uploaded_project,
     project_upload_dir,
 )
-from tondo.app.runs.service.request import RunRequest, new_run_id, save_run_request
+from tondo.app.runs.service.request import (
+    BACKTEST_REASON,
+    BacktestOptions,
+    RunRequest,
+    new_run_id,
+    save_run_request,
+)
 from tondo.app.runs.service.request import TuningOptions as SearchPlan
 from tondo.app.runs.service.run_ids import allocate_run_id
 from tondo.app.runs.service.training_quota import check_training_quota
@@ -70,6 +77,7 @@ class Training(BaseModel):
         str, Field(pattern=r"^([\w][\w.-]{0,200})?$", description="The ID to assign to the run.")
     ] = ""
     search: Search | None = None
+    backtest: Backtest | None = None
     in_job: Annotated[
         bool,
         Field(alias="inJob", description="Set by a Ray job that will train in its own process."),
@@ -90,14 +98,25 @@ class Training(BaseModel):
                 settings=fixed_settings,
                 project=project,
                 promote=self.promote,
-                why=self.why,
+                why=self.why or (BACKTEST_REASON if self.backtest else ""),
                 by=actor,
                 first=self.first,
                 last=self.last,
                 sample=self.sample,
                 if_new=self.if_new,
                 search=self._build_search_plan({name: settings[name] for name in search_space}),
+                backtest=self._build_backtest(),
             )
+
+    def _build_backtest(self) -> BacktestOptions | None:
+        if self.backtest is None:
+            return None
+        if any((self.promote, self.first, self.last, self.sample, self.if_new, self.search)):
+            raise BadInput(
+                "a backtest cannot be combined with promote, from, to, sample, ifNew or search",
+                "Remove these fields. Its dates go into backtest.from and backtest.to.",
+            )
+        return self.backtest.to_options(self.settings)
 
     def _build_search_plan(self, space: Mapping[str, str]) -> SearchPlan | None:
         if (search := self.search) is None:

@@ -4,6 +4,7 @@ from typing import Any, NotRequired, final
 
 from typing_extensions import TypedDict
 
+from tondo.training.backtest.results import BacktestResult
 from tondo.training.results import TuningSummary
 
 
@@ -77,6 +78,7 @@ class TrainingDetails(TypedDict, total=False):
     remarks: list[str]
     inputs: str
     nothingToDo: bool
+    backtest: BacktestResult
 
 
 @final

@@ -24,6 +24,7 @@ BASELINES = {
     "online-store": "raw LMDB reads; an HTTP server with a constant response",
     "pipelines": "FastAPI with joblib; MLServer",
     "point-in-time": "equivalent SQL in DuckDB; Feast",
+    "replay": "a point-in-time join of as many rows; one join and 12 plain XGBoost trainings",
     "scale": "one worker process; a tenth of the rows",
     "serving": "uvicorn with ONNX Runtime; stock Ray Serve",
     "startup": "ray start with a minimal Serve application",

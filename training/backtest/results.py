@@ -1,6 +1,8 @@
 """The result of a backtest. Times are RFC 3339 in UTC, and ranges exclude their end."""
 
-from typing import Literal, TypedDict
+from typing import Literal
+
+from typing_extensions import TypedDict
 
 PeriodStatus = Literal["scored", "partial", "immature", "empty", "undefined", "untrainable"]
 """The outcome of a period.

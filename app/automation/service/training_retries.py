@@ -19,7 +19,7 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
 from tondo.app.retries import backoff_delay
 from tondo.app.runs.service.model_files import find_project_dir
-from tondo.app.runs.service.request import RunRequest, job_id_for_run, new_run_id
+from tondo.app.runs.service.request import BACKTEST_REASON, RunRequest, job_id_for_run, new_run_id
 from tondo.app.runs.service.training_quota import TrainingQuotas
 from tondo.features.durations import HOUR, MINUTE
 
@@ -54,6 +54,8 @@ class TrainingRetries:
         """Returns the family's latest run if it is due for a retry."""
         candidates = self.catalog.list_by_prefix("Run", f"{family}-")
         runs = [run for run in candidates if run.resource.spec["model"] == family]
+        # A later training makes the retry unnecessary, but a backtest does not.
+        runs = [run for run in runs if run.resource.spec.get("why") != BACKTEST_REASON] or runs
         runs.sort(key=lambda run: run.created_at, reverse=True)
         failure_signature = (runs[0].resource.spec.get("why"), FAILED, True)
         attempts = 0

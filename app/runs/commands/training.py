@@ -143,7 +143,7 @@ def _cancel_or_detach(run_id: str) -> None:
 
 def format_training_result(done: TrainingResult | FinishedRun) -> str:
     """Formats a run's result: the version, metric and gate decision."""
-    if done.get("nothingToDo"):
+    if done.get("nothingToDo") or "backtest" in done:
         return done["why"]
     verdict = "eligible for promotion" if done["promotable"] else "held back from promotion"
     value = f"{done['metric']} {format_cell(done['value'])}"

@@ -23,7 +23,8 @@ from tondo.app.terminal.progress import progress
 def main(folder: Path) -> int:
     """Runs the training request saved in ``folder`` and returns the exit code."""
     request = load_run_request(folder)
-    title = f"{'tune' if request.search else 'train'} {request.family}"
+    verb = "backtest" if request.backtest else "tune" if request.search else "train"
+    title = f"{verb} {request.family}"
     try:
         with progress(title, in_logs=True) as on_progress:
             result = run_in_process(replace(open_platform(), project=STORED), request, on_progress)

@@ -15,6 +15,9 @@ from tondo.app.errors import BadInput
 from tondo.app.installation.jobs.files import write_json_atomically
 from tondo.app.installation.run_lookup import REQUEST_FILE
 
+BACKTEST_REASON = "backtest"
+"""The default ``why`` of a backtest's run."""
+
 
 @dataclass(frozen=True, slots=True)
 class TuningOptions:
@@ -30,6 +33,17 @@ class TuningOptions:
     halving: bool = False
     duration: int | None = None
     cost: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class BacktestOptions:
+    """The options of a backtest, with times and durations in µs."""
+
+    every: int
+    start: int | None = None
+    end: int | None = None
+    label_delay: int | None = None
+    predictions: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +64,7 @@ class RunRequest:
         positive_class: The class whose probability the imported model returns.
         classes: The family's classes in the imported model's output order.
         model_output: The imported model's outputs to serve.
+        backtest: The backtest to run instead of training a version.
     """
 
     family: str
@@ -70,6 +85,7 @@ class RunRequest:
     positive_class: str = ""
     classes: Sequence[str] = ()
     model_output: str = ""
+    backtest: BacktestOptions | None = None
 
     def __post_init__(self) -> None:
         if self.promote and self.is_trial:
@@ -112,7 +128,10 @@ def new_run_id(family: str) -> str:
 def save_run_request(folder: Path, request: RunRequest) -> None:
     """Saves a request in its run's folder."""
     folder.mkdir(parents=True, exist_ok=True)
-    write_json_atomically(folder / REQUEST_FILE, asdict(request))
+    data = asdict(request)
+    if request.backtest is None:  # earlier releases reject the field
+        del data["backtest"]
+    write_json_atomically(folder / REQUEST_FILE, data)
 
 
 def load_run_request(folder: Path) -> RunRequest:
@@ -120,5 +139,7 @@ def load_run_request(folder: Path) -> RunRequest:
     data = orjson.loads((folder / REQUEST_FILE).read_bytes())
     paths = {name: data[name] and Path(data[name]) for name in ("project", "file")}
     search = None if data["search"] is None else TuningOptions(**data["search"])
+    if "backtest" in data:
+        data["backtest"] = BacktestOptions(**data["backtest"])
     classes = tuple(data.get("classes", ()))
     return RunRequest(**{**data, **paths, "search": search, "classes": classes})

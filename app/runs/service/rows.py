@@ -111,7 +111,7 @@ class RowSource:
                 self._required_plans(plans, champion),
                 self.platform.library().sources(),
                 now=self.platform.clock.now(),
-                join=self._create_join(),
+                join=self.create_join(),
                 scratch=scratch,
             )
 
@@ -192,7 +192,7 @@ class RowSource:
             self.platform.home.training_sets,
             time_column=self.model.spine.time,
             splits=self.model.split.bounds(),
-            join=self._create_join(),
+            join=self.create_join(),
             clock=self.platform.clock,
             spine_snapshots=self.spine.snapshots if self.spine else None,
         )
@@ -218,7 +218,7 @@ class RowSource:
         """
         lake, spine = self.platform.lake(), self.model.spine
         time_column = SERVED_AT_COLUMN if spine.served else spine.time
-        join = self._create_join()
+        join = self.create_join()
         snapshots = ChainMap(*(frame.record["snapshots"] for frame in frames))
 
         def join_rows(plan: ServicePlan, rows: pa.Table) -> pa.Table:
@@ -231,7 +231,8 @@ class RowSource:
 
         return join_rows
 
-    def _create_join(self) -> Join:
+    def create_join(self) -> Join:
+        """Returns a join that uses the cluster, if this run has one."""
         if self.cluster is None:
             return create_local_join(self.platform.lake())
         return create_join(self.platform)

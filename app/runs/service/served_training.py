@@ -63,7 +63,7 @@ def build_served_frame(
     else:
         spine, snapshots = labeled_spine.rows, dict(labeled_spine.snapshots)
     tables, logged_rows = logged_features(lake, plan, versions)
-    joined_rows = None if logged_rows is None else _join_log(spine, model.spine.served, logged_rows)
+    joined_rows = None if logged_rows is None else join_log(spine, model.spine.served, logged_rows)
     if joined_rows is None or not joined_rows.num_rows:
         raise BadInput(
             f"no row in {model.spine.place} matches a logged request for service {plan.name!r}",
@@ -125,7 +125,7 @@ def _read_log(
     return pa.table({"id": request_ids(rows), **serving_columns, **features})
 
 
-def _join_log(spine: pa.Table, id_column: str, logged_rows: pa.Table) -> pa.Table:
+def join_log(spine: pa.Table, id_column: str, logged_rows: pa.Table) -> pa.Table:
     """Joins spine rows to their logged features, in order. A duplicate ID uses its first entry."""
     logged_rows = logged_rows.sort_by(SERVED_AT_COLUMN)
     ids, first_indices = np.unique(logged_rows.column("id").to_numpy(), return_index=True)

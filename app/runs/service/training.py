@@ -247,9 +247,19 @@ def run_in_process(
         control(platform, f"tondo train {request.family}") as control_service,
     ):
         save_run_request(folder, request)
-        run = Run(platform, request, model, file, cluster, control_service, advance, code)
+        run = _run_type(request)(
+            platform, request, model, file, cluster, control_service, advance, code
+        )
         with run_folder.hold_run_lock(folder):
             return run.recorded()
+
+
+def _run_type(request: RunRequest) -> type[Run]:
+    if request.backtest is None:
+        return Run
+    from tondo.app.runs.service.backtesting.run import BacktestRun
+
+    return BacktestRun
 
 
 def resume_search(platform: Platform, request: RunRequest) -> RunRequest:

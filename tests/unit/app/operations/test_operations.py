@@ -28,6 +28,7 @@ CALLS: dict[str, tuple[Any, ...]] = {
     "add_prompt": ("p", {"messages": []}),
     "aliases": ("f",),
     "predict_raw": ("m", {"entities": {}}),
+    "write_backtest_predictions": ("r", "p.parquet"),
     "backfill": ("s", "2013-01-01"),
     "cancel_run": ("r",),
     "check": ("fraud",),
@@ -83,6 +84,7 @@ CALLS: dict[str, tuple[Any, ...]] = {
 """Methods with arguments that they cannot do without."""
 OTHERS = {
     "await_training",
+    "backtest",
     "dataset",
     "join",
     "predict_rows",

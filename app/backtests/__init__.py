@@ -1,0 +1,1 @@
+"""Backtests: the command, the Python API and the reports. ``runs`` executes them."""

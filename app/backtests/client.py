@@ -1,0 +1,121 @@
+"""The Python API for backtests."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from datetime import date
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from tondo.app.client.arguments import (
+    DurationLike,
+    TimestampLike,
+    format_duration_arg,
+    format_time_arg,
+    stringify_values,
+)
+from tondo.app.client.display import as_result
+from tondo.app.errors import Usage
+from tondo.app.runs.client import RunMethods
+from tondo.features.system.lazy import lazy_module
+
+if TYPE_CHECKING:
+    from tondo.app.backtests import operations
+    from tondo.app.backtests.results import BacktestPredictions
+    from tondo.app.runs.results import FinishedRun
+    from tondo.training.backtest.results import BacktestResult
+else:
+    operations = lazy_module("tondo.app.backtests.operations")
+
+
+class BacktestMethods(RunMethods):
+    """Backtest methods shared by ``Store`` and ``Remote``."""
+
+    def backtest(
+        self,
+        model: str,
+        *,
+        every: DurationLike,
+        start: TimestampLike | date | None = None,
+        end: TimestampLike | date | None = None,
+        label_delay: DurationLike | None = None,
+        out: str | Path | None = None,
+        predictions: str | Path | None = None,
+        project: str | Path | None = None,
+        local: bool | None = None,
+        **settings: Any,
+    ) -> BacktestResult:
+        """Trains a model at past dates on the data known then, and scores each following period.
+
+        No version is registered. Repeating an interrupted call resumes it.
+
+        Args:
+            model: The model family.
+            every: The time between retrainings, such as ``7d``.
+            start: The first training date. Defaults to at most 12 periods before ``end``.
+            end: The end of the last period, exclusive. Defaults to the end of the labeled rows.
+            label_delay: The time until a label column is final, if the spine does not declare it.
+            out: A ``.html``, ``.md`` or ``.json`` file for the report.
+            predictions: A Parquet file for the scored rows.
+            project: The project directory. Defaults to the applied code.
+            local: True trains in this process, False in parallel on Ray. The default depends on
+                data size.
+            settings: Training parameters, such as ``max_depth=4``.
+        """
+        options = {
+            "every": format_duration_arg(every),
+            "from": _format_date_arg(start),
+            "to": _format_date_arg(end),
+            "labelDelay": format_duration_arg(label_delay),
+        }
+        return self._run_backtest(
+            lambda request: self._train_and_wait(model, request, project, local),
+            options,
+            stringify_values(settings),
+            [] if out is None else [Path(out)],
+            None if predictions is None else Path(predictions),
+        )
+
+    def write_backtest_predictions(self, run: str, out: str | Path) -> BacktestPredictions:
+        """Writes the scored rows of a backtest that was started with ``predictions``, as Parquet.
+
+        Args:
+            run: The ID of the backtest's run.
+            out: The file to write.
+        """
+        operation = operations.backtest_predictions
+        return as_result(self._run_long_operation(operation, "write predictions", out=out, run=run))
+
+    def _run_backtest(
+        self,
+        execute: Callable[[Mapping[str, Any]], FinishedRun],
+        options: Mapping[str, Any],
+        settings: Mapping[str, str],
+        reports: list[Path],
+        predictions: Path | None,
+    ) -> BacktestResult:
+        """Checks the output paths, passes a ``POST /runs`` body to ``execute``, and writes them."""
+        from tondo.app.backtests.service.reports import write_report
+        from tondo.app.reports.files import check_report_path
+        from tondo.features.offline.outputs import check_writable
+
+        for path in reports:
+            check_report_path(path)
+        if predictions is not None:
+            if predictions.suffix.lower() != ".parquet":
+                message = f"cannot write the predictions to {predictions}"
+                raise Usage(message, "Choose a file name that ends in .parquet.")
+            check_writable(predictions)
+        options = {**options, "predictions": predictions is not None}
+        run = execute({"settings": settings, "backtest": options})
+        result = run["backtest"]
+        if predictions is not None:
+            self.write_backtest_predictions(run["run"], predictions)
+            result["predictions"] = str(predictions)
+        for path in reports:
+            write_report(path, result)
+        return as_result(result)
+
+
+def _format_date_arg(value: Any) -> str | None:
+    return value.isoformat() if type(value) is date else format_time_arg(value)

@@ -1,0 +1,66 @@
+"""The ``tondo backtest`` command."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from tondo.app.client.session import current_client, parse_pairs
+from tondo.app.runs.commands.training import (
+    FamilyArgument,
+    LocalOption,
+    TrainingProjectOption,
+    run_training,
+)
+from tondo.app.terminal.output import Output, OutputOption, print_note, show_result
+
+
+def backtest(
+    model: FamilyArgument,
+    every: Annotated[str, typer.Option(help="The time between retrainings, such as 7d.")],
+    start: Annotated[
+        str | None,
+        typer.Option("--from", help="The first training date. Default: up to 12 periods back."),
+    ] = None,
+    end: Annotated[
+        str | None,
+        typer.Option("--to", help="The end of the last period. Default: where the labels end."),
+    ] = None,
+    settings: Annotated[
+        list[str] | None,
+        typer.Option("--set", metavar="K=V", help="A training parameter; may be repeated."),
+    ] = None,
+    label_delay: Annotated[
+        str | None, typer.Option(help="The time until a label column is final, such as 30d or 0s.")
+    ] = None,
+    out: Annotated[
+        list[Path] | None,
+        typer.Option(help="Write the report to a .html, .md or .json file; may be repeated."),
+    ] = None,
+    predictions: Annotated[
+        Path | None, typer.Option(help="Write the scored rows to a Parquet file.")
+    ] = None,
+    project: TrainingProjectOption = None,
+    local: LocalOption = None,
+    output: OutputOption = Output.table,
+    json: Annotated[bool, typer.Option("--json", help="Alias for -o json.")] = False,
+) -> None:
+    """Measure how a model would have done if it had been retrained regularly.
+
+    At each date, it trains on the rows and labels known then, and scores the following period. No
+    version is registered. Repeat the command to resume after an interruption.
+    """
+    from tondo.app.backtests.service.reports import format_report
+
+    result = current_client()._run_backtest(
+        lambda request: run_training("backtest", model, request, project, is_local=local),
+        {"every": every, "from": start, "to": end, "labelDelay": label_delay},
+        parse_pairs(settings or (), "--set"),
+        out or [],
+        predictions,
+    )
+    show_result(result, Output.json if json else output, lambda: format_report(result))
+    for path in out or ():
+        print_note(f"report: {path}")

@@ -1,0 +1,37 @@
+"""Operations on backtests. ``POST /runs`` starts one."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pyarrow.parquet as pq
+
+from tondo.app.access.roles import Role
+from tondo.app.backtests.results import BacktestPredictions
+from tondo.app.errors import NotFound
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.pending_erasures import wait_for_erasures
+from tondo.app.operations.declaring import NewFile, operation
+from tondo.app.runs.service.backtesting.files import PREDICTIONS_FILE
+from tondo.app.runs.service.runs import find_run
+from tondo.features.system.files import atomic_write
+from tondo.features.system.progress import ProgressCallback
+
+
+@operation("POST", "/runs/{run}/predictions", Role.DEVELOPER, changes=False)
+def backtest_predictions(
+    platform: Platform, run: str, advance: ProgressCallback, out: NewFile
+) -> BacktestPredictions:
+    """Writes the rows that a backtest scored to a Parquet file."""
+    advance("copy", 0, 0)
+    wait_for_erasures(platform.home)
+    path = platform.home.training / find_run(platform, run).resource.name / PREDICTIONS_FILE
+    if not path.exists():
+        raise NotFound(
+            f"predictions of run {run!r} not found",
+            "Run tondo backtest with --predictions FILE. The platform may delete them after a day.",
+        )
+    with atomic_write(Path(out)) as temp_path:
+        shutil.copyfile(path, temp_path)
+    return {"rows": pq.read_metadata(out).num_rows, "out": out}

@@ -1,0 +1,1 @@
+"""Executes a backtest as a run, which gives it quotas, jobs, cancellation and a record."""

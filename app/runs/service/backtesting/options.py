@@ -1,0 +1,38 @@
+"""The ``backtest`` field of a request to start a run."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Annotated
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from tondo.app.errors import BadInput
+from tondo.app.runs.service.request import BacktestOptions
+from tondo.app.times import parse_duration, parse_duration_or_zero, parse_time_or_date
+from tondo.training.splits import SPLIT_END_SETTINGS
+
+
+class Backtest(BaseModel):
+    """Backtest options; see ``tondo backtest``. The run's result then has a ``backtest``."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    every: Annotated[str, Field(description="The time between retrainings, such as `7d`.")]
+    start: Annotated[str | None, Field(alias="from", description="The first training date.")] = None
+    end: Annotated[str | None, Field(alias="to", description="The end of the last period.")] = None
+    label_delay: Annotated[str | None, Field(alias="labelDelay")] = None
+    predictions: Annotated[bool, Field(description="Keep the scored rows for download.")] = False
+
+    def to_options(self, settings: Collection[str]) -> BacktestOptions:
+        """Parses the options. Raises BadInput if they are invalid, or conflict with a setting."""
+        for name in sorted({*settings} & {*SPLIT_END_SETTINGS}):
+            raise BadInput(
+                f"{name} does not apply to a backtest, which moves the split to each date",
+                "Remove it, and choose the dates with --from and --to.",
+            )
+        start, end = (None if t is None else parse_time_or_date(t) for t in (self.start, self.end))
+        if start is not None and end is not None and end <= start:
+            raise BadInput("the backtest must end after it starts", "Choose a --to after --from.")
+        delay = None if self.label_delay is None else parse_duration_or_zero(self.label_delay)
+        return BacktestOptions(parse_duration(self.every), start, end, delay, self.predictions)

@@ -1,0 +1,121 @@
+"""A run that backtests a model instead of registering a version."""
+
+from __future__ import annotations
+
+import time
+from contextlib import ExitStack
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from tondo.app.data.service.derived_state import derived_table_warnings
+from tondo.app.data.service.origins import record_origin
+from tondo.app.installation.cluster import connect
+from tondo.app.runs.results import TrainingResult
+from tondo.app.runs.service import run_folder
+from tondo.app.runs.service.backtesting.files import PREDICTIONS_FILE, work_folder
+from tondo.app.runs.service.backtesting.rows import BacktestRowSource
+from tondo.app.runs.service.isolated_steps import IsolatedStepRunner
+from tondo.app.runs.service.run import Run
+from tondo.app.runs.service.spine_origins import spine_origins
+from tondo.app.runs.service.trainers import create_trainer
+from tondo.app.user_code.service.storing import store_plan_functions
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.durations import duration
+from tondo.training.backtest.dates import Calendar
+from tondo.training.backtest.engine import run_backtest
+from tondo.training.backtest.fitting import FoldFitter, FoldWorkers, sequential_workers
+from tondo.training.backtest.folds import plan_folds
+from tondo.training.backtest.hindsight import hindsight_warnings, with_label_delay
+from tondo.training.backtest.prediction_file import open_prediction_file
+from tondo.training.backtest.results import BacktestResult
+from tondo.training.canvas import CanvasModel
+from tondo.training.dataset import TrainingFrame
+from tondo.training.progress import Progress
+from tondo.training.spine_checks import row_source
+from tondo.training.steps import RunContext
+from tondo.training.trainers.port import LazyTrainer
+
+
+class BacktestRun(Run):
+    """Trains and scores the folds of a backtest. It never opens the registry for writing."""
+
+    def _run_model(self, model: CanvasModel) -> TrainingResult:
+        start_time = time.perf_counter()
+        model = replace(model, baselines=())
+        with work_folder(self.folder) as folder, ExitStack() as stack:
+            result = replace(self, model=model)._backtest(folder, stack)
+        run_folder.commit(self.folder)
+        result["seconds"] = round(time.perf_counter() - start_time, 3)
+        return {
+            "run": self.request.run_id,
+            "family": model.family,
+            "version": None,
+            "why": f"backtest: {result['conclusion']}",
+            "backtest": result,
+        }
+
+    def _backtest(self, folder: Path, stack: ExitStack) -> BacktestResult:
+        model, options, caching = self.model, self.request.backtest, self._open_step_cache()
+        assert options is not None
+        # --label-delay decides which rows are known. It adds no gaps, as tondo train would not.
+        delayed_model = with_label_delay(model, options.label_delay)
+        service = self._row_source.resolve_plans()[model.service]
+        store_plan_functions(self.platform, [service])  # the service may not be applied
+        reader = replace(self._row_source, model=delayed_model)
+        join = reader.create_join()
+        source = BacktestRowSource(self.platform, delayed_model, service, join, folder)
+        spine = source.select_known_rows(reader.read_labeled_spine({service.name: service}))
+        plan = plan_folds(model, spine, Calendar(options.every, options.start, options.end))
+        self._report_progress(Progress(f"join {service.name}"))
+        rows, remarks = source.add_features(plan.rows, caching.cache if caching else None)
+        write = None
+        if options.predictions:
+            path = folder / PREDICTIONS_FILE
+            write = stack.enter_context(open_prediction_file(path, model, rows.schema))
+        context = self._create_context(service, folder)
+        fitter = FoldFitter(context, rows, self._open_workers(stack), caching)
+        result = run_backtest(plan, fitter, options.every, write)
+        stack.close()
+        if options.predictions:
+            for origin in spine_origins(model, plan.rows.column_names):
+                record_origin(self.folder, origin)
+            path.rename(self.folder / PREDICTIONS_FILE)
+        if options.label_delay:
+            result["training_rows"] += f" Labels are known after {duration(options.label_delay)}."
+        source_warnings = self._source_warnings(service, plan.folds[0].start)
+        result["warnings"] += [*spine.remarks, *source_warnings, *remarks]
+        result["on_ray"] = self.cluster is not None
+        return result
+
+    def _create_context(self, service: ServicePlan, folder: Path) -> RunContext:
+        return RunContext(
+            model=self.model,
+            frame=TrainingFrame(service, (), {}),
+            run_id=self.request.run_id,
+            folder=folder,
+            trainer=LazyTrainer(partial(create_trainer, self.platform, self.model, self.cluster)),
+            clock=self.platform.clock,
+            report=self._report_progress,
+        )
+
+    def _open_workers(self, stack: ExitStack) -> FoldWorkers:
+        connect_ray = partial(connect, self.cluster) if self.cluster else None
+        # Such a model places its own steps and workers, which could wait forever for other folds.
+        if connect_ray is None or self.model.step_resources or self.model.resources.workers != 1:
+            runner = IsolatedStepRunner(self.platform.home.root, self.file, connect_ray)
+            return sequential_workers(runner.run)
+        connect_ray()
+        from tondo.app.runs.service.backtesting.ray_folds import ray_workers
+
+        return stack.enter_context(ray_workers(self.model, self.file))
+
+    def _source_warnings(self, service: ServicePlan, first_date: int) -> list[str]:
+        spine = self.model.spine
+        sources = [] if spine.served else [each.view.source for each in service.views]
+        sources += spine.sources()
+        sources += filter(None, [row_source(spine, self.platform.library().sources())])
+        return [
+            *hindsight_warnings(sources, spine.place, self.platform.lake(), first_date),
+            *derived_table_warnings(self.platform, sources, {}),
+        ]

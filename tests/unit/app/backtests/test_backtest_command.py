@@ -1,0 +1,58 @@
+"""Starting a backtest: its default dates, its refusals, and what it leaves behind."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Any
+
+import pytest
+
+from tests.support.app.backtest_shop import DELAYED, FAMILY, BacktestShop
+from tests.support.app.labeled_shop import day
+from tondo.app.errors import TondoError
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory: pytest.TempPathFactory) -> BacktestShop:
+    return BacktestShop.create(tmp_path_factory.mktemp("backtest"))
+
+
+def test_default_periods_are_complete_and_nothing_is_registered(shop: BacktestShop) -> None:
+    shop.define()
+    result = shop.client.backtest(FAMILY, every="7d")
+    assert [datetime.fromisoformat(result[end]) for end in ("start", "end")] == [day(42), day(105)]
+    assert {period["status"] for period in result["periods"]} == {"scored"}
+    with shop.client._platform.gallery() as gallery:
+        assert not gallery.list(FAMILY)
+    home = shop.client._platform.home
+    assert not [*home.training.rglob("*.parquet"), *home.training_sets.glob("*")]
+
+
+def test_a_label_delay_hides_the_newest_labels(shop: BacktestShop) -> None:
+    shop.define('label="returned"', 'refit="all"')
+    for delay in (0, 10):
+        (period,) = shop.backtest(56, 63, label_delay=f"{delay}d")["periods"]
+        last = datetime.fromisoformat(period["model"]["train"]["last"])
+        assert day(55 - delay) < last <= day(56 - delay)
+
+
+@pytest.mark.parametrize(
+    ("label", "options", "message"),
+    [
+        ('label="returned"', {}, "does not say when its label becomes known"),
+        ('label="amount"', {"label_delay": "0s"}, "cannot train on the label"),
+        (DELAYED, {"label_delay": "1d"}, "shorter than the 3d"),
+        (DELAYED, {"start": 0, "end": 14}, "cannot be trained at any date"),
+        (DELAYED, {"start": 200, "end": 214}, "the data ends at"),
+        (DELAYED, {"end": 56}, "must end after it starts"),
+        (DELAYED, {"every": "1m"}, "30,240 periods"),
+        (DELAYED, {"test_until": "2024-03-01T00:00Z"}, "does not apply to a backtest"),
+        (DELAYED, {"predictions": "rows.csv"}, "cannot write the predictions"),
+    ],
+)
+def test_doubtful_requests_are_refused(
+    shop: BacktestShop, label: str, options: dict[str, Any], message: str
+) -> None:
+    shop.define(label)
+    with pytest.raises(TondoError, match=message):
+        shop.backtest(**options)

@@ -1,0 +1,82 @@
+"""Chooses and formats the periods of a backtest. Times are in UTC µs."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.features.durations import DAY, duration
+from tondo.features.errors import BadInput
+from tondo.training.backtest.results import BacktestRows
+from tondo.training.package.arrays import Ints
+
+DEFAULT_PERIODS, MAX_PERIODS = 12, 1_000
+_FIRST_MONDAY = 4 * DAY
+
+
+@dataclass(frozen=True, slots=True)
+class Calendar:
+    """The time between retrainings, the first one's date, and the end of the last period."""
+
+    every: int
+    start: int | None = None
+    end: int | None = None
+
+    def periods(self, labeled_until: int) -> list[tuple[int, int]]:
+        """Returns [start, end) of each period. Raises BadInput for none, or too many.
+
+        By default, they are the last twelve that end by ``labeled_until``. Their dates are on a
+        fixed grid, so a later backtest can reuse the folds of this one.
+        """
+        start, end = self.start, self.end
+        if start is None:
+            if end is None:
+                end = labeled_until - (labeled_until - _FIRST_MONDAY) % self.every
+            start = end - DEFAULT_PERIODS * self.every
+        elif end is None:
+            end = labeled_until + (start - labeled_until) % self.every
+        dates = range(start, end, self.every)
+        if not dates:
+            raise BadInput(
+                f"the backtest starts at {format_date(start)}, but the labeled rows end at "
+                f"{format_date(labeled_until)}",
+                "Choose an earlier --from, or omit it.",
+            )
+        if len(dates) > MAX_PERIODS:
+            raise BadInput(
+                f"retraining every {duration(self.every)} gives {len(dates):,} periods, but the "
+                f"maximum is {MAX_PERIODS:,}",
+                "Choose a longer --every, or a later --from.",
+            )
+        return [(date, min(date + self.every, end)) for date in dates]
+
+
+def format_timestamp(micros: int) -> str:
+    """Formats a time as RFC 3339."""
+    timestamp = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=int(micros))
+    return timestamp.isoformat().replace("+00:00", "Z")
+
+
+def format_date(micros: int) -> str:
+    """Formats a time for a message: to the second, or as a date if it is midnight."""
+    return format_timestamp(micros - micros % 1_000_000).removesuffix("T00:00:00Z")
+
+
+def read_times(rows: pa.Table, column: str) -> Ints:
+    """Reads a timestamp column that has no nulls."""
+    times = rows[column].cast(pa.timestamp("us", tz="UTC"), safe=False)
+    return np.asarray(times.cast(pa.int64()).to_numpy())
+
+
+def describe_rows(tables: Sequence[pa.Table], time_column: str) -> BacktestRows:
+    """Counts rows and finds their time range, unless a custom step has removed their times."""
+    count = sum(table.num_rows for table in tables)
+    if not count or any(time_column not in table.column_names for table in tables):
+        return {"rows": count, "first": None, "last": None}
+    times = np.concatenate([read_times(table, time_column) for table in tables])
+    first, last = format_timestamp(times.min()), format_timestamp(times.max())
+    return {"rows": count, "first": first, "last": last}
