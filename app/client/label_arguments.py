@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from tondo.app.errors import BadInput, NotFound
+from tondo.app.errors import BadInput, NotFound, usage
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.serial import to_data
 from tondo.features.system.project_folders import DEFINITIONS_FILE
@@ -15,7 +15,8 @@ from tondo.features.values.naming import did_you_mean
 def label_fields(label: Label | str, project: str | Path | None) -> dict[str, Any]:
     """Returns the field for a ``source:column`` reference, a ``Label`` or the name of one."""
     if isinstance(label, str) and label and ":" not in label:
-        label = _find_label(label, Path(project or ".").resolve())
+        with usage():
+            label = _find_label(label, Path(project or ".").resolve())
     if not isinstance(label, Label | str):
         raise BadInput(
             f"cannot use a value of type {type(label).__name__} as a label",

@@ -20,6 +20,7 @@ from tondo.features.language.zones import local_times, zone_names
 from tondo.features.offline.events import LakeEvents, open_event_table
 from tondo.features.offline.join import pin_snapshots, resolve_snapshots
 from tondo.features.offline.lake import Condition, Lake, with_table_schema
+from tondo.features.outside.table import open_external
 from tondo.features.system.clock import SystemClock
 
 
@@ -62,6 +63,8 @@ def _with_schema(source: Source, lake: Lake) -> Source:
     if source.at is None:
         LakeEvents(lake, source.table).latest()  # explains a missing table
         source = with_table_schema(source, lake)
+    elif source.schema is None:
+        source = source.with_schema(open_external(source).infer_columns())
     return replace(source, joins=joins)
 
 

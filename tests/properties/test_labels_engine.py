@@ -112,6 +112,8 @@ def test_label_aggregates_the_events_known_in_time(aggregation, sales, events, o
             and e[sales.available_at] <= end + wait
         ]
         value, state = oracle.answer(plan, window, (), end, lag=-99 * DAY)["y"]
+        if aggregation.kind == "approx_quantiles" and value:
+            return pytest.approx(value, rel=0.01)  # the reference is exact
         is_sum = aggregation.kind.endswith("sum") and aggregation.group is None
         return 0 if value is None and is_sum and state != "error" else value
 

@@ -149,7 +149,9 @@ def test_conflicting_and_missing_labels_are_reported(
     rows = [{"k": "a", "at": END + timedelta(day), "known": known, "y": y} for day, y in labels]
     store.ingest("labels", rows)
     result = store.write_join(SPINE, "v:total", tmp_path / "out.csv", label="labels:y", within="7d")
-    assert [words in remark for remark in result["remarks"]] == ([True] if words else [])
+    maturity, *remarks = result["remarks"]
+    assert maturity.startswith("The label is immature in")
+    assert [words in remark for remark in remarks] == ([True] if words else [])
 
 
 def test_a_plan_warns_only_about_a_bare_number(store: Any, tmp_path: Path) -> None:
