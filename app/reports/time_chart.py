@@ -60,8 +60,8 @@ class TimeChart:
 
     @property
     def margin(self) -> int:
-        """The number of characters in the longest label of the y axis."""
-        return max(len(self.y.text(tick)) for tick in self.y.ticks())
+        """The width of the y axis in characters. The minimum keeps most charts aligned."""
+        return max([5, *(len(self.y.text(tick)) for tick in self.y.ticks())])
 
     def across(self, index: float) -> float:
         """Returns the x position of a period's center."""

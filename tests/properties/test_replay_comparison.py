@@ -242,7 +242,7 @@ def test_sampled_auc_is_close_and_independent_of_batches() -> None:
         auc = PairedAuc(1, capacity=3_000)
         for rows in np.array_split(np.arange(count), parts):
             auc.add(label[rows], before[rows], after[rows], [groups[rows]])
-        results.append(auc.result())
+        results.append(auc.result([0]))
     assert results[0] == results[1]
     assert results[0] is not None
     assert results[0]["after"] == pytest.approx(scores.auc(label, after), abs=0.015)

@@ -63,7 +63,8 @@ def _charts(result: BacktestResult, title: str, starts: Sequence[str]) -> list[T
     models = [
         _series(name.replace("_", " "), (period[name] for period in periods), kind)
         for name, kind in zip(MODELS, ("model", "other", "reference"), strict=True)
-        if summary[name] is not None
+        # In the first period, the model that is never retrained is the same model.
+        if summary[name] is not None and (kind != "other" or summary["periods"] > 1)
     ]
     direction = "Higher" if result["higher_is_better"] else "Lower"
     reading = f"{direction} is better. Shaded areas are 95% confidence intervals."

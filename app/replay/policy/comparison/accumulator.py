@@ -100,7 +100,7 @@ class Comparison:
             "decisions": self._decisions.result(),
             "features": self._features.result(),
             "hotspots": self._segments.hotspots(),
-            "segments": self._segments.segments(),
+            "segments": self._segments.segments(self._outcomes.groupings),
             "period": self._timeline.period,
             "periods": self._timeline.result(),
             "outcomes": outcomes,

@@ -59,7 +59,7 @@ class PairedAuc:
         self._positives.add((before, after, *groups), np.flatnonzero(label == 1))
         self._negatives.add((before, after, *groups), np.flatnonzero(label != 1))
 
-    def result(self) -> ReplayMetric | None:
+    def result(self, groupings: list[int]) -> ReplayMetric | None:
         """Returns the comparison, or None unless both classes occur."""
         if not self._positives.total or not self._negatives.total:
             return None
@@ -73,7 +73,7 @@ class PairedAuc:
             counts.append(sum_by_group(groups, None))
             remaining = np.where(counts[-1] < len(gains), len(gains) - counts[-1], np.nan)
             shifts.append(sum_by_group(groups, gains.mean() - gains) / remaining)
-        pairs = zip(shifts[0] + shifts[1], counts[0] + counts[1], strict=True)
+        pairs = zip(np.add(*shifts)[groupings], np.add(*counts)[groupings], strict=True)
         replicates = (values[rows > 0] for values, rows in pairs)
         return paired_metric("auc", float(before[0].mean()), float(after[0].mean()), replicates)
 

@@ -17,8 +17,7 @@ from tondo.training.package.arrays import Floats, Ints
 from tondo.training.paired import t_quantile
 
 GROUPS = 256
-MIN_GROUPS = 5
-"""A key with fewer values, such as one of three regions, is a category and not a sample."""
+_MIN_GROUPS, _AMPLE_GROUPS = 5, 30
 _ROUNDING = 1e-12
 Formula = Callable[[Floats], Floats]
 """Computes a metric from the sums in the last axis."""
@@ -32,6 +31,17 @@ def ratio(sums: Floats) -> Floats:
 def sum_by_group(groups: Sequence[Ints], weights: Floats | None, size: int = GROUPS) -> Floats:
     """Returns the sums of ``weights``, or the row counts, with the shape (keys, groups)."""
     return np.array([np.bincount(codes, weights, size) for codes in groups], np.float64)
+
+
+def choose_groupings(group_sizes: Floats) -> list[int]:
+    """Returns the groupings to compute intervals from: those by key, or else 0, for single rows.
+
+    Next to a key with many values, one with few, such as a region, is a category and not a sample.
+    Grouping by it would let a candidate pass that breaks a whole region.
+    """
+    counts = np.count_nonzero(group_sizes[1:], axis=1)
+    minimum = _AMPLE_GROUPS if counts.max(initial=0) >= _AMPLE_GROUPS else _MIN_GROUPS
+    return [index for index, count in enumerate(counts, 1) if count >= minimum] or [0]
 
 
 def compare_sums(
@@ -54,12 +64,12 @@ def paired_metric(
 ) -> ReplayMetric:
     """Builds a result from each key's replicates: the differences with one group omitted."""
     difference, rounding = after - before, _ROUNDING * max(abs(before), abs(after))
-    margins = [_margin(values) for values in replicates if len(values) >= MIN_GROUPS]
+    margins = [_margin(values) for values in replicates if len(values) >= _MIN_GROUPS]
     margin = max(margins, default=math.inf)
     result: OutcomeResult = "unclear"
     if abs(difference) > margin + rounding:
         result = "better" if (difference > 0) == (metric in HIGHER_IS_BETTER) else "worse"
-    elif abs(difference) <= rounding and margin <= rounding * GROUPS:
+    elif abs(difference) <= rounding and max(margins, default=0.0) <= rounding * GROUPS:
         result, difference, margin = "same", 0.0, 0.0
     return {
         "metric": metric,

@@ -14,8 +14,8 @@ from tondo.app.replay.policy.comparison.batch import ComparedBatch, ComparisonSe
 from tondo.app.replay.policy.comparison.changes import RowChanges, RowDecisions
 from tondo.app.replay.policy.comparison.intervals import (
     GROUPS,
-    MIN_GROUPS,
     Formula,
+    choose_groupings,
     compare_sums,
     ratio,
     sum_by_group,
@@ -152,6 +152,11 @@ class OutcomeCounter:
             for name, sums in zip(names, np.stack(terms, axis=-1).swapaxes(0, 1), strict=True):
                 self._f1_sums_by_class.setdefault(name, np.zeros((2, *sums.shape)))[side] += sums
 
+    @property
+    def groupings(self) -> list[int]:
+        """The indexes of the groupings that intervals are computed from."""
+        return choose_groupings(self._group_sizes)
+
     def result(self) -> tuple[ReplayOutcomes, list[str]]:
         """Returns the comparison, and notes on its limits."""
         metrics, notes = self._metrics(), []
@@ -166,22 +171,30 @@ class OutcomeCounter:
             notes += _put_deciding_metric_first(
                 metrics, self._settings.metric or OUTPUT_KINDS[self._kind].metrics[0]
             )
-        sizes = zip(self._settings.entity_columns, self._group_sizes[1:], strict=True)
+        keys = self._settings.entity_columns
+        entities = [keys[index - 1] for index in self.groupings if index]
+        if metrics and keys and not entities:
+            notes.append(
+                "The outcomes belong to very few entities, so the intervals treat their requests "
+                "as independent and may be too narrow."
+            )
         outcomes: ReplayOutcomes = {
             "rows": self._rows,
             "trained_on": self._trained_on,
             "result": metrics[0]["result"] if metrics else "unknown",
-            "entities": [name for name, rows in sizes if np.count_nonzero(rows) >= MIN_GROUPS],
+            "entities": entities,
             "metrics": metrics,
         }
         return outcomes, notes
 
     def _metrics(self) -> list[ReplayMetric]:
-        metrics = [self._auc.result()]
-        for name, (before, after) in self._sums.items():
+        metrics = [self._auc.result(self.groupings)]
+        for name, sums in self._sums.items():
+            before, after = sums[:, self.groupings]
             metrics.append(compare_sums(name, before, after, metric_formula(name)))
         if self._f1_sums_by_class:
-            before, after = np.concatenate(list(self._f1_sums_by_class.values()), axis=-1)
+            sums = np.concatenate(list(self._f1_sums_by_class.values()), axis=-1)
+            before, after = sums[:, self.groupings]
             metrics.append(compare_sums("f1", before, after, _macro_f1))
         return [metric for metric in metrics if metric is not None]
 

@@ -91,22 +91,26 @@ class SegmentCounter:
     def _has_all_rows(self, tally: ColumnTally) -> bool:
         return not tally.has_mixed_types and int(tally.counts[:, 0].sum()) == self._rows
 
-    def segments(self) -> list[ReplaySegmentQuality]:
+    def segments(self, groupings: list[int]) -> list[ReplaySegmentQuality]:
         """Returns the requested segments. Raises Usage if no batch had one of their columns."""
         for segment in self._settings.segments if self._rows else ():
             check_segment(segment, self._tallies)
         return [
-            self._measure(tally, selection)
+            self._measure(tally, selection, groupings)
             for tally in self._requested.values()
             for selection in _partition(tally)
             if tally.counts[selection.cells].any()
         ]
 
-    def _measure(self, tally: ColumnTally, selection: Selection) -> ReplaySegmentQuality:
+    def _measure(
+        self, tally: ColumnTally, selection: Selection, groupings: list[int]
+    ) -> ReplaySegmentQuality:
         if tally.losses is None:
             return {**tally.segment(selection), "outcomes": 0, "loss": None}
-        sums, formula = tally.losses[selection.cells].sum(axis=0), metric_formula(self._loss)
-        loss = compare_sums(self._loss, sums[..., [0, 2]], sums[..., [1, 2]], formula)
+        sums = tally.losses[selection.cells].sum(axis=0)[groupings]
+        loss = compare_sums(
+            self._loss, sums[..., [0, 2]], sums[..., [1, 2]], metric_formula(self._loss)
+        )
         return {**tally.segment(selection), "outcomes": int(sums[0, :, 2].sum()), "loss": loss}
 
     def notes(self) -> Iterator[str]:

@@ -9,6 +9,7 @@ from tondo.app.replay.policy.comparison.grid import grid_bins, grid_edges
 from tondo.app.replay.results.comparison import ReplaySizes
 
 _EDGES = (0.0, *(float(f"{n}e{power}") for power in range(-9, 13) for n in (1, 3)))
+_MAX_BINS = 8
 _MEASURES = {
     "classes": "the largest difference in the probability of a class",
     "values": "the largest difference in a target",
@@ -43,6 +44,8 @@ class SizeCounter:
             return None
         counts = np.add.reduceat(self._counts, np.searchsorted(grid_edges(), _EDGES))
         used = np.flatnonzero(counts.any(axis=1))
+        first = max(used[0], used[-1] - _MAX_BINS + 1)
+        counts[first] = counts[: first + 1].sum(axis=0)
         return {
             "measure": _MEASURES.get(kind, "the absolute difference between the predictions"),
             "up": up if self._is_signed else None,
@@ -52,11 +55,11 @@ class SizeCounter:
             "max": self._max,
             "bins": [
                 {
-                    "low": _EDGES[index],
+                    "low": 0.0 if used[0] < first == index else _EDGES[index],
                     "high": (*_EDGES, None)[index + 1],
                     "rows": int(counts[index].sum()),
                     "down": int(counts[index, 1]) if self._is_signed else 0,
                 }
-                for index in range(used[0], used[-1] + 1)
+                for index in range(first, used[-1] + 1)
             ],
         }

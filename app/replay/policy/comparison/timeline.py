@@ -11,7 +11,7 @@ from tondo.app.times import format_time
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.training.package.arrays import Ints
 
-_MAX_PERIODS = 100
+_MAX_PERIODS = 64
 _LENGTHS = (
     *(SECOND, 10 * SECOND, MINUTE, 10 * MINUTE, HOUR, 6 * HOUR, DAY),
     *(7 * DAY * 4**power for power in range(9)),

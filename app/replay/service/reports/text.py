@@ -39,7 +39,7 @@ def format_markdown(report: ReplayReport, *, show_values: bool = False) -> str:
     return to_markdown(
         f"{_title(report)}: {'passed' if verdict['passed'] else 'failed'}",
         [
-            " ".join(_summary(report["comparison"])),
+            *_summary(report["comparison"]),
             [f"{'✅' if c['passed'] else '❌'} {c['text']}" for c in verdict["checks"]]
             + _reasons(report, show_values=show_values)
             + sentences.collect_notes(report),
@@ -60,7 +60,7 @@ def _summary(comparison: ReplayComparison | None) -> list[str]:
         return []
     lines = [sentences.describe_changes(comparison)]
     if (decisions := comparison["decisions"]) and (comparison["changed"] or decisions["changed"]):
-        lines.append(f"A decision is {decisions['rule']}.")
+        lines[0] += f" A decision is {decisions['rule']}."
     if sizes := comparison["sizes"]:
         mean, largest = format_number(sizes["mean"]), format_number(sizes["max"])
         direction = "" if sizes["up"] is None else f" ({sizes['up']:,} up, {sizes['down']:,} down)"
@@ -146,7 +146,11 @@ def _segment_tables(comparison: ReplayComparison, show_values: bool) -> Iterator
 
     yield Table(["Changes concentrate in", *header], list(map(cells, comparison["hotspots"])))
     has_losses, rows = any(segment["loss"] for segment in comparison["segments"]), []
-    for _, segments in groupby(comparison["segments"], lambda segment: segment["column"]):
+    for column, group in groupby(comparison["segments"], lambda segment: segment["column"]):
+        segments = list(group)
+        if not show_values and all(segment["is_identifying"] for segment in segments):
+            rows.append([f"{column} (values hidden)", *[""] * (len(header) + has_losses)])
+            continue
         rows += _truncate(
             [
                 cells(s) + [s["loss"]["result"] if s["loss"] else MISSING] * has_losses

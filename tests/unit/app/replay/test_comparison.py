@@ -144,6 +144,15 @@ def test_memorized_rows_do_not_make_a_candidate_better() -> None:
     assert compare(replace(batch, trained_on=trained_on))["outcomes"]["result"] == "worse"
 
 
+def test_breaking_one_of_a_few_cities_is_worse() -> None:
+    after, fields = np.where(CITY == "a", 0.5, SCORE), {"city": CITY, "user": np.arange(ROWS) % 80}
+    batch = build_batch(SCORE, after, fields=fields, outcomes=NOISE < SCORE)
+    result: Any = compare(batch, entity_columns=["city", "user"], segments=["user"])
+    assert (result["outcomes"]["result"], result["outcomes"]["entities"]) == ("worse", ["user"])
+    # The requests of one user are no sample to base an interval on.
+    assert {segment["loss"]["low"] for segment in result["segments"]} == {None}
+
+
 def test_shifted_probabilities_are_worse_despite_the_same_auc() -> None:
     outcomes = compare(build_batch(SCORE, SCORE / 4, outcomes=NOISE < SCORE))["outcomes"]
     results = [(row["metric"], row["result"]) for row in outcomes["metrics"]]
