@@ -31,7 +31,7 @@ from tondo.features.user_code.interception import SPOT_CHECKS
 from tondo.features.user_code.sharing import shared_calls
 from tondo.features.values.dtypes import DType, as_dtype, to_arrow
 
-_ERROR_PREFIX = "__error__"
+ERROR_PREFIX = "__error__"
 _KEY_ERROR_PREFIX = "__key_error__"
 _Kernel = Callable[..., PointInTimeFeatures]
 """``features_as_of``, bound to a view and its events."""
@@ -119,7 +119,7 @@ def with_computed_keys(
             continue
         inputs = key_inputs_plan(plan, view.role)
         tables = {each.role: stored[each.role] for each in inputs.views}
-        features, errors = _compute_request_features(inputs, spine, time_column, tables)
+        features, errors = compute_request_features(inputs, spine, time_column, tables)
         times = spine_column(spine, time_column, "time")
         is_error = np.zeros(spine.num_rows, dtype=bool)
         for key in keys:
@@ -212,7 +212,7 @@ def stored_features_table(
     }
     referenced_names.update(*(key.schema for key in plan.computed_keys))
     error_masks = {
-        f"{_ERROR_PREFIX}{name}": pa.array(features.errors.get(name, np.zeros(rows, dtype=bool)))
+        f"{ERROR_PREFIX}{name}": pa.array(features.errors.get(name, np.zeros(rows, dtype=bool)))
         for name in view.features
         if f"@{view.role}:{name}" in referenced_names
     }
@@ -231,7 +231,7 @@ def assemble_output_table(
     Errors and NaN of request views are counted in ``bad``. Raises BadInput if the spine already
     has a column with the name of a feature.
     """
-    features, _ = _compute_request_features(plan, spine, time_column, stored, bad)
+    features, _ = compute_request_features(plan, spine, time_column, stored, bad)
     for output in plan.outputs:
         if output.column in spine.column_names:
             raise BadInput(f"the spine already has a column {output.column!r}", "Rename it.")
@@ -242,7 +242,7 @@ def assemble_output_table(
 
 
 @shared_calls()
-def _compute_request_features(
+def compute_request_features(
     plan: ServicePlan,
     spine: pa.Table,
     time_column: str,
@@ -254,9 +254,9 @@ def _compute_request_features(
     for role, table in stored.items():
         for name, column in zip(table.column_names, table.columns, strict=True):
             values = to_contiguous(column)
-            if name.startswith(_ERROR_PREFIX):
+            if name.startswith(ERROR_PREFIX):
                 mask = values.to_numpy(zero_copy_only=False)
-                errors[f"{role}:{name.removeprefix(_ERROR_PREFIX)}"] = mask
+                errors[f"{role}:{name.removeprefix(ERROR_PREFIX)}"] = mask
             else:
                 features[f"@{role}:{name}"] = values
     query_times = spine_column(spine, time_column, "time")

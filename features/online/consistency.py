@@ -434,7 +434,7 @@ def compare_column(
     expected_values = recomputed_values.combine_chunks().cast(served_values.type).filter(mask)
     served_null, recomputed_null = _null_mask(served_values), _null_mask(expected_values)
     both_valid = ~served_null & ~recomputed_null
-    is_different = both_valid & ~_equal_mask(served_values, expected_values)
+    is_different = both_valid & ~equal_mask(served_values, expected_values)
     return MismatchStats(
         column=column,
         rows=len(served_values),
@@ -547,7 +547,8 @@ def _null_mask(column: pa.Array) -> Mask:
     return np.asarray(column.is_null().to_numpy(zero_copy_only=False))
 
 
-def _equal_mask(a: pa.Array, b: pa.Array) -> Mask:
+def equal_mask(a: pa.Array, b: pa.Array) -> Mask:
+    """Marks the equal pairs among those without a null. NaN equals NaN."""
     if pa.types.is_nested(a.type):
         pairs = zip(a.to_pylist(), b.to_pylist(), strict=True)
         return np.array([repr(x) == repr(y) for x, y in pairs], dtype=bool)

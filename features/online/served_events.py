@@ -48,7 +48,7 @@ class EntityEvents:
         rows = np.flatnonzero((codes >= 0) & (times >= self._start_time))
         buckets = codes[rows] % SPILL_BUCKETS
         if view.source.event_id is not None:
-            rows, buckets = _with_duplicates(
+            rows, buckets = with_duplicates(
                 id_codes(event_ids(events, view.source)), rows, buckets
             )
         self._buffer.add(events.take(rows).append_column(_BUCKET_COLUMN, pa.array(buckets)))
@@ -74,7 +74,7 @@ def regroup_by_id(
     return (events for _, events in buffer.drain())
 
 
-def _with_duplicates(ids: Ints, rows: Ints, buckets: Ints) -> tuple[Ints, Ints]:
+def with_duplicates(ids: Ints, rows: Ints, buckets: Ints) -> tuple[Ints, Ints]:
     """Adds to each row's bucket all rows with the same id code. Returns rows and their buckets.
 
     Only the first event with an id counts, even if it belongs to another entity or is too old.

@@ -1,0 +1,1 @@
+"""Joins features to logged requests from exactly the events that the online store had for each."""
