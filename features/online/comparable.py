@@ -18,6 +18,7 @@ from tondo.features.offline.lake import Lake
 from tondo.features.online.backfills import Backfill, find_backfill
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN, LoggedRows
 from tondo.features.online.served import NOWHERE
+from tondo.features.online.served_events import NEVER
 from tondo.features.online.store import OnlineReads, Version
 from tondo.features.online.view_ids import view_id
 
@@ -118,11 +119,19 @@ def _changed(
         yield view.role, is_earlier, f"they may include events since erased from {table}. {hint}"
 
 
+def expired_before(view: ViewPlan, now: int) -> int:
+    """Returns the time (UTC µs) before which a view's windows reach further back than ``keep=``."""
+    keep = view.view.source.keep
+    if keep is None:
+        return -NEVER
+    ages = (each.max_event_age(view.view.hop) or 0 for each in view.aggregations.values())
+    lookback = max(ages, default=0) + previous_reach(*view.aggregations.values())
+    return (now - keep) // DAY * DAY + lookback
+
+
 def _expired(view: ViewPlan, rows: LoggedRows, now: int) -> Iterator[_Exclusion]:
     source = view.view.source
     if source.keep is not None:
-        ages = (each.max_event_age(view.view.hop) or 0 for each in view.aggregations.values())
-        lookback = max(ages, default=0) + previous_reach(*view.aggregations.values())
-        starts = to_micros_array(rows.spine.column(REQUEST_TIME_COLUMN)) - lookback
+        times = to_micros_array(rows.spine.column(REQUEST_TIME_COLUMN))
         reason = f"their windows reach further back than keep= of {source.name}. {_NEW_REQUESTS}"
-        yield view.role, starts < (now - source.keep) // DAY * DAY, reason
+        yield view.role, times < expired_before(view, now), reason

@@ -1,0 +1,71 @@
+"""Compares feature plans output by output, and decides how fresh a candidate's views are."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import replace
+from typing import Any
+
+from tondo.features.definitions.fingerprint import strip_metadata
+from tondo.features.definitions.joined import with_features
+from tondo.features.definitions.plan import ServicePlan, ViewPlan, select_outputs
+from tondo.features.definitions.serial import to_data
+from tondo.features.values.frozen import FrozenMap
+from tondo.training.package import Package
+
+
+def model_inputs(package: Package) -> set[str]:
+    """Returns the output columns that a model reads."""
+    return {name for column in package.manifest.columns for name in column.expr.names()}
+
+
+def changed_outputs(old: ServicePlan, new: ServicePlan) -> set[str]:
+    """Returns the output columns of ``new`` that ``old`` lacks or computes differently."""
+    if old.fingerprint == new.fingerprint:
+        return set()
+    columns = (output.column for output in new.outputs)
+    return {name for name in columns if _computation(old, name) != _computation(new, name)}
+
+
+def _computation(plan: ServicePlan, column: str) -> Any:
+    """Returns comparable data about everything that an output's value depends on."""
+    subplan = minimal_plan(plan, [column])
+    views = {
+        each.role: (with_features(each.view, each.features).fingerprint, each.key_columns)
+        for each in subplan.views
+    }
+    requests = {each.view.name: dict(each.derived) for each in subplan.requests}
+    expressions = strip_metadata(to_data([requests, subplan.computed_keys]))
+    return views, expressions, subplan.request_columns, [o.dtype for o in subplan.outputs]
+
+
+def minimal_plan(plan: ServicePlan, columns: Collection[str]) -> ServicePlan:
+    """Returns a plan for some outputs that needs only the keys and request fields of their views."""
+    subplan = select_outputs(plan, columns)
+    return replace(
+        subplan,
+        requests=tuple(request for request in subplan.requests if request.features),
+        computed_keys=tuple(key for view in subplan.views for key in plan.keys_of(view.role)),
+        unread=FrozenMap(),
+        unread_fields=FrozenMap(),
+        unread_ids=FrozenMap(),
+    )
+
+
+def position_roles(served: ServicePlan, candidate: ServicePlan) -> dict[str, str]:
+    """Maps a candidate's roles to the served roles whose positions apply to their events."""
+    roles = {}
+    for view in candidate.views:
+        scores = {
+            other.role: (other.role == view.role, other.key_columns == view.key_columns)
+            for other in served.views
+            if _shares_positions(other, view)
+        }
+        if scores:
+            roles[view.role] = max(scores, key=scores.__getitem__)
+    return roles
+
+
+def _shares_positions(served: ViewPlan, candidate: ViewPlan) -> bool:
+    old, new = served.view.source, candidate.view.source
+    return old.table == new.table and new.stream in (None, old.stream)
