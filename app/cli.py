@@ -40,6 +40,7 @@ from tondo.app.llm.commands import gateway
 from tondo.app.models import commands as models
 from tondo.app.monitoring import commands as monitoring
 from tondo.app.projects import commands as projects
+from tondo.app.replay import commands as replay
 from tondo.app.resources import commands as resources
 from tondo.app.runs.commands import runs, training, tuning
 from tondo.app.starter.commands import init
@@ -116,6 +117,7 @@ for command in (
     backtest,
     predictions.predict,
     predictions.explain,
+    replay.replay,
     slo.slo,
     top.top,
     logs.logs,

@@ -35,6 +35,7 @@ _AREA_BY_MODULE = {
     "deployments.operations": _PLATFORM_AREA,
     "experiments.operations": _PLATFORM_AREA,
     "monitoring.operations": _PLATFORM_AREA,
+    "replay.operations": _PLATFORM_AREA,
     "alerts.operations": _PLATFORM_AREA,
     "runs.operations": _PLATFORM_AREA,
     "backtests.operations": _PLATFORM_AREA,

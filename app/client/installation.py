@@ -19,6 +19,7 @@ from tondo.app.llm.client import LlmMethods
 from tondo.app.models.client import ModelMethods
 from tondo.app.monitoring.client import MonitoringMethods
 from tondo.app.projects.client import ProjectMethods
+from tondo.app.replay.client import ReplayMethods
 from tondo.app.resources.client import ResourceMethods
 from tondo.app.runs.client import RunMethods
 from tondo.app.streams.client import StreamMethods
@@ -51,6 +52,7 @@ class Installation(
     ModelMethods,
     MonitoringMethods,
     ProjectMethods,
+    ReplayMethods,
     ResourceMethods,
     RunMethods,
     StreamMethods,

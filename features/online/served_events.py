@@ -48,9 +48,7 @@ class EntityEvents:
         rows = np.flatnonzero((codes >= 0) & (times >= self._start_time))
         buckets = codes[rows] % SPILL_BUCKETS
         if view.source.event_id is not None:
-            rows, buckets = with_duplicates(
-                id_codes(event_ids(events, view.source)), rows, buckets
-            )
+            rows, buckets = with_duplicates(id_codes(event_ids(events, view.source)), rows, buckets)
         self._buffer.add(events.take(rows).append_column(_BUCKET_COLUMN, pa.array(buckets)))
 
     def drain(self) -> Iterator[tuple[Ints, pa.Table]]:

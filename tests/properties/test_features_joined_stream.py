@@ -15,6 +15,7 @@ from tests.support.crashes import Crash, Fuse
 from tests.support.features.history import logged, plain, same
 from tests.support.features.memory_log import MemoryLog
 from tests.support.features.oracle import joined
+from tests.support.features.position_join import assert_joined_as_served
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, count, last, mean, ref
 from tondo.features import sum as total
 from tondo.features.batch.view_test import events_table
@@ -174,6 +175,7 @@ class World:
             known, rejoin = logged(self.plan, [row], [served]), partial(rejoin_events, self.lake)
             report = check_consistency(self.plan, {"bought": events}, known, rejoin)
             assert (report.values, report.mismatches) == (len(served.values), 0)
+            assert_joined_as_served(self.plan, self.lake, known)
             if self.changes.stream is not None:
                 expected = joined(self.plan, rows, row, now)
                 values = [expected[output.column] for output in self.plan.outputs]

@@ -19,6 +19,7 @@ from hypothesis import strategies as st
 import tondo.features as f
 from tests.support.features.history import same
 from tests.support.features.key_oracle import service_answers
+from tests.support.features.position_join import assert_joined_as_served
 from tests.support.features.stream_scripts import START, source, world
 from tondo.features.batch.bad_values import BadValueCounts
 from tondo.features.batch.join import join_in_memory
@@ -203,6 +204,7 @@ def test_served_values_match_the_oracle(loaded, streamed, unseen, rows, is_refre
         fresh_answers = [expected_answers(system.landed(SOURCE.table), row) for row in rows]
         pairs = zip(answers, fresh_answers, strict=True)
         assert report.mismatches == 0
+        assert_joined_as_served(plan, system.lake, logged_rows)
         assert report.differences == sum(not same(a[n][0], b[n][0]) for a, b in pairs for n in a)
         outputs = consistency.recompute_outputs(plan, lambda *_: events, logged_rows)
         for name in logged_rows.values:

@@ -1,8 +1,10 @@
 """The report of a replay: the requests, their reproduction, and the candidate."""
 
-from typing import Any, Literal
+from typing import Literal
 
 from typing_extensions import TypedDict
+
+from tondo.app.replay.results.comparison import ReplayComparison, ReplayVerdict
 
 
 class ReplayedVersion(TypedDict):
@@ -65,8 +67,7 @@ class ReplayCandidate(TypedDict):
 class ReplayReport(TypedDict):
     """The result of a replay. ``candidate`` and ``comparison`` are null if it only reproduced.
 
-    ``notes`` describe what the log lacks and which rows were skipped. ``failures`` lists the
-    reasons for exit code 1.
+    ``notes`` describe what the log lacks and which rows were skipped.
     """
 
     deployment: str
@@ -76,6 +77,6 @@ class ReplayReport(TypedDict):
     versions: list[ReplayedVersion]
     reproduction: ReplayReproduction
     candidate: ReplayCandidate | None
-    comparison: Any
+    comparison: ReplayComparison | None
     notes: list[str]
-    failures: list[str]
+    verdict: ReplayVerdict

@@ -6,10 +6,9 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Any
 
-from tondo.features.definitions.fingerprint import strip_metadata
+from tondo.features.definitions.fingerprint import fingerprint_of
 from tondo.features.definitions.joined import with_features
 from tondo.features.definitions.plan import ServicePlan, ViewPlan, select_outputs
-from tondo.features.definitions.serial import to_data
 from tondo.features.values.frozen import FrozenMap
 from tondo.training.package import Package
 
@@ -34,13 +33,16 @@ def _computation(plan: ServicePlan, column: str) -> Any:
         each.role: (with_features(each.view, each.features).fingerprint, each.key_columns)
         for each in subplan.views
     }
-    requests = {each.view.name: dict(each.derived) for each in subplan.requests}
-    expressions = strip_metadata(to_data([requests, subplan.computed_keys]))
+    named_expressions = [
+        *((f"{r.view.name}:{name}", expr) for r in subplan.requests for name, expr in r.derived),
+        *((key.column, key.expr) for key in subplan.computed_keys),
+    ]
+    expressions = {name: fingerprint_of(expr) for name, expr in named_expressions}
     return views, expressions, subplan.request_columns, [o.dtype for o in subplan.outputs]
 
 
 def minimal_plan(plan: ServicePlan, columns: Collection[str]) -> ServicePlan:
-    """Returns a plan for some outputs that needs only the keys and request fields of their views."""
+    """Returns a plan for some outputs that needs only the keys and fields of their views."""
     subplan = select_outputs(plan, columns)
     return replace(
         subplan,

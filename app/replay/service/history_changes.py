@@ -35,7 +35,9 @@ class HistoryChanges:
         tables = {each.table for source in sources for each in (source, *upstream_sources(source))}
         self._marks = {n: self._lake.describe(n).summary for n in tables & {*self._lake.tables()}}
         stale_views = read_pending(platform.home).stale_views
-        self._stale = [v for each in stale_views if not each.is_outage_snapshot for v in each.versions]
+        self._stale = [
+            v for each in stale_views if not each.is_outage_snapshot for v in each.versions
+        ]
         self.backfills = defaultdict[str, dict[int, Backfill]](dict)
         self._uncertain_versions = defaultdict[str, list[int]](list)
 

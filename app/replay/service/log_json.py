@@ -29,7 +29,9 @@ _ZERO = ord("0")
 def parse_spine(rows: pa.Table, plan: ServicePlan) -> pa.Table:
     """Returns the same table as ``spine_from_log``, many times faster."""
     keys = plan.key_columns
-    fields = {n: t for n, t in (plan.request_columns | plan.optional_columns).items() if n not in keys}
+    fields = {
+        n: t for n, t in (plan.request_columns | plan.optional_columns).items() if n not in keys
+    }
     if any(pa.types.is_nested(to_arrow(dtype)) for dtype in fields.values()):
         return spine_from_log(rows, plan)
     columns = _parse_objects(rows["entities"], keys) | _parse_objects(rows["request"], fields)
@@ -49,11 +51,15 @@ def parse_positions(texts: pa.ChunkedArray, roles: Iterable[str]) -> dict[str, P
     for rows, layout, numbers in _group_by_layout(runs.values):
         for role in columns.keys() & layout.keys():
             position = layout[role]
-            for index, slot in enumerate([position["version"], position["cut"], *position["offsets"]]):
+            for index, slot in enumerate(
+                [position["version"], position["cut"], *position["offsets"]]
+            ):
                 columns[role][index][rows] = numbers[slot]
     positions = {}
     for role, arrays in columns.items():
-        versions, cuts, *offsets = (arrays[i].repeat(run_lengths) for i in range(max(len(arrays), 2)))
+        versions, cuts, *offsets = (
+            arrays[i].repeat(run_lengths) for i in range(max(len(arrays), 2))
+        )
         positions[role] = Positions(versions, cuts, tuple(offsets))
     return positions
 

@@ -28,7 +28,8 @@ from tondo.app.replay.service.scoring import different_scores, different_values
 from tondo.features.batch.queries import Mask
 from tondo.features.definitions.plan import ServicePlan, select_outputs
 from tondo.features.online.function_use import plan_functions
-from tondo.features.online.position_join.join import Backfills, PositionJoin
+from tondo.features.online.position_join.event_buckets import Backfills
+from tondo.features.online.position_join.join import PositionJoin
 from tondo.features.online.position_join.positions import UNAVAILABLE
 from tondo.features.user_code.failures import FunctionUnavailable
 from tondo.training.package import Runtime
@@ -40,7 +41,13 @@ RECOMPUTED = "recomputed"
 """Names a part's saved batch scores, and the recomputed outputs that differ from the log."""
 ALTERED_PREFIX = "__altered:"
 """With a table's name: a column of ``RECOMPUTED`` that marks the rows whose history has changed."""
-_HISTORY_REASONS = (Reason.ERASED, Reason.REPLACED, Reason.EXPIRED, Reason.BACKFILL, Reason.EXTERNAL)
+_HISTORY_REASONS = (
+    Reason.ERASED,
+    Reason.REPLACED,
+    Reason.EXPIRED,
+    Reason.BACKFILL,
+    Reason.EXTERNAL,
+)
 _ROUNDING_TOLERANCE = 1e-4
 _MAX_FUTILE_REQUESTS = 200
 
@@ -97,7 +104,10 @@ class _PartCheck:
     def __init__(self, part: LogPart, changes: HistoryChanges) -> None:
         self._part, self._changes, self._log = part, changes, part.log()
         no_rows = partial(np.zeros, part.rows, dtype=bool)
-        self._masks, self._altered = defaultdict[Reason, Mask](no_rows), defaultdict[str, Mask](no_rows)
+        self._masks, self._altered = (
+            defaultdict[Reason, Mask](no_rows),
+            defaultdict[str, Mask](no_rows),
+        )
         self._features = defaultdict[Reason, set[str]](set)
 
     def run(self, outputs: dict[str, pa.Array], runtime: Runtime) -> ReasonCounts:
@@ -175,8 +185,13 @@ class _PartCheck:
         """
         matrix = self._part.package.prepare_table(self._log)
         starts, futile_count = request_starts(self._log), 0
-        ends, needs_retry = np.append(starts[1:], len(differs)), np.logical_or.reduceat(differs, starts)
-        for start, end in zip(starts[needs_retry].tolist(), ends[needs_retry].tolist(), strict=True):
+        ends, needs_retry = (
+            np.append(starts[1:], len(differs)),
+            np.logical_or.reduceat(differs, starts),
+        )
+        for start, end in zip(
+            starts[needs_retry].tolist(), ends[needs_retry].tolist(), strict=True
+        ):
             scores = runtime.predict(matrix[start:end])
             differs[start:end] &= different_scores(logged_scores[start:end], scores)
             futile_count = futile_count + 1 if differs[start:end].any() else 0

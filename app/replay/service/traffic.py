@@ -10,6 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.deployment_status import ROLLED_BACK, STEADY, progress_from_status
 from tondo.app.catalog.history import DELETE
 from tondo.app.catalog.served_models import deployed_models
@@ -35,10 +36,10 @@ class Traffic:
 
     Attributes:
         version: The version that it serves or is about to, or None.
-        fallback_family: The family of its fallback model, or "".
+        fallback_family: The family of its fallback model, or "" if the caller sees none.
     """
 
-    def __init__(self, platform: Platform, deployment: str) -> None:
+    def __init__(self, platform: Platform, deployment: str, caller: Identity) -> None:
         with platform.catalog() as catalog:
             self.resource = catalog.get("Deployment", deployment).resource
             deployments, chains = catalog.resources("Deployment"), catalog.resources("Chain")
@@ -46,7 +47,9 @@ class Traffic:
         self.spec = spec = DeploymentSpec.model_validate(self.resource.spec)
         self.version = _deployed_version(platform, deployment)
         fallback = deployed_models(deployments).get(spec.fallback.model)
-        self.fallback_family = fallback[1].family if fallback else ""
+        self.fallback_family = ""
+        if fallback and caller.may(Role.VIEWER, fallback[0].project):
+            self.fallback_family = fallback[1].family
         siblings = {
             each.name
             for each in all_deployments

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol, TypeVar
@@ -26,10 +26,13 @@ from tondo.features.offline.buckets import assign_buckets
 from tondo.features.offline.exchange import read_partition, write_partitioned
 from tondo.features.offline.join_work import assign_id_buckets, event_partition_key
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
+from tondo.features.online.backfills import Backfill
 from tondo.features.online.served_events import with_duplicates
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
+Backfills = Mapping[str, Mapping[int, Backfill]]
+"""The rows that served versions lacked, by role and version number."""
 _CHUNK_ROWS = 500_000
 
 
@@ -54,15 +57,19 @@ class EventBuckets:
     has_duplicates: bool
 
 
-def event_columns(views: Sequence[ViewPlan]) -> list[str]:
-    """Returns the columns that views of one source need, including a stream's positions."""
-    columns = [*dict.fromkeys(name for view in views for name in view.source_columns)]
-    is_streamed = views[0].view.source.stream is not None
-    return [*columns, PARTITION_COLUMN, OFFSET_COLUMN] if is_streamed else columns
+def event_columns(views: Sequence[ViewPlan], backfills: Backfills) -> list[str]:
+    """Returns the columns of one source that features, positions and backfills need."""
+    columns = [name for view in views for name in view.source_columns]
+    if views[0].view.source.stream is not None:
+        columns += [PARTITION_COLUMN, OFFSET_COLUMN]
+    for view in views:
+        columns += [name for each in backfills.get(view.role, {}).values() for name in each.columns]
+    return [*dict.fromkeys(columns)]
 
 
 def partition_events(
     views: Sequence[ViewPlan],
+    backfills: Backfills,
     tables: Iterable[pa.Table],
     folder: Path,
     bucket_count: int,
@@ -85,7 +92,7 @@ def partition_events(
     def write_by_entity(chunk: tuple[int, pa.Table]) -> bool:
         events, has_duplicates = _drop_duplicates(chunk[1], source, first_cut)
         for index, key_views in enumerate(views_by_key.values()):
-            rows = events.select(event_columns(key_views))
+            rows = events.select(event_columns(key_views, backfills))
             keys = keys_to_table(event_keys(key_views[0].view, events))
             buckets = assign_buckets(keys, bucket_count)
             if has_duplicates:

@@ -34,9 +34,9 @@ from tondo.features.offline.join import columns_by_source, pin_snapshots, resolv
 from tondo.features.offline.join_work import event_partition_key
 from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake
 from tondo.features.offline.staged_join import ROW_COLUMN, choose_bucket_count
-from tondo.features.online.backfills import Backfill
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN
 from tondo.features.online.position_join.event_buckets import (
+    Backfills,
     EventBuckets,
     Mapper,
     event_columns,
@@ -52,8 +52,6 @@ TASK_REQUESTS = 131_072
 TASK_EVENTS = 400_000
 _MAX_REQUEST_BUCKETS = 32
 """Every task opens a file per part, so a longer log gets more tasks per bucket instead."""
-Backfills = Mapping[str, Mapping[int, Backfill]]
-"""The rows that served versions lacked, by role and version number."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,11 +98,13 @@ class PositionJoin:
                 conditions = build_scan_conditions(views, (first_time, NEVER), inclusive=False)
                 tables = open_event_table(source, lake, snapshots).pieces(
                     snapshots[source.table],
-                    event_columns(views),
+                    event_columns(views, backfills),
                     [each for each in conditions if each.operator == ">="],
                 )
                 folder = self._folder / f"events-{index}"
-                events |= partition_events(views, tables, folder, bucket_count, first_cut, run)
+                events |= partition_events(
+                    views, backfills, tables, folder, bucket_count, first_cut, run
+                )
         for view in (view for views in lookup_rounds(self._plan) for view in views):
             buckets = events[event_partition_key(view)]
             kernel = PositionKernel(
@@ -186,7 +186,8 @@ class PositionJoin:
         tables = [open_partition(self._keys_path(part), task.bucket) for part in task.parts]
         # Parts differ in their number of offsets if a stream had no heads yet.
         rows = pa.concat_tables(tables, promote_options="default").combine_chunks()
-        events = read_partition(task.events.paths, task.bucket).select(event_columns([view]))
+        columns = event_columns([view], {view.role: task.kernel.backfills})
+        events = read_partition(task.events.paths, task.bucket).select(columns)
         keys = rows.select(range(rows.column_names.index(ROW_COLUMN)))
         positions = Positions.from_columns(rows, view.role)
         order, features = task.kernel.compute(events.combine_chunks(), keys, positions)

@@ -83,7 +83,7 @@ def _known_from(
     recent = np.flatnonzero(available_at >= positions.cuts.min())  # all tails have the others
     low, high = bounds[codes[recent]], bounds[codes[recent] + 1]
     first = search_ranges(positions.cuts, low, high, available_at[recent], after_equal=True)
-    if positions.offsets and OFFSET_COLUMN in events.column_names:
+    if positions.offsets and view.view.source.stream is not None:
         partitions = to_int64_array(events[PARTITION_COLUMN].fill_null(-1))[recent]
         heads = np.flatnonzero((partitions >= 0) & (partitions < len(positions.offsets)))
         starts = partitions[heads] * len(times)

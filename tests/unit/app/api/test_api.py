@@ -109,6 +109,7 @@ BODIES: dict[tuple[str, str], dict[str, Any]] = {
     ("POST", "/models/{reference}/differences/{other}"): {},
     ("POST", "/families/{family}/imports"): {"file": "0" * 32},
     ("POST", "/families/{family}/quality"): {},
+    ("POST", "/deployments/{deployment}/replay"): {},
     ("POST", "/schedules/{schedule}/backfill"): {"span": "2013-01-01"},
     ("POST", "/served/{model}/predictions"): {"entities": {"card": "a"}},
     ("POST", "/llm/keys"): {"name": "another"},

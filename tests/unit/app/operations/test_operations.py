@@ -65,6 +65,7 @@ CALLS: dict[str, tuple[Any, ...]] = {
     "prompt": ("p",),
     "promote_prompt": ("p@1",),
     "quality": ("f",),
+    "replay": ("d",),
     "rebuild": ("f:1",),
     "rebuild_set": ("0",),
     "resource": ("Project", "p"),

@@ -1,0 +1,118 @@
+"""The operation that replays a deployment's logged requests."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from tondo.app.access.roles import Identity, Role
+from tondo.app.catalog.specs import parse_version_reference
+from tondo.app.errors import Usage, usage
+from tondo.app.installation.compose import Platform
+from tondo.app.operations.declaring import file_field, operation
+from tondo.app.operations.permissions import require_visible
+from tondo.app.operations.requests import DefinitionsField
+from tondo.app.replay.results.replay import ReplayReport
+from tondo.app.replay.service.model_summary import ModelFileSummary
+from tondo.app.times import parse_duration
+from tondo.features.system.progress import ProgressCallback
+
+_COMPARISON_FIELDS = (
+    "threshold",
+    "top",
+    "tolerance",
+    "segments",
+    "within",
+    "max_changed",
+    "max_decisions",
+    "max_difference",
+    "allow_worse",
+)
+
+
+class Replay(BaseModel):
+    """A request to replay a period. The fields match the options of ``tondo replay``.
+
+    A project is sent as its resources in ``definitions``, its ``models``, and its ``code``, which
+    is unpacked only to train a candidate.
+    """
+
+    model_config = ConfigDict(extra="forbid")
+
+    since: str = "30d"
+    until: str | None = None
+    version: int | str | None = None
+    definitions: DefinitionsField = []
+    models: list[ModelFileSummary] = []
+    code: str = file_field("", description="The id of an uploaded project archive.")
+    train: bool | None = None
+    threshold: float | None = None
+    top: int | None = None
+    tolerance: float = 0.0
+    segments: list[str] = []
+    within: str | None = None
+    max_changed: Annotated[int | str | None, Field(alias="maxChanged")] = None
+    max_decisions: Annotated[int | str | None, Field(alias="maxDecisions")] = None
+    max_difference: Annotated[float | None, Field(alias="maxDifference")] = None
+    allow_worse: Annotated[bool, Field(alias="allowWorse")] = False
+
+
+@operation("POST", "/deployments/{deployment}/replay", Role.VIEWER, changes=False)
+def replay(
+    platform: Platform, who: Identity, deployment: str, request: Replay, advance: ProgressCallback
+) -> ReplayReport:
+    """Reproduces logged predictions, and compares them with another version or project."""
+    # Servers import every operation, but only a worker needs the engine.
+    from tondo.app.replay.policy.comparison.batch import ComparisonSettings
+    from tondo.app.replay.policy.verdict import Limits, parse_limit
+    from tondo.app.replay.service.candidate import Candidate, version_candidate
+    from tondo.app.replay.service.log_scan import parse_period
+    from tondo.app.replay.service.project_candidate import ProjectChange, ProjectComparison
+    from tondo.app.replay.service.replaying import ReplayOptions, run_replay
+    from tondo.app.replay.service.traffic import Traffic
+
+    _check_options(request)
+    max_changed, max_decisions = (
+        None if limit is None else parse_limit(str(limit))
+        for limit in (request.max_changed, request.max_decisions)
+    )
+    with usage():
+        options = ReplayOptions(
+            parse_period(request.since, request.until, platform.clock.now()),
+            ComparisonSettings(
+                segments=request.segments,
+                threshold=request.threshold,
+                top=request.top,
+                tolerance=request.tolerance,
+            ),
+            Limits(max_changed, max_decisions, request.max_difference, request.allow_worse),
+            None if request.within is None else parse_duration(request.within),
+        )
+    traffic = Traffic(platform, deployment, who)
+    require_visible(who, platform, {"family": traffic.spec.family})
+    version = project = None
+    if request.version is not None:
+        reference = parse_version_reference(request.version)
+        version = version_candidate(platform, traffic.spec.family, reference, traffic.spec.part)
+    elif request.definitions:
+        change = ProjectChange(request.definitions, request.models, request.code, request.train)
+        project = ProjectComparison(platform, who, traffic, change)
+
+    def create_candidate(folder: Path) -> Candidate | None:
+        return project.candidate(folder, advance) if project else version
+
+    return run_replay(platform, traffic, create_candidate, options, advance)
+
+
+def _check_options(request: Replay) -> None:
+    if request.version is not None and request.definitions:
+        raise Usage("--version cannot be combined with --with", "Replay one after the other.")
+    if request.train and not request.definitions:
+        raise Usage("--train requires a project", "Add --with and the project's folder.")
+    if request.version is None and not request.definitions:
+        for name in _COMPARISON_FIELDS:
+            if getattr(request, name) != Replay.model_fields[name].default:
+                option = "segment" if name == "segments" else name.replace("_", "-")
+                raise Usage(f"--{option} requires a candidate", "Add --version or --with.")

@@ -1,0 +1,146 @@
+"""Scores logged requests with a candidate, and feeds both predictions to the comparison."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from dataclasses import replace
+from functools import partial
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.app.installation.compose import Platform
+from tondo.app.replay.policy.comparison.accumulator import Comparison
+from tondo.app.replay.policy.comparison.batch import ComparedBatch, ComparisonSettings
+from tondo.app.replay.policy.comparison.segments import check_segment
+from tondo.app.replay.results.comparison import ReplayComparison
+from tondo.app.replay.service.candidate import Candidate
+from tondo.app.replay.service.candidate_features import CandidateFeatures
+from tondo.app.replay.service.feature_changes import model_inputs
+from tondo.app.replay.service.outcomes import ReplayOutcomeReader
+from tondo.app.replay.service.package_answers import package_answers
+from tondo.app.replay.service.parts import LogPart, mapper_for
+from tondo.app.replay.service.reproduction import RECOMPUTED
+from tondo.app.replay.service.scoring import different_scores, different_values
+from tondo.features.algebra.view import to_micros_array
+from tondo.features.batch.queries import Mask, to_contiguous
+from tondo.features.online.consistency import REQUEST_TIME_COLUMN
+from tondo.features.online.position_join.event_buckets import Backfills
+from tondo.training.package import Package, Runtime
+from tondo.training.package.answer import PREDICTION
+from tondo.training.package.arrays import Floats
+from tondo.training.package.scoring import score_table
+
+
+class CandidateRun:
+    """Compares a candidate with groups of parts. Raises Usage at once for unsuitable settings."""
+
+    def __init__(
+        self,
+        platform: Platform,
+        candidate: Candidate,
+        groups: Sequence[CandidateFeatures],
+        settings: ComparisonSettings,
+        outcomes: ReplayOutcomeReader,
+    ) -> None:
+        self._platform, self._candidate, self._outcomes = platform, candidate, outcomes
+        self._now, self._skipped_rows = platform.clock.now(), 0
+        keys, columns = set[str](), {o.ref for group in groups for o in group.outputs.values()}
+        for package in {part.package for group in groups for part in group.parts}:
+            settings.check(package.manifest.answer, (candidate.package or package).manifest.answer)
+            keys.update(package.plan.key_columns)
+            columns.update(package.plan.request_columns, (o.ref for o in package.plan.outputs))
+        for segment in settings.segments if groups else ():
+            check_segment(segment, sorted(keys | columns))
+        settings = replace(settings, entity_columns=sorted(keys))
+        self._comparison = Comparison(outcomes.with_model_settings(settings))
+
+    def add(
+        self, group: CandidateFeatures, backfills: Backfills, on_part: Callable[[LogPart], None]
+    ) -> None:
+        """Compares a group whose parts have been reproduced."""
+        parts = group.parts
+        labels = self._outcomes.read(parts)
+
+        def package_for(index: int) -> Package:
+            return self._candidate.package or parts[index].package
+
+        with mapper_for(group.plan) as run, closing(labels):
+            group.compute(self._platform.lake(), backfills, run)
+            for package, indexes in itertools.groupby(range(len(parts)), package_for):
+                with closing(package.open_runtime()) as runtime:
+                    for index, batch in run(partial(self._score, group, package, runtime), indexes):
+                        outcomes = next(labels)
+                        labeled = replace(batch, outcomes=outcomes.labels) if outcomes else batch
+                        is_skipped = group.lacks_history(index, self._now)
+                        self._skipped_rows += int(is_skipped.sum())
+                        self._comparison.add(_without_rows(labeled, is_skipped))
+                        on_part(parts[index])
+
+    def result(self) -> tuple[ReplayComparison, list[str]]:
+        """Returns the comparison, and notes on the rows and outcomes that it lacks."""
+        notes = self._outcomes.notes()
+        if self._skipped_rows:
+            notes.append(
+                f"{self._skipped_rows:,} predictions were not compared, because the history that "
+                "the candidate's features need has changed or expired since."
+            )
+        return self._comparison.result(), notes
+
+    def _score(
+        self, group: CandidateFeatures, package: Package, runtime: Runtime, index: int
+    ) -> tuple[int, ComparedBatch]:
+        part, features, until = group.parts[index], group.read(index), self._candidate.trained_until
+        log, answer = part.log(), part.package.manifest.answer
+        logged_scores = answer.sort_quantiles(answer.scores(log[PREDICTION]))
+        score = partial(score_table, self._candidate.name, package, runtime)
+        if package.digest == part.package.digest:
+            scores = _rescore_changed_rows(package, score, log, features, logged_scores)
+        else:
+            scores = score(features)
+        if package.manifest.answer == answer:
+            # A batch may round differently from a request, which is no effect of the candidate.
+            is_same = ~different_scores(answer.scores(part.load(RECOMPUTED)[PREDICTION]), scores)
+            scores = np.where(is_same, logged_scores.T, scores.T).T
+        return index, ComparedBatch(
+            log=log.select(["request_id", "row", "at"]),
+            fields=part.requests().drop_columns([REQUEST_TIME_COLUMN]),
+            before=package_answers(part.package, logged_scores, log),
+            after=package_answers(package, scores, features),
+            trained_on=None if until is None else to_micros_array(log["at"]) < until,
+        )
+
+
+def _rescore_changed_rows(
+    package: Package,
+    score: Callable[[pa.Table], Floats],
+    log: pa.Table,
+    features: pa.Table,
+    logged_scores: Floats,
+) -> Floats:
+    scores, is_changed = logged_scores.copy(), np.zeros(log.num_rows, dtype=bool)
+    for name in model_inputs(package):
+        is_changed |= different_values(log[name], to_contiguous(features[name]))
+    if is_changed.any():
+        scores[is_changed] = score(features.filter(is_changed))
+    return scores
+
+
+def _without_rows(batch: ComparedBatch, is_skipped: Mask) -> ComparedBatch:
+    if not is_skipped.any():
+        return batch
+    rows = np.flatnonzero(~is_skipped)
+    before, after = (
+        replace(side, scores=side.scores[rows], features=side.features.take(rows))
+        for side in (batch.before, batch.after)
+    )
+    return ComparedBatch(
+        log=batch.log.take(rows),
+        fields=batch.fields.take(rows),
+        before=before,
+        after=after,
+        outcomes=None if batch.outcomes is None else batch.outcomes.take(rows),
+        trained_on=None if batch.trained_on is None else batch.trained_on[rows],
+    )

@@ -1,0 +1,294 @@
+"""Turns an unapplied project into a candidate, and lists the changes that it cannot represent."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from tondo.app.access.roles import Identity, Role
+from tondo.app.catalog.definitions import build_library
+from tondo.app.catalog.resources import DEFINITIONS
+from tondo.app.catalog.specs import DeploymentSpec
+from tondo.app.errors import BadInput, Conflict, NotFound
+from tondo.app.installation.compose import Platform
+from tondo.app.operations.permissions import require_role, require_visible
+from tondo.app.projects.service.permissions import resolve_resources
+from tondo.app.replay.service.candidate import Candidate, version_candidate
+from tondo.app.replay.service.feature_changes import changed_outputs, model_inputs
+from tondo.app.replay.service.history_changes import with_joined_views
+from tondo.app.replay.service.model_summary import ModelFileSummary, describe_model_change
+from tondo.app.replay.service.scoring import load_version
+from tondo.app.replay.service.traffic import Traffic
+from tondo.app.runs.service.code_uploads import unpack_project
+from tondo.app.runs.service.model_files import load_project_model, model_file
+from tondo.app.user_code.service.access import prepare_unapplied_code
+from tondo.features.definitions.derivations import upstream_sources
+from tondo.features.definitions.fingerprint import strip_metadata
+from tondo.features.definitions.library import resolve
+from tondo.features.definitions.plan import ServicePlan, select_outputs
+from tondo.features.definitions.serial import to_data
+from tondo.features.definitions.sources import Source
+from tondo.features.derived.state import require_derived
+from tondo.features.system.progress import ProgressCallback
+from tondo.serving.errors import Forbidden
+from tondo.training.gallery import ModelVersion
+from tondo.training.import_leakage import IMPORTED_KEY
+from tondo.training.package import Package
+
+_LOAD_OPTIONS = (
+    "dates",
+    "decimal",
+    "encoding",
+    "expect",
+    "read_as",
+    "sheet",
+    "times",
+    "topic",
+    "units",
+)
+"""The options of a source that decide what future loads store."""
+
+
+@dataclass(frozen=True, slots=True)
+class ProjectChange:
+    """A project's resources and models, and its folder or archive if a model may be trained.
+
+    If ``train`` is None, a model is trained only if the served ones cannot show the change.
+    """
+
+    documents: Sequence[Any]
+    models: Sequence[ModelFileSummary]
+    code: str
+    train: bool | None
+
+
+class ProjectComparison:
+    """Compares a project with a deployment's version. Checks the caller's access to its inputs."""
+
+    def __init__(
+        self, platform: Platform, caller: Identity, traffic: Traffic, change: ProjectChange
+    ) -> None:
+        self._platform, self._caller, self._traffic, self._change = (
+            platform,
+            caller,
+            traffic,
+            change,
+        )
+        resources = resolve_resources(platform, caller, change.documents)
+        prepare_unapplied_code(platform, caller, [resource.spec for resource in resources])
+        projects = {resource.project for resource in resources}
+        self._name = f"project {', '.join(sorted(projects))}"
+        with platform.catalog() as catalog:
+            self._applied = {resource.address: resource for resource in catalog.resources()}
+            former_views = [*catalog.replaced("FeatureView"), *catalog.resources("FeatureView")]
+        self._proposed = {resource.address: resource for resource in resources}
+        others = {a: each for a, each in self._applied.items() if each.project not in projects}
+        self._resources = others | self._proposed
+        self._library = platform.with_table_schemas(
+            build_library(self._resources.values(), former_views)
+        )
+        deployment = self._proposed.get(traffic.resource.address, traffic.resource)
+        self._spec = DeploymentSpec.model_validate(deployment.spec)
+        family = self._resources.get(f"ModelFamily/{self._spec.family}")
+        if family is None:
+            raise BadInput(
+                f"{self._name} does not define the model {self._spec.family}",
+                "Pass the folder of the whole project to --with.",
+            )
+        self._service, self._project = family.spec["service"], family.project
+        self._plan = resolve(self._library, self._service)
+        shared_views = {f"FeatureView/{each.view.name}" for each in self._plan.views}
+        if family.project not in projects and shared_views.isdisjoint(self._proposed):
+            raise BadInput(
+                f"{self._name} defines nothing that {traffic.resource.name} uses",
+                f"Pass a folder of project {family.project}. A copy in a folder with another name "
+                "needs a project.yaml that names the project.",
+            )
+
+    def candidate(self, folder: Path, advance: ProgressCallback) -> Candidate:
+        """Returns the candidate, which may take a training run."""
+        spec, applied_spec = self._spec, self._traffic.spec
+        is_moved = (spec.family, spec.reference) != (applied_spec.family, applied_spec.reference)
+        if is_moved:
+            require_visible(self._caller, self._platform, {"family": spec.family})
+        reference = spec.reference if is_moved else self._traffic.version or spec.reference
+        version, package = load_version(self._platform, spec.family, reference)
+        underived = [*self._underived_sources()]
+        redefined, reasons = self._compare_features(package, version, underived)
+        model_change = self._model_change(version)
+        reasons += filter(None, [model_change])
+        hint = "To replay this with a newly trained model, add --train."
+        is_automatic = self._change.train is None and not (
+            is_moved or underived or IMPORTED_KEY in version.lineage.parameters
+        )
+        candidate = None
+        if self._change.train or (is_automatic and reasons):
+            try:
+                candidate = self._train(None if model_change else version, reasons, folder, advance)
+            except Forbidden as error:
+                if self._change.train:
+                    raise
+                hint = f"Replaying this takes a training run, but {error.what}."
+        if candidate is None:
+            if is_moved or spec.part != applied_spec.part:
+                candidate = version_candidate(self._platform, spec.family, reference, spec.part)
+                if redefined.outputs:
+                    reasons.append(f"{version.name} keeps its definitions of {_list(redefined)}")
+            else:
+                notes = [_NOT_RETRAINED] if redefined.outputs else []
+                candidate = Candidate(self._name, redefined, notes=notes)
+            candidate = replace(candidate, not_replayed=[f"{each}. {hint}" for each in reasons])
+        return replace(
+            candidate,
+            not_replayed=[*candidate.not_replayed, *self._unreplayable(package.plan, underived)],
+            notes=[*candidate.notes, *self._other_changes()],
+        )
+
+    def _compare_features(
+        self, package: Package, version: ModelVersion, underived: Sequence[Source]
+    ) -> tuple[ServicePlan, list[str]]:
+        """Returns the changed outputs that a version can read, and the changes that it cannot."""
+        plan, served = self._plan, {output.column: output for output in package.plan.outputs}
+        changed = changed_outputs(package.plan, plan)
+        outputs = [
+            o for o in plan.outputs if o.column in served and served[o.column].dtype == o.dtype
+        ]
+        redefined = [
+            output.column
+            for output in outputs
+            if (
+                output.column in changed
+                or repr(output.default) != repr(served[output.column].default)
+            )
+            and _sources(select_outputs(plan, [output.column])).isdisjoint(underived)
+        ]
+        added, reasons = changed - served.keys(), []
+        if added and version.lineage.parameters.get("without"):  # its package omits those features
+            added -= {o.column for o in resolve(self._platform.library(), version.service).outputs}
+        if added:
+            reasons.append(f"{version.name} does not read {_list(select_outputs(plan, added))}")
+        if lost := model_inputs(package) - {output.column for output in outputs}:
+            names = _list(select_outputs(package.plan, lost))
+            reasons.append(
+                f"The project removes or changes the type of {names}, which {version.name} reads"
+            )
+        if plan.lag != package.plan.lag:
+            reasons.append("The service's lag has changed, which affects only training")
+        return select_outputs(plan, redefined), reasons
+
+    def _model_change(self, version: ModelVersion) -> str:
+        if f"ModelFamily/{version.family}" not in self._proposed:
+            return ""
+        models = {model.family: model for model in self._change.models}
+        model = models.get(version.family) or models.get(version.family.partition(".")[2])
+        if model is None:
+            return "The request does not describe the model's files, which may have changed"
+        return describe_model_change(self._platform, version, model)
+
+    def _train(
+        self,
+        template: ModelVersion | None,
+        reasons: Sequence[str],
+        folder: Path,
+        advance: ProgressCallback,
+    ) -> Candidate:
+        from tondo.app.replay.service.training import train_candidate  # slow to import
+
+        require_role(self._caller, Role.DEVELOPER, self._project)
+        project = None
+        if f"ModelFamily/{self._spec.family}" in self._proposed:
+            if not self._change.code:
+                raise BadInput(
+                    "training needs the project's code", "Send it, or set train to false."
+                )
+            settings, archive = self._platform.settings, self._change.code
+            project = unpack_project(
+                settings, self._caller, archive, folder / "project", self._project
+            )
+        file = model_file(self._platform, self._spec.family, project)
+        model = replace(load_project_model(self._platform, file), service=self._service)
+        note = "The candidate was trained for this replay, and is not registered."
+        if template is not None and IMPORTED_KEY not in template.lineage.parameters:
+            model = model.with_settings(template.lineage.parameters)
+            note += f" It has the settings and periods of {template.name}."
+        else:
+            note += " Its changes include the effect of any newer training data."
+        candidate = train_candidate(
+            self._platform,
+            model,
+            file,
+            self._library,
+            self._spec.part,
+            folder / "training",
+            advance,
+        )
+        notes = [" ".join([*(f"{reason}." for reason in reasons), note])]
+        return replace(candidate, name=self._name, notes=notes)
+
+    def _underived_sources(self) -> Iterator[Source]:
+        """Yields the derived sources, used or changed, whose tables lack the project's rows."""
+        used_names = {source.name for source in _sources(self._plan)}
+        for source in self._library.sources():
+            is_relevant = source.name in used_names or self._is_changed(f"Source/{source.name}")
+            if source.derived is not None and is_relevant:
+                try:
+                    require_derived(self._platform.lake(), source)
+                except (NotFound, Conflict):
+                    yield source
+
+    def _unreplayable(self, served: ServicePlan, underived: Sequence[Source]) -> Iterator[str]:
+        """Describes the changes that no replay can show."""
+        for source in underived:
+            yield (
+                f"The derived table of {source.name} was not built with this definition. Apply the "
+                "source under a new name, run tondo features derive, and replay views that read it."
+            )
+        for address in sorted({f"Source/{source.name}" for source in _sources(self._plan)}):
+            if address in self._applied and address in self._proposed:
+                old, new = (
+                    to_data(each[address].definition) for each in (self._applied, self._proposed)
+                )
+                options = [f"{name}=" for name in _LOAD_OPTIONS if old.get(name) != new.get(name)]
+                if options and not new.get("at"):
+                    yield f"{address} changes {', '.join(options)}, which affects only future rows."
+        if (served.max_staleness, served.on_stale) != (
+            self._plan.max_staleness,
+            self._plan.on_stale,
+        ):
+            yield "max_staleness or on_stale has changed, but the log lacks the age of values."
+        if self._spec.fallback != self._traffic.spec.fallback:
+            yield "The deployment's fallback has changed, but the log lacks failed requests."
+
+    def _other_changes(self) -> Iterator[str]:
+        addresses = [
+            address
+            for address, resource in self._proposed.items()
+            if resource.kind not in (*DEFINITIONS, "ModelFamily", "Project")
+            and address != self._traffic.resource.address
+            and self._is_changed(address)
+        ]
+        if addresses:
+            yield f"The project also changes {', '.join(addresses)}, which was not replayed."
+
+    def _is_changed(self, address: str) -> bool:
+        old, new = self._applied.get(address), self._proposed.get(address)
+        return new is not None and (
+            old is None or strip_metadata(old.spec) != strip_metadata(new.spec)
+        )
+
+
+_NOT_RETRAINED = (
+    "The served models read the changed features without being retrained. A deployed version "
+    "keeps the definitions that it was trained with; to replay a new one, add --train."
+)
+
+
+def _sources(plan: ServicePlan) -> set[Source]:
+    sources = [each.view.source for view in plan.views for each in with_joined_views(view)]
+    return {each for source in sources for each in (source, *upstream_sources(source))}
+
+
+def _list(plan: ServicePlan) -> str:
+    return ", ".join(output.ref for output in plan.outputs)

@@ -1,0 +1,215 @@
+"""A replay of a change reports exactly its effect, and a replay of no change reports none."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+import xgboost
+
+from tests.support.app.replay_shop import FAMILY, START, ReplayShop, orders
+from tondo.app.cli import run
+from tondo.app.errors import BadInput, NotFound, Usage
+from tondo.app.replay.service import parts
+from tondo.app.replay.service.scoring import load_version
+from tondo.features.durations import DAY
+from tondo.features.online.position_join import join
+
+pytestmark = pytest.mark.thorough
+INPUTS = ("buying__orders", "buying__spent", "basket__amount")
+FRENCH_PRICES = (
+    '{"amount": amount}',
+    '{"amount": f.when(f.col("country") == "fr", amount * 2, amount)}',
+)
+DERIVED = (
+    'big = f.Source("big", table="lake.big", event_time="at", '
+    'derived=f.Select("SELECT * FROM orders WHERE amount > 99", inputs=[orders]))'
+)
+NEW_FEATURE = "history = {", 'history = {"rate": f.mean(f.col("returned")), '
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory: pytest.TempPathFactory) -> ReplayShop:
+    """Four days: an empty store, a fresh one, a stale one, and another version."""
+    shop = ReplayShop(tmp_path_factory.mktemp("replay"))
+    shop.store.train(FAMILY, local=True, max_depth=2)
+    shop.run_day(materialize=False)
+    shop.run_day()
+    shop.run_day(materialize=False, rows_per_request=4)
+    shop.run_day(2)
+    return shop
+
+
+def predict(shop: ReplayShop, rows: list[dict[str, Any]]) -> Any:
+    """Scores rows with XGBoost itself."""
+    matrix = np.array([[row[name] for name in INPUTS] for row in rows], dtype=np.float32)
+    files = (load_version(shop.platform, FAMILY, n)[1].path / "model.ubj" for n in (1, 2))
+    scores = (xgboost.Booster(model_file=file).inplace_predict(matrix) for file in files)
+    return np.where([row["version"] == 1 for row in rows], *scores)
+
+
+def assert_effect(shop: ReplayShop, report: Any, changed_rows: list[dict[str, Any]]) -> None:
+    before, after = predict(shop, shop.served), predict(shop, changed_rows)
+    comparison = report["comparison"]
+    assert comparison["rows"] == len(shop.served)
+    assert comparison["changed"] == (before != after).sum() > 0
+    assert comparison["decisions"]["changed"] == ((before >= 0.5) != (after >= 0.5)).sum()
+    assert comparison["sizes"]["max"] == pytest.approx(abs(after - before).max(), abs=1e-6)
+
+
+def test_every_prediction_is_reproduced_or_has_a_reason(shop: ReplayShop) -> None:
+    report = shop.replay()
+    (reason,) = report["reproduction"]["reasons"]
+    assert (report["reproduction"]["rows"], report["reproduction"]["reproduced"]) == (160, 120)
+    assert (reason["reason"], reason["rows"], reason["examples"][0]) == (
+        "substitute",
+        40,
+        "order-0",
+    )
+    assert [(each["version"], each["rows"]) for each in report["versions"]] == [(1, 120), (2, 40)]
+    assert report["verdict"]["passed"]
+
+
+@pytest.mark.parametrize(
+    "edits",
+    [
+        [],
+        [("f.sum(amount)", "f.sum(amount + 0)"), ("f.count()", "f.count(amount)")],
+        [('{"amount": amount}', '{"amount": amount * 1}')],
+    ],
+)
+def test_no_change_and_equivalent_rewrites_report_none(shop: ReplayShop, edits: Any) -> None:
+    report = shop.replay(project=shop.changed(*edits), max_changed=0)
+    assert (report["comparison"]["rows"], report["comparison"]["changed"]) == (160, 0)
+    assert (report["comparison"]["features"], len(report["candidate"]["features"])) == (
+        [],
+        len(edits),
+    )
+    assert report["verdict"]["passed"]
+
+
+def test_retraining_an_unchanged_project_reports_none(shop: ReplayShop) -> None:
+    report = shop.replay(project=shop.project, train=True, until="1d")
+    assert report["candidate"]["trained"]
+    assert (report["comparison"]["rows"], report["comparison"]["changed"]) == (120, 0)
+
+
+def test_a_changed_request_feature_reports_its_effect(shop: ReplayShop) -> None:
+    report = shop.replay(project=shop.changed(FRENCH_PRICES), segments="country")
+    factors = {"de": 1, "fr": 2, "it": 1}
+    rows = [{**r, "basket__amount": r["amount"] * factors[r["country"]]} for r in shop.served]
+    assert_effect(shop, report, rows)
+    assert report["comparison"]["outcomes"]["rows"] == 160
+
+
+def test_a_changed_view_sees_only_the_events_that_the_store_had(
+    shop: ReplayShop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(parts, "PART_ROWS", 16)
+    monkeypatch.setattr(join, "TASK_REQUESTS", 40)
+    report = shop.replay(project=shop.changed(("f.count().over(f.days(14))", "f.count()")))
+    events, rows = shop.platform.lake().scan("lake.orders"), shop.served[:40]
+    times, customers = events["at"].cast(pa.int64()).to_numpy(), events["customer_id"].to_numpy()
+    for row, cut_day in zip(shop.served[40:], np.repeat([61, 61, 63], 40), strict=True):
+        is_counted = (customers == row["customer_id"]) & (times < START + cut_day * DAY)
+        rows.append({**row, "buying__orders": is_counted.sum()})
+    assert_effect(shop, report, rows)
+    assert report["candidate"]["features"] == [
+        {"feature": "buying:orders", "change": "changed", "freshness": "served"}
+    ]
+
+
+def test_a_changed_default_affects_only_the_outage(shop: ReplayShop) -> None:
+    report = shop.replay(project=shop.changed(('orders": 7', 'orders": 90')))
+    outage = [{**row, "buying__orders": 90} for row in shop.served[:40]]
+    assert_effect(shop, report, [*outage, *shop.served[40:]])
+
+
+def test_another_version_can_be_named_or_deployed_by_the_project(shop: ReplayShop) -> None:
+    for options in ({"version": 2}, {"project": shop.changed(("version: 1", "version: 2"))}):
+        report = shop.replay(**options)
+        assert_effect(shop, report, [{**row, "version": 2} for row in shop.served])
+        assert (report["candidate"]["version"], report["candidate"]["not_replayed"]) == (2, [])
+
+
+def test_new_features_and_sources_are_trained_without_a_trace(shop: ReplayShop) -> None:
+    pq.write_table(orders(0, 64, seed=1), path := shop.folder / "visits.parquet")
+    view = (
+        f'visits = f.Source("visits", at=f.Parquet("{path}"), event_time="at", schema=columns)\n'
+        'seen = f.FeatureView("seen", entity=customer, source=visits, features={"n": f.count()})\n'
+    )
+    project = shop.changed(
+        NEW_FEATURE, ("risk = ", f"{view}risk = "), ("[buying,", "[seen, buying,")
+    )
+
+    def state() -> Any:
+        with shop.platform.catalog() as catalog, shop.platform.gallery() as gallery:
+            return (
+                catalog.resources(),
+                gallery.list(FAMILY),
+                {*shop.platform.home.training_sets.iterdir()},
+            )
+
+    before, report = state(), shop.replay(project=project)
+    assert state() == before
+    assert report["candidate"]["trained"]
+    assert report["comparison"]["changed"]
+    freshness = {each["feature"]: each["freshness"] for each in report["candidate"]["features"]}
+    assert freshness == {"buying:rate": "served", "seen:n": "request"}
+
+
+@pytest.mark.parametrize(
+    ("edit", "text"),
+    [
+        (NEW_FEATURE, "does not read buying:rate"),
+        (("rounds=12", "rounds=5"), "files have changed"),
+        (('"spent": f.sum(amount)', '"spent": f.count()'), "type of buying:spent"),
+        (("defaults=", "max_staleness=f.hours(1), defaults="), "max_staleness"),
+        (("version: 1", "version: 1, fallback: {constant: 0.1}"), "fallback"),
+        (("schema=columns)", 'schema=columns, times="Europe/Paris")'), "times="),
+        (("amount = f", f"{DERIVED}\namount = f"), "derived table of big"),
+    ],
+)
+def test_a_change_that_is_not_replayed_fails(shop: ReplayShop, edit: Any, text: str) -> None:
+    report = shop.replay(project=shop.changed(edit), train=False)
+    assert text in " ".join(report["candidate"]["not_replayed"])
+    assert not report["verdict"]["passed"]
+
+
+def test_a_field_that_requests_lacked_is_refused(shop: ReplayShop) -> None:
+    edits = ("request={", 'request={"tax": float, '), (": amount}", ': amount + f.col("tax")}')
+    with pytest.raises(BadInput, match="needs the request field 'tax'"):
+        shop.replay(project=shop.changed(*edits))
+
+
+@pytest.mark.parametrize(
+    ("options", "error", "text"),
+    [
+        ({"since": "30"}, Usage, "no unit"),
+        ({"since": "1d", "until": "2d"}, Usage, "must end after"),
+        ({"until": "9d"}, NotFound, "no predictions"),
+        ({"version": 9}, NotFound, "9"),
+        ({"max_changed": 0}, Usage, "requires a candidate"),
+        ({"version": 2, "segments": "city"}, Usage, "city"),
+    ],
+)
+def test_bad_options_are_refused(shop: ReplayShop, options: Any, error: Any, text: str) -> None:
+    with pytest.raises(error, match=text):
+        shop.replay(**options)
+
+
+def test_the_command_writes_reports_and_exits_by_its_limits(
+    shop: ReplayShop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("TONDO_HOME", str(shop.platform.home.root))
+    command = ["replay", "returns", "--since", "2024-01-01Z", "--max-changed", "0", "--with"]
+    files = [f"--out={tmp_path}/report.{suffix}" for suffix in ("html", "md", "json")]
+    assert run([*command, str(shop.project)]) == 0
+    assert run([*command, str(shop.changed(FRENCH_PRICES)), *files]) == 1
+    assert len(json.loads((tmp_path / "report.json").read_text())["comparison"]["largest"]) == 10
+    assert "basket:amount" in (tmp_path / "report.html").read_text()
