@@ -16,7 +16,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import duration
 from tondo.features.errors import BadInput
-from tondo.features.labels.coverage import label_snapshots
+from tondo.features.labels.coverage import label_snapshots, measure_coverage
 from tondo.features.labels.engine import label_rows
 from tondo.features.labels.regular_rows import regular_rows
 from tondo.features.labels.report import format_time
@@ -99,11 +99,15 @@ def read_labeled_spine(
     check_spine_inputs(model, plans, source)
     snapshots = _resolve_snapshots(model, lake, snapshots or {})
     with pin_snapshots(lake, snapshots):
+        labels = spine.window_labels()
+        coverages = {n: measure_coverage(labels[n], lake, snapshots, now=now) for n in labels}
         if spine.schedule is None:
             all_rows = _read_table_rows(model, lake, plans, sources, snapshots)
             rows = filter_rows(model, all_rows, plans)
         else:
             source = _require_source(spine, source)
+            # Entities that never become inactive outlast their source, such as a table of signups.
+            label_ends = (each.until for each in coverages.values() if each.until is not None)
             all_rows = rows = regular_rows(
                 source,
                 spine.entity_columns,
@@ -113,20 +117,20 @@ def read_labeled_spine(
                 where=spine.where,
                 snapshots=snapshots,
                 now=now,
+                until=None if spine.active_within else min(label_ends, default=None),
                 scratch=scratch,
             )
         maturity = _Maturity(read_times(rows, spine.time), np.ones(len(rows), np.bool_), now)
         if spine.label_delay or spine.label_known_at:
             _add_column_delay(maturity, spine, rows, _end_of_labels(spine, all_rows, source, now))
-        for name, label in spine.window_labels().items():
+        for name, label in labels.items():
             result = label_rows(
                 label,
                 rows,
                 lake,
                 time_column=spine.time,
                 join=join,
-                snapshots=snapshots,
-                now=now,
+                coverage=coverages[name],
                 scratch=scratch,
             )
             rows = rows.append_column(window_column(name), result.values)

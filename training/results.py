@@ -24,6 +24,19 @@ class ModelRefit(TypedDict):
     held_out_until: NotRequired[int]
 
 
+class Population(TypedDict):
+    """The entities that get rows at regular times; ``schedule`` has the spine's options, in µs."""
+
+    source: str
+    table: str
+    label_source: str
+    label_table: str
+    keys: list[str]
+    time: str
+    schedule: dict[str, Any]
+    where: Any
+
+
 class ModelInputs(TypedDict, total=False):
     """The keys, request fields and features that a model reads; ``learned_until`` is UTC µs."""
 
@@ -34,6 +47,7 @@ class ModelInputs(TypedDict, total=False):
     left_out: list[str]
     learned_until: int
     refit: ModelRefit
+    population: Population
 
 
 class ModelOrigin(TypedDict, total=False):

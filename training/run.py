@@ -57,6 +57,7 @@ from tondo.training.package.child import with_retries
 from tondo.training.package.memory import profile_package
 from tondo.training.plots import plot_evaluation
 from tondo.training.popularity import popularity_metrics, popularity_notes, popularity_remarks
+from tondo.training.population import population_inputs
 from tondo.training.progress import Progress, ProgressReporter, ignore_progress
 from tondo.training.promotion import Decision, Hold, Promote, decide
 from tondo.training.provenance import CodeState, library_versions
@@ -487,6 +488,7 @@ def _build_draft(
             "request": dict(plan.request_columns),
             "features": [column.name for column in dataset.columns],
             **(ModelInputs(label=inputs.label) if inputs.label else ModelInputs()),
+            **population_inputs(model.spine),
             **_unused_features(model, dataset),
             **training_cutoff_override(model, dataset),
         },

@@ -46,7 +46,10 @@ def direct_dependencies(resource: Resource) -> set[str]:
             view_ref.partition(":")[0].partition("@")[0] for view_ref in view_refs
         )
     reference = referenced_resource(resource)
-    return set() if reference is None or is_glob_pattern(reference[1]) else {"/".join(reference)}
+    if reference is None or is_glob_pattern(reference[1]):
+        return set()
+    label_sources = (f"Source/{name}" for name in resource.spec.get("label_sources", ()))
+    return {"/".join(reference), *label_sources}
 
 
 def referenced_resource(resource: Resource) -> tuple[str, str] | None:

@@ -256,6 +256,7 @@ def _referenced_names(resource: Resource) -> Iterator[str]:
     """Yields the names referenced by a resource's spec."""
     yield from (resource.spec.get(field, "") for field in _REFERENCE_FIELDS.get(resource.kind, ()))
     yield from (_split_version(each)[0] for each in resource.spec.get("upstream", ()))
+    yield from resource.spec.get("label_sources", ())
     yield from _view_roles(resource)
 
 
@@ -371,6 +372,8 @@ class _ResourceRenamer:
                 spec["fallback"] = {**spec["fallback"], "model": self._resolve(MODEL, fallback)}
         if resource.kind == "Experiment":
             spec |= self._rename_experiment(spec, stored_name)
+        if sources := spec.get("label_sources"):
+            spec["label_sources"] = {self._resolve("Source", n): sources[n] for n in sources}
         if spec.get("upstream"):
             references = map(_split_version, spec["upstream"])
             spec["upstream"] = [

@@ -133,8 +133,9 @@ class ModelMethods(OperationClient):
     def predict_rows(
         self,
         reference: str,
-        rows: Any,
+        rows: Any = None,
         *,
+        at: TimestampLike | None = None,
         time: str = "event_time",
         part: str = "",
         **written: Unpack[Written],
@@ -142,11 +143,15 @@ class ModelMethods(OperationClient):
         """Runs batch prediction, using the feature values as of each row's ``time``.
 
         For a two-tower model, set ``part`` to "query" or "item" to get that tower's embeddings.
+        Without ``rows``, a model with ``Spine(every=…)`` scores all entities that are active
+        ``at`` a time, which defaults to now, or to the end of older data.
         """
         from tondo.app.client.arrow_tables import with_added_columns
 
         with self._scratch_directory() as folder:
-            write = partial(self.write_predictions, reference, time=time, part=part, **written)
+            write = partial(
+                self.write_predictions, reference, at=at, time=time, part=part, **written
+            )
             return with_added_columns(rows, folder / "predicted.arrow", write)
 
     def write_predictions(
@@ -156,8 +161,11 @@ class ModelMethods(OperationClient):
 
         Accepts the same options as ``predict_rows``.
         """
-        params: dict[str, Any] = {"reference": reference, "files": {"rows": rows}}
+        files, at = {} if rows is None else {"rows": rows}, options.pop("at", None)
+        params: dict[str, Any] = {"reference": reference, "files": files}
         params["request"] = {"run": run, **nest_format_options(options)}
+        if at:  # older servers reject the field
+            params["request"]["at"] = format_time_arg(at)
         return as_result(
             self._run_long_operation(
                 operations.predict_rows, f"predict {reference}", out=out, **params

@@ -473,15 +473,24 @@ def export_model(
 @with_file_format_options
 def predict(
     reference: VersionArgument,
-    spine: Annotated[
-        str,
-        typer.Option(
-            metavar="FILE|lake.TABLE", help="Input rows with keys, request fields and timestamps."
-        ),
-    ],
     out: Annotated[
         str, typer.Option(metavar="FILE|lake.TABLE", help="Where to write the predictions.")
     ],
+    spine: Annotated[
+        str | None,
+        typer.Option(
+            metavar="FILE|lake.TABLE",
+            help="Input rows with keys, request fields and timestamps. For a model with "
+            "Spine(every=…), defaults to all active entities.",
+        ),
+    ] = None,
+    at: Annotated[
+        str,
+        typer.Option(
+            metavar="TIME",
+            help="When to score the active entities. Defaults to now, or to the end of older data.",
+        ),
+    ] = "",
     time: Annotated[
         str, typer.Option(metavar="COLUMN", help="The timestamp column.")
     ] = "event_time",
@@ -496,7 +505,7 @@ def predict(
     written: Any = None,
 ) -> None:
     """Run batch prediction with point-in-time features."""
-    options = {"time": time, "part": part, "run": run_id}
+    options = {"time": time, "part": part, "run": run_id, "at": at}
     result = current_client().write_predictions(reference, spine, out, **options, **written)
     for remark in result["remarks"]:
         print_note(remark)

@@ -11,6 +11,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.model_versions import check_family, find_version
+from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.models.results import (
     AliasAtTime,
@@ -93,7 +94,10 @@ class Prediction(BaseModel):
 
     model_config = ConfigDict(extra="forbid")
 
-    rows: str = file_field(description="The ID of an uploaded file.")
+    rows: str = file_field(
+        "", description="The ID of an uploaded file. Defaults to the model's active entities."
+    )
+    at: Annotated[str, Field(description="The time at which to score the active entities.")] = ""
     written: Written = Written()
     time: str = "event_time"
     part: Literal["", "query", "item"] = ""
@@ -266,11 +270,19 @@ def predict_rows(
     out: NewFile,
 ) -> BatchPredictionResult:
     """Writes batch predictions to a file, using point-in-time features."""
+    from tondo.app.models.service.active_entities import select_active_entities
+
+    if request.rows and request.at:
+        raise BadInput(
+            "--at does not apply to input rows, which have their own timestamps",
+            "Remove --at, or remove --spine to score all active entities.",
+        )
     version = _resolve_version(platform, reference)
+    at = parse_time(request.at) if request.at else None
     return predict_in_batches(
         platform,
         version,
-        request.rows,
+        request.rows or select_active_entities(platform, who, version, at),
         out,
         request.time,
         request.run or new_run_id(version.family),

@@ -26,13 +26,17 @@ class BackfillPlan:
     schedule: str
     spec: ScheduleSpec
     times: tuple[int, ...]
+    label_delay: int = 0
+    """The time (µs) that a label takes. Later rows were immature when a run was due."""
 
     def train(self, moment: int, advance: ProgressCallback) -> ScheduleBackfillRun:
         """Trains a model for one scheduled time. Failures are returned rather than raised."""
         settings = {name: str(value) for name, value in self.spec.settings.items()}
+        # The end is exclusive, and a label that is complete exactly on time counts.
+        test_until = moment - self.label_delay + 1 if self.label_delay else moment
         request = RunRequest(
             self.spec.family,
-            settings | {"test_until": str(moment)},
+            settings | {"test_until": str(test_until)},
             run_id=new_run_id(self.spec.family),
             why=f"Schedule/{self.schedule}: backfill for {format_time(moment)}",
             if_new=True,
@@ -79,10 +83,10 @@ def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> B
             f"Schedule/{schedule} has no scheduled runs in this time range",
             "Check the schedule's cron expression.",
         )
-    split = load_project_model(platform, model_file(platform, spec.family)).split
-    if not isinstance(split, RollingSplit):
+    model = load_project_model(platform, model_file(platform, spec.family))
+    if not isinstance(model.split, RollingSplit):
         raise BadInput(
             f"{spec.family} has no rolling split, so every run would train on the same data",
             "Use a RollingSplit, whose periods are relative to the run's scheduled time.",
         )
-    return BackfillPlan(platform, schedule, spec, tuple(scheduled_times))
+    return BackfillPlan(platform, schedule, spec, tuple(scheduled_times), model.spine.delay)

@@ -132,8 +132,10 @@ class TrainingScheduler:
     ) -> dict[str, int]:
         """Returns when each of the model's input tables last changed."""
         family = self.catalog.get("ModelFamily", spec.family).resource
-        plan = resolve(self.platform.library(), str(family.spec["service"]))
+        library, label_sources = self.platform.library(), family.spec.get("label_sources", ())
+        plan = resolve(library, str(family.spec["service"]))
         tables = {view.view.source.table for view in plan.views}
+        tables |= {source.table for source in library.sources() if source.name in label_sources}
         tables |= {str(run.status.detail["table"]) for run in runs if "table" in run.status.detail}
         lake, change_times = self.platform.lake(), {}
         for table in sorted(tables & set(lake.tables())):

@@ -36,7 +36,10 @@ def lineage_edges(resource: Resource) -> list[LineageEdge]:
         members = (*definition.views, *definition.key_references)
         return [(f"service/{definition.name}", _member_node(member)) for member in members]
     if resource.kind == "ModelFamily":
-        return [(f"model/{resource.name}", f"service/{resource.spec['service']}")]
+        sources = resource.spec.get("label_sources", {})
+        columns = (f"column/{source}.{name}" for source in sources for name in sources[source])
+        inputs = (f"service/{resource.spec['service']}", *columns)
+        return [(f"model/{resource.name}", node) for node in inputs]
     if resource.kind == "Deployment":
         return [(f"deployment/{resource.name}", f"model/{resource.spec['family']}")]
     return []

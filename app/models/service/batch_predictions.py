@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -54,6 +55,9 @@ from tondo.training.gallery import ModelVersion, check_not_pruned
 from tondo.training.package import load_package
 from tondo.training.package.answer import PREDICTION
 
+if TYPE_CHECKING:
+    from tondo.app.models.service.active_entities import ActiveEntities
+
 _RUN_ID_PATTERN = re.compile(r"[\w.-]+")
 _FILE_SUFFIXES = (*OUTPUT_SUFFIXES, ".ndjson", ".jsonl", ".json", ".gz")
 
@@ -61,7 +65,7 @@ _FILE_SUFFIXES = (*OUTPUT_SUFFIXES, ".ndjson", ".jsonl", ".json", ".gz")
 def predict_rows(
     platform: Platform,
     version: ModelVersion,
-    spine: str,
+    spine: str | ActiveEntities,
     out: str,
     time_column: str,
     run: str,
@@ -79,7 +83,7 @@ def predict_rows(
     Raises BadInput or NotFound for invalid input. Raises Conflict, without writing anything, if the
     table is reserved, already contains this run's predictions, or would exceed the quota.
     """
-    if is_lake_table(spine):
+    if isinstance(spine, str) and is_lake_table(spine):
         with platform.catalog() as catalog:
             reading_project = _output_project(catalog, project, version.family)
         spine = _resolve_table_name(platform, project, spine)
@@ -115,7 +119,7 @@ def _resolve_table_name(platform: Platform, project: str, table: str) -> str:
 def _write_predictions(
     platform: Platform,
     version: ModelVersion,
-    spine: str,
+    spine: str | ActiveEntities,
     time_column: str,
     run_id: str,
     on_progress: ProgressCallback,
@@ -142,13 +146,20 @@ def _write_predictions(
         path.parent.mkdir(parents=True, exist_ok=True)
     check_output(path, pa.schema([(PREDICTION, output_spec.arrow)]))
     with sibling_scratch_dir(path) as folder:
-        rows, joined_path, remarks = Path(spine), folder / "joined.parquet", ConversionWarnings()
+        rows, joined_path = folder / "rows.parquet", folder / "joined.parquet"
+        remarks, origin = ConversionWarnings(), RowLineage(family=version.family)
         sources = [each.view.source for each in plan.views]
-        if is_lake_table(spine):
+        if not isinstance(spine, str):
+            time_column, origin = spine.time_column, spine.origin
+            sources += derived_sources_of_table(platform, origin.table)
+            write_tables(rows, [spine.rows])
+        elif is_lake_table(spine):
             check_derived_table(platform, spine)
             sources += derived_sources_of_table(platform, spine)
-            rows = folder / "rows.parquet"
+            origin = RowLineage(spine, family=version.family)
             write_tables(rows, [lake.scan(spine)])
+        else:
+            rows = Path(spine)
         rows = cast_spine_file(
             plan, rows, time_column, file_format, folder / "typed.parquet", remarks
         )
@@ -157,6 +168,7 @@ def _write_predictions(
         )
         check_columns(pq.read_schema(joined_path).names, output_spec)
         value_remarks = [
+            *(() if isinstance(spine, str) else spine.remarks),
             *bad_value_remarks(plan, join_report.bad_values, join_report.rows),
             *empty_feature_remarks(plan, joined_path),
             *expired_join_warnings(platform, plan, rows, time_column, join_report.snapshots),
@@ -176,7 +188,7 @@ def _write_predictions(
                 _check_source_timestamps(catalog, destination, predictions)
             markers = {
                 TABLE_PROJECT_KEY: project,
-                **_build_lineage_entries(lake, spine, destination, version.family),
+                **_build_lineage_entries(lake, origin, destination),
             }
             with project_ingest_lock(quota := StorageQuota.for_project(platform, project)):
                 quota.check_tables([predictions])
@@ -217,15 +229,13 @@ def _check_source_timestamps(catalog: Catalog, table: str, predictions: pa.Table
                 )
 
 
-def _build_lineage_entries(
-    lake: Lake, spine: str, output_table: str, family: str
-) -> dict[str, str]:
+def _build_lineage_entries(lake: Lake, origin: RowLineage, output_table: str) -> dict[str, str]:
     """Builds the snapshot summary entries that record where the predictions came from.
 
     If the table contains predictions from a release that did not record lineage, an empty origin is
     added for those rows.
     """
-    entries = origin_summary_entry(RowLineage(spine if is_lake_table(spine) else "", family=family))
+    entries = origin_summary_entry(origin)
     if output_table in lake.tables():
         table = lake.describe(output_table)
         if (

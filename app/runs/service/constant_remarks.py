@@ -10,7 +10,9 @@ import pyarrow as pa
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import TondoError
-from tondo.features.language.expressions import Call
+from tondo.features.language.composition import aggregations_in
+from tondo.features.language.expressions import Call, Expr
+from tondo.features.offline.events import EventTable, open_event_table
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.text_constants import LiteralCheck
 from tondo.features.offline.training_set import load_training_set
@@ -38,19 +40,32 @@ def model_constant_remarks(
 
 
 def _add_spine(checker: LiteralCheck, model: CanvasModel, lake: Lake) -> None:
-    labels = {f"The label {name}".rstrip(): expr for name, expr in model.spine.labels().items()}
-    expressions = {**labels, "The spine's where=": model.spine.where}
-    calls = {name: expr for name, expr in expressions.items() if isinstance(expr, Call)}
-    names = sorted({name for call in calls.values() for name in call.names()})
+    spine = model.spine
+    labels = [(f"The label {name}".rstrip(), expr) for name, expr in spine.column_labels().items()]
+    expressions = [*labels, ("The spine's where=", spine.where)]
+    _add_expressions(checker, spine.place, spine_table(model, lake), expressions)
+    for name, label in spine.window_labels().items():
+        inputs = (expr for each in aggregations_in(label.outcome) for expr in each.expressions())
+        table, subject = open_event_table(label.source, lake), f"The label {name}".rstrip()
+        _add_expressions(checker, label.source.table, table, [(subject, e) for e in inputs])
+
+
+def _add_expressions(
+    checker: LiteralCheck,
+    table_name: str,
+    table: EventTable,
+    expressions: Iterable[tuple[str, Expr | None]],
+) -> None:
+    calls = [(name, expr) for name, expr in expressions if isinstance(expr, Call)]
+    names = sorted({name for _, call in calls for name in call.names()})
     if not names:
         return
-    table = spine_table(model, lake)
 
     def read_columns(columns: list[str]) -> Iterable[pa.Table]:
         return table.pieces(table.latest(), columns)
 
     schema = next(iter(read_columns(names)), pa.table({})).schema
     dtypes = {column.name: from_arrow(column.type) for column in schema}
-    scope = NameScope(TableScanner(model.spine.place, dtypes, read_columns))
-    for name, call in calls.items():
+    scope = NameScope(TableScanner(table_name, dtypes, read_columns))
+    for name, call in calls:
         checker.add(name, call, scope)

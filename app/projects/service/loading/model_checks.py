@@ -49,18 +49,25 @@ def model_warnings(models: Sequence[CanvasModel], resources: Sequence[Resource])
     """Yields warnings about the models' labels, row filters, columns and options."""
     if not models:
         return
+    from tondo.training.spine_checks import split_warnings
+
     unit_checker = UnitChecker((), resources)
     sources = [each.definition for each in resources if each.kind == "Source"]
     schemas = {each.table: each.schema for each in sources if isinstance(each, Source)}
     for model in models:
         address, spine = f"ModelFamily/{model.family}", model.spine
-        expressions = {f"the label {name}".rstrip(): expr for name, expr in spine.labels().items()}
+        labels = spine.column_labels()
+        expressions = {f"the label {name}".rstrip(): expr for name, expr in labels.items()}
         expressions |= {} if spine.where is None else {"where": spine.where}
         schema = spine.table.schema if isinstance(spine.table, Source) else schemas.get(spine.table)
         yield from unit_checker.expression_warnings(address, expressions, schema or {})
         yield from unit_checker.expression_warnings(address, model.columns or {}, {})
         for name, expr in (*expressions.items(), *(model.columns or {}).items()):
             yield from (f"{address}: {name} {text}" for text in feature_problems(expr))
+        for name, label in spine.window_labels().items():
+            subject = f"the label {name}".rstrip()
+            yield from (f"{address}: {subject} {text}" for text in feature_problems(label.outcome))
+        yield from (f"{address}: {text}" for text in split_warnings(model))
         yield from _bare_number_warnings(address, model)
         yield from (f"{address}: {text}" for text in _option_problems(model))
 
@@ -98,6 +105,9 @@ def _period_bounds(split: object, name: str) -> Sequence[object]:
 def _bare_number_warnings(address: str, model: CanvasModel) -> Iterator[str]:
     durations = {name: getattr(model.split, name, None) for name in ("train", "validate", "test")}
     durations |= {"half_life": model.half_life, "expires_after": model.expires_after}
+    durations |= {n: getattr(model.spine, n) for n in ("every", "active_within", "label_delay")}
+    for label in model.spine.window_labels().values():
+        durations |= {"within": label.within, "after": label.after, "wait": label.wait}
     for name, value in durations.items():
         if not isinstance(value, int | float) or is_duration(value) or not math.isfinite(value):
             continue

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from tondo.app.catalog.definitions import build_library
 from tondo.app.catalog.resources import Resource
-from tondo.app.errors import TondoError
+from tondo.app.errors import DefinitionError, TondoError
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
@@ -57,6 +57,8 @@ def _column_warnings(
     yield from _unmatched_warnings(
         f"{address}: without", model.without, [*(model.columns or outputs)]
     )
+    if model.spine.has_delay:
+        yield from _delay_warnings(model, plan, library)
     spine_columns = _spine_columns(model, library, plan)
     if spine_columns:
         yield from _spine_warnings(address, model.spine, spine_columns)
@@ -71,11 +73,25 @@ def _column_warnings(
             )
 
 
+def _delay_warnings(model: CanvasModel, plan: ServicePlan, library: Library) -> Iterator[str]:
+    from tondo.training.spine_checks import check_spine_inputs, row_source, spine_warnings
+
+    try:
+        check_spine_inputs(model, [plan], row_source(model.spine, library.sources()))
+    except DefinitionError as error:
+        yield f"ModelFamily/{error.what}. {error.hint}"
+    yield from (f"ModelFamily/{model.family}: {text}" for text in spine_warnings(model, [plan]))
+
+
 def _spine_warnings(address: str, spine: Spine, columns: Sequence[str]) -> Iterator[str]:
     fields = {
-        "label": [name for label in spine.labels().values() for name in label.names()],
+        "label": [
+            *(name for label in spine.column_labels().values() for name in label.names()),
+            *(name for label in spine.window_labels().values() for name in label.row_columns),
+        ],
+        "label_known_at": [spine.label_known_at],
         "where": () if spine.where is None else spine.where.names(),
-        "time": [spine.time],
+        "time": [spine.time] if spine.every is None else [],
         "group": [spine.group],
         "served": [spine.served],
     }
