@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from datetime import datetime
 from itertools import pairwise
 
 import numpy as np
@@ -14,8 +15,10 @@ from tondo.features.definitions.periods import format_period
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND, duration
 from tondo.features.errors import BadInput
 from tondo.features.labels.report import format_time
+from tondo.features.language.expressions import to_epoch_micros
 from tondo.features.offline.splits import is_in_split
 from tondo.training.canvas import CanvasModel
+from tondo.training.import_leakage import CUTOFF_KEY
 from tondo.training.labeled_spine import LabeledSpine, read_times
 from tondo.training.learned_rows import row_identity_keys
 from tondo.training.spine import KNOWN_AT
@@ -83,7 +86,22 @@ def split_with_gaps(model: CanvasModel, spine: LabeledSpine) -> tuple[CanvasMode
         if isinstance(model.split, RollingSplit):
             is_used &= times < split.bounds()["test"][1]
     notes = (*spine.notes, *_gap_notes(split, times, gap, int(is_overlapping.sum())))
-    return replace(model, split=split), replace(spine, rows=rows.filter(is_used), notes=notes)
+    first_test_time = int(times[times >= split.bounds()["test"][0]].min())
+    remarks = (*spine.remarks, *_import_remarks(model, rows, first_test_time))
+    spine = replace(spine, rows=rows.filter(is_used), notes=notes, remarks=remarks)
+    return replace(model, split=split), spine
+
+
+def _import_remarks(model: CanvasModel, rows: pa.Table, first_test_time: int) -> Iterator[str]:
+    if CUTOFF_KEY not in model.parameters:
+        return
+    cutoff = to_epoch_micros(datetime.fromisoformat(model.parameters[CUTOFF_KEY]))
+    if 0 < first_test_time - cutoff < (gap := label_gap(model, rows)):
+        yield (
+            "If --learned-until is the time of the imported model's last row, its labels reach "
+            f"into the test period, because they take {duration(gap)}. Pass the time at which its "
+            "last label was complete."
+        )
 
 
 def _gap_notes(split: TimeSplit, times: Ints, gap: int, overlap_count: int) -> Iterator[str]:

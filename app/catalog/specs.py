@@ -242,6 +242,7 @@ class ModelFamilySpec(Spec):
 
     ``answer`` is the output kind for multi-output models, and "" for scalar models.
     ``label_delay`` is the time from a prediction until its label is complete, if that is declared.
+    ``label_sources`` has the columns that its ``Label`` and regular rows read, by source.
     """
 
     service: Name
@@ -249,12 +250,13 @@ class ModelFamilySpec(Spec):
     owner: str = ""
     answer: str = ""
     label_delay: Duration = 0
+    label_sources: dict[Name, tuple[str, ...]] = Field(default_factory=dict)
 
     @model_serializer(mode="wrap")
     def _omit_defaults(self, write: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """Omits an undeclared ``label_delay``, so that older stored specs compare equal."""
+        """Omits unset fields of labels, so that older stored specs compare equal."""
         data: dict[str, Any] = write(self)
-        return {n: v for n, v in data.items() if n != "label_delay" or self.label_delay}
+        return {n: v for n, v in data.items() if not n.startswith("label_") or getattr(self, n)}
 
 
 class FallbackSpec(Spec):

@@ -112,7 +112,8 @@ def load_project_model(platform: Platform, file: Path) -> CanvasModel:
     with locate_user_errors(find_import_roots(file)[1]):
         model = load_model(file)
     names = platform.names(TABLE, "FeatureService", "ModelFamily")
-    project = detect_project(find_project_dir(file))
+    folder = find_project_dir(file)
+    project = detect_project(folder) or _applied_project(platform, folder, model.family)
     if (spine := resolve_spine_sources(platform, model, project)) is not model.spine:
         model = replace(model, spine=spine)
     if not project:
@@ -129,6 +130,14 @@ def load_project_model(platform: Platform, file: Path) -> CanvasModel:
         baselines=tuple(services),
         spine=spine,
     )
+
+
+def _applied_project(platform: Platform, folder: Path, family: str) -> str:
+    """Returns the project that a folder without a project file was applied as, or ""."""
+    with platform.catalog() as catalog:
+        names = [each.name for each in catalog.resources("Project") if each.origin == str(folder)]
+        stored_family = catalog.find("ModelFamily", family)
+    return next(iter(names), stored_family.resource.project if stored_family else "")
 
 
 def find_project_dir(file: Path) -> Path:

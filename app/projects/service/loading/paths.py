@@ -20,6 +20,7 @@ from tondo.app.errors import BadInput, DefinitionError, NotFound
 from tondo.app.projects.service.loading import dropped, model_checks, unapplied
 from tondo.app.projects.service.loading.execution import locate_errors, run_file
 from tondo.app.projects.service.loading.field_warnings import field_warnings
+from tondo.app.projects.service.loading.label_sources import label_source_columns
 from tondo.app.projects.service.loading.lost_units import lost_unit_warnings
 from tondo.app.projects.service.loading.model_names import model_name_warnings
 from tondo.app.projects.service.loading.source_lines import (
@@ -426,6 +427,7 @@ def _family_resource(file: Path, module: ModuleType) -> Resource:
     }
     if model.answers_several:
         spec["answer"] = model.answer_kind
+    spec["label_sources"] = label_source_columns(model.spine)
     metadata = {"owner": model.owner, "description": model.description, "origin": str(file)}
     return make("ModelFamily", model.family, spec, **metadata)
 
