@@ -69,8 +69,7 @@ _HASH_RANGE = 1 << 31
 
 def load_live_model(platform: Platform, family: str) -> CanvasModel:
     """Runs a family's model file, and returns the model with the applied sources."""
-    model = load_project_model(platform, model_file(platform, family))
-    return with_applied_sources(model, platform.library().sources())
+    return load_project_model(platform, model_file(platform, family))
 
 
 def request_rows(log: pa.Table, plan: ServicePlan) -> pa.Table:

@@ -141,7 +141,8 @@ def _resolve_ties(
 
 def _count_up_to(row_keys: Ints, row_times: Ints, keys: Ints, times: Ints) -> Ints:
     """Counts the sorted rows up to each (key, time), by a binary search among the key's rows."""
-    low, high = np.searchsorted(row_keys, keys), np.searchsorted(row_keys, keys, side="right")
+    starts = np.searchsorted(row_keys, np.arange(-1, keys.max() + 2))
+    low, high = starts[keys + 1], starts[keys + 2]
     while len(active := np.flatnonzero(low < high)):
         middle = (low[active] + high[active]) // 2
         is_before = row_times[middle] <= times[active]

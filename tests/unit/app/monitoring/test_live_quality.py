@@ -216,7 +216,7 @@ def begin(platform: Platform, served: int, new: int) -> None:
     with platform.catalog_writer("a test") as catalog:
         stored = catalog.get("Deployment", "fraud")
         spec = {"family": FAMILY, "rollout": {}}
-        catalog.write([Put(make("Deployment", "fraud", spec), stored.version)])
+        catalog.write([Put(make("Deployment", "fraud", spec, project="shop"), stored.version)])
         progress = RolloutProgress(phase=CANARY, began=START, **course)
         catalog.set_status(
             "Deployment", "fraud", status_from_progress(progress, START, stored.status)
