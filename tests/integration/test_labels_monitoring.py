@@ -18,6 +18,7 @@ from tests.support.app.live_labels import (
     write_shop,
 )
 from tests.support.training.learnable_flights import START
+from tests.unit.app.api.test_console import without_access_control
 from tests.unit.app.experiments.test_experiments import begin as start_experiment
 from tests.unit.app.monitoring.test_live_quality import begin as start_rollout
 from tests.unit.conftest import DEPLOYMENT
@@ -99,7 +100,7 @@ def test_a_rollout_counts_each_entity_once(tondo: Any, shop: Path, card_count: i
     status = tondo("rollout", "status", "fraud").out
     assert "Warning: the label takes 60d" in status
     assert "300, the first until 2013-03-02" in status
-    with TestClient(build_app(platform), "http://localhost") as browser:
+    with TestClient(build_app(without_access_control(platform)), "http://localhost") as browser:
         page = browser.get(f"{CONSOLE_PATH}/deployments/fraud").text
     assert "Outcomes are pending for 300 predictions" in page
     assert "the label takes 60d" in page
