@@ -31,7 +31,7 @@ def segment_rows(model: CanvasModel, plan: ServicePlan, rows: pa.Table) -> dict[
     for name, expr in segment_expressions(model.segments).items():
         if name in skipped_names:
             continue
-        values = _segment_values(name, expr, plan, rows)
+        values = segment_values(name, expr, plan, rows)
         # A spine's integers are usually codes, such as store IDs, whose order means nothing.
         is_code = isinstance(expr, Col) and expr.name == name and pa.types.is_integer(values.type)
         for value, indexes in (Binning() if is_code else fit_binning(values)).split(values).items():
@@ -68,9 +68,10 @@ def small_segment_remarks(model: CanvasModel, segments: Iterable[str]) -> list[s
     ]
 
 
-def _segment_values(
+def segment_values(
     name: str, expr: Expr, plan: ServicePlan, rows: pa.Table
 ) -> pa.Array | pa.ChunkedArray:
+    """Computes a segment's expression for rows that have the outputs of ``plan``."""
     resolved = resolve_refs(expr)
     if isinstance(resolved, Col):
         return rows.column(resolved.name)

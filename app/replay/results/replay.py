@@ -6,6 +6,12 @@ from typing_extensions import TypedDict
 
 from tondo.app.replay.results.comparison import ReplayComparison, ReplayVerdict
 
+LOG_GAPS_NOTE = (
+    "The log does not have failed requests, constant fallbacks, requests that supplied "
+    "their own features (/v2), erased entities, or records dropped under load."
+)
+"""The note that every replay has."""
+
 
 class ReplayedVersion(TypedDict):
     """The logged predictions of one version in one arm."""

@@ -60,7 +60,11 @@ class ReplayOutcomeReader:
             return settings
         targets = [*model.spine.labels()] if model.answer_kind == "values" else []
         return replace(
-            settings, metric=model.metric, model_segments=[*model.segments], targets=targets
+            settings,
+            metric=model.metric,
+            model_segments=model.segments,
+            time_column=model.spine.time,
+            targets=targets,
         )
 
     def read(self, parts: Sequence[LogPart]) -> Generator[LoggedOutcomes | None]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import ExitStack, closing
+from contextlib import closing
 from dataclasses import dataclass
 
 import pyarrow as pa
@@ -16,18 +16,13 @@ from tondo.training.package.contributions import (
     compute_contributions,
     feature_names,
 )
-from tondo.training.package.runtimes import Runtime
 
 
-def package_answers(
-    package: Package, scores: Floats, rows: pa.Table, runtime: Runtime | None = None
-) -> Answers:
-    """Pairs scores with their features; ``rows`` has the output columns of the package's plan.
-
-    ``runtime`` must stay open until the comparison ends. Without one, explaining opens another.
-    """
+def package_answers(package: Package, scores: Floats, rows: pa.Table) -> Answers:
+    """Pairs scores with their features; ``rows`` has the outputs of the package's plan."""
     features = pa.table({out.ref: rows.column(out.column) for out in package.plan.outputs})
-    return Answers(package.manifest.answer, scores, features, _PackageExplainer(package, runtime))
+    explain = _PackageExplainer(package)
+    return Answers(package.manifest.answer, scores, features, explain, package.plan)
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,12 +30,10 @@ class _PackageExplainer:
     """Equal for all batches of a package, so that their rows are explained in one call."""
 
     package: Package
-    runtime: Runtime | None
 
     def __call__(self, features: pa.Table) -> tuple[Sequence[str], Contributions]:
         package = self.package
         rows = pa.table({out.column: features.column(out.ref) for out in package.plan.outputs})
-        with ExitStack() as stack:
-            runtime = self.runtime or stack.enter_context(closing(package.open_runtime()))
+        with closing(package.open_runtime()) as runtime:
             contributions = compute_contributions(package, runtime, package.prepare_table(rows))
         return feature_names(package), contributions

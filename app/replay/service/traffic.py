@@ -18,6 +18,7 @@ from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.catalog.store import PHASE_ACTION
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.replay.results.replay import LOG_GAPS_NOTE
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.queries import Mask
 from tondo.features.durations import MINUTE
@@ -104,10 +105,7 @@ class Traffic:
             )
         if self._log_rate < 1:
             yield f"serving.log_rate logs only {self._log_rate * 100:g}% of the entities."
-        yield (
-            "The log does not have failed requests, constant fallbacks, requests that supplied "
-            "their own features (/v2), erased entities, or records dropped under load."
-        )
+        yield LOG_GAPS_NOTE
 
 
 def _deployed_version(platform: Platform, deployment: str) -> int | None:

@@ -11,9 +11,11 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from tondo.app.errors import Usage
+from tondo.features.definitions.plan import ServicePlan
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
 from tondo.training.package.contributions import Contributions
+from tondo.training.segment_definitions import Segments
 
 Mask = npt.NDArray[np.bool_]
 Explainer = Callable[[pa.Table], tuple[Sequence[str], Contributions]]
@@ -29,6 +31,7 @@ class ComparisonSettings:
         entity_columns: The fields that are entity keys.
         segments: Keys, request fields or features (``view:feature``) to report on.
         model_segments: The model's segments. Those that requests lack are skipped with a note.
+        time_column: The name by which the model's segments read the time of a request.
         metric: The model's primary metric, or "" for the default of its output type.
         targets: The order of the outcomes of several targets, if it is not the candidate's.
         threshold: The score from which a decision is "yes"; 0.5 for probabilities by default.
@@ -38,7 +41,8 @@ class ComparisonSettings:
 
     entity_columns: Sequence[str] = ()
     segments: Sequence[str] = ()
-    model_segments: Sequence[str] = ()
+    model_segments: Segments = ()
+    time_column: str = ""
     metric: str = ""
     targets: Sequence[str] = ()
     threshold: float | None = None
@@ -81,12 +85,14 @@ class Answers:
 
     ``scores`` has the shape ``answer.shape(rows)``. A row with a NaN or an infinity has no
     prediction. ``explain`` is called only by ``Comparison.result``, for the largest changes.
+    ``plan`` is needed for segments that are expressions.
     """
 
     answer: Answer
     scores: Floats
     features: pa.Table
     explain: Explainer | None = None
+    plan: ServicePlan | None = None
 
     @property
     def matrix(self) -> Floats:

@@ -12,11 +12,13 @@ from tondo.app.errors import Usage
 from tondo.app.replay.policy.comparison.batch import ComparedBatch, ComparisonSettings
 from tondo.app.replay.policy.comparison.hotspots import find_hotspots
 from tondo.app.replay.policy.comparison.intervals import compare_sums
+from tondo.app.replay.policy.comparison.model_segments import compute_model_segment
 from tondo.app.replay.policy.comparison.outcomes import RowLosses, metric_formula
 from tondo.app.replay.policy.comparison.tallies import MAX_VALUES, ColumnTally, Selection
 from tondo.app.replay.results.comparison import ReplaySegment, ReplaySegmentQuality
 from tondo.features.values.naming import did_you_mean
 from tondo.training.package.arrays import Ints
+from tondo.training.segment_definitions import segment_expressions
 
 _MAX_LISTED_NUMBERS, _RANGES = 32, 5
 
@@ -47,15 +49,18 @@ class SegmentCounter:
         self._settings = settings
         self._tallies: dict[str, ColumnTally] = {}
         self._requested: dict[str, ColumnTally] = {}
+        self._model_segments = segment_expressions(settings.model_segments)
+        self._omitted_segments = set(self._model_segments)
         self._rows, self._loss = 0, ""
 
     def add(self, batch: ComparedBatch, states: Ints, losses: RowLosses | None) -> None:
         """Counts a batch."""
-        columns = batch.columns()
+        model_columns = dict(self._model_columns(batch))
+        columns = batch.columns() | model_columns
         self._rows += len(batch)
         self._loss = self._loss if losses is None else losses.metric
         if not self._tallies.keys() >= columns.keys():
-            self._register_columns(columns)
+            self._register_columns(columns, model_columns)
         for name, column in columns.items():
             tally = self._tallies[name]
             if name in self._requested:
@@ -63,17 +68,25 @@ class SegmentCounter:
             elif not (tally.has_overflow or pa.types.is_nested(column.type)):
                 tally.add(column, states)
 
-    def _register_columns(self, columns: dict[str, pa.ChunkedArray]) -> None:
-        settings, requested = self._settings, []
-        for segment in (*settings.segments, *settings.model_segments):
-            for name in matching_columns(segment, columns):
-                if not pa.types.is_nested(columns[name].type):
-                    requested.append(name)
-                elif segment in settings.segments:
-                    raise Usage(
-                        f"segment {segment!r} is a list or a map",
-                        "Choose a column with one value per row.",
-                    )
+    def _model_columns(self, batch: ComparedBatch) -> Iterator[tuple[str, pa.ChunkedArray]]:
+        for name, expr in self._model_segments.items():
+            column = compute_model_segment(name, expr, batch, self._settings.time_column)
+            if column is not None and not pa.types.is_nested(column[1].type):
+                self._omitted_segments.discard(name)
+                yield column
+
+    def _register_columns(
+        self, columns: dict[str, pa.ChunkedArray], model_columns: Collection[str]
+    ) -> None:
+        settings = self._settings
+        requested = [name for s in settings.segments for name in matching_columns(s, columns)]
+        for name in requested:
+            if pa.types.is_nested(columns[name].type):
+                raise Usage(
+                    f"segment {name!r} is a list or a map",
+                    "Choose a column with one value per row.",
+                )
+        requested += model_columns
         for name in columns:
             if name not in self._tallies:
                 self._tallies[name] = ColumnTally(
@@ -115,9 +128,8 @@ class SegmentCounter:
 
     def notes(self) -> Iterator[str]:
         """Yields a sentence for each requested segment that is incomplete."""
-        for segment in self._settings.model_segments if self._rows else ():
-            if not matching_columns(segment, self._requested):
-                yield f"The model's segment {segment} is omitted, because requests do not have it."
+        for segment in sorted(self._omitted_segments) if self._rows else ():
+            yield f"The model's segment {segment} is omitted, because the log lacks its inputs."
         for name, tally in self._requested.items():
             if tally.has_overflow:
                 yield f"Only the first {MAX_VALUES:,} values of {name} are counted separately."
@@ -131,13 +143,14 @@ class SegmentCounter:
 def _partition(tally: ColumnTally) -> Iterator[Selection]:
     """Yields ranges of similar size for numbers, or else values, those with most changes first."""
     cells = tally.used_cells()
-    if tally.is_binned or (tally.is_ordered and len(cells) > _MAX_LISTED_NUMBERS):
+    has_many = len(cells) > _MAX_LISTED_NUMBERS
+    if tally.is_binned or (tally.is_ordered and has_many and not tally.has_codes):
         rows = np.cumsum(tally.counts[cells, 0])
         ends = np.searchsorted(rows, rows[-1] * np.arange(1, _RANGES + 1) / _RANGES) + 1
         for start, end in pairwise([0, *np.unique(ends).tolist()]):
             yield tally.select_range(cells, start, end)
     else:
-        if not tally.is_ordered:
+        if has_many or not tally.is_ordered:
             cells = cells[np.lexsort(-tally.counts[cells].T)]
         yield from map(tally.select_values, cells[:, None])
     if tally.has_overflow:

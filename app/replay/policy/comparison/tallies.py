@@ -70,6 +70,11 @@ class ColumnTally:
         return self._edges is not None
 
     @property
+    def has_codes(self) -> bool:
+        """Whether this is an integer but no feature, which usually is a code such as a store ID."""
+        return ":" not in self.name and pa.types.is_integer(self._values.type)
+
+    @property
     def has_overflow(self) -> bool:
         """Whether some values have no cell of their own."""
         return not self.is_binned and bool(self.counts[MAX_VALUES, 0])

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Literal
 
 from tondo.app.replay.results.comparison import ReplayComparison
-from tondo.app.replay.results.replay import ReplayReport
+from tondo.app.replay.results.replay import LOG_GAPS_NOTE, ReplayReport
 from tondo.app.replay.service.reports import sentences
 from tondo.app.reports.numbers import format_times
 from tondo.app.reports.pages import render_page
@@ -28,6 +28,7 @@ def render_html(report: ReplayReport) -> str:
         Path(__file__).with_name("replay.html"),
         report=report,
         comparison=comparison,
+        log_gaps=LOG_GAPS_NOTE,
         sentences=sentences,
         segments={column: list(rows) for column, rows in segments},
         charts=list(_charts(comparison)) if comparison else [],

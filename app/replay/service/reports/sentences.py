@@ -14,7 +14,7 @@ from tondo.app.replay.results.comparison import (
     ReplayOutcomes,
     ReplayTransition,
 )
-from tondo.app.replay.results.replay import ReplayReport
+from tondo.app.replay.results.replay import LOG_GAPS_NOTE, ReplayReport
 from tondo.app.reports.numbers import (
     format_interval,
     format_number,
@@ -50,10 +50,11 @@ def describe_period(report: ReplayReport) -> str:
 
 
 def collect_notes(report: ReplayReport) -> list[str]:
-    """Returns everything that limits what the report shows."""
+    """Returns the notes that are specific to this replay."""
     candidate, comparison = report["candidate"], report["comparison"]
     omitted = [f"Not replayed: {text}" for text in candidate["not_replayed"]] if candidate else []
-    return [*omitted, *report["notes"], *(comparison["notes"] if comparison else [])]
+    notes = [note for note in report["notes"] if note != LOG_GAPS_NOTE]
+    return [*omitted, *notes, *(comparison["notes"] if comparison else [])]
 
 
 def describe_changes(comparison: ReplayComparison) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 
 from tondo.app.replay.results.comparison import ReplayComparison, ReplaySegment
-from tondo.app.replay.results.replay import ReplayReport
+from tondo.app.replay.results.replay import LOG_GAPS_NOTE, ReplayReport
 from tondo.app.replay.service.reports import sentences
 from tondo.app.reports.numbers import MISSING, format_interval, format_number, format_share
 from tondo.app.reports.text import Block, Table, to_markdown, to_terminal
@@ -23,7 +23,7 @@ def format_report(report: ReplayReport) -> str:
             f"{_title(report)}, {sentences.describe_period(report)}",
             *_tables(report["comparison"], show_values=True),
             _reasons(report, show_values=True),
-            [f"Note: {note}" for note in sentences.collect_notes(report)],
+            [f"Note: {note}" for note in (*sentences.collect_notes(report), LOG_GAPS_NOTE)],
             _summary(report["comparison"]),
             [*checks, "Passed." if verdict["passed"] else "Failed."],
         ]
@@ -44,7 +44,7 @@ def format_markdown(report: ReplayReport, *, show_values: bool = False) -> str:
             + _reasons(report, show_values=show_values)
             + sentences.collect_notes(report),
             *_tables(report["comparison"], show_values=show_values),
-            f"Requests from {sentences.describe_period(report)}."
+            f"Requests from {sentences.describe_period(report)}. {LOG_GAPS_NOTE}"
             + ("" if show_values else " Keys and row values are hidden; --show-values adds them."),
         ],
     )

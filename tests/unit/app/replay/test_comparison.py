@@ -57,6 +57,15 @@ def test_decisions_are_located_if_all_predictions_change() -> None:
     assert [row["name"] for row in compare(batch)["hotspots"]] == ["city = b"]
 
 
+def test_integer_fields_are_listed_and_integer_features_are_binned() -> None:
+    codes = np.arange(ROWS) % 40
+    batch = build_batch(
+        SCORE, SCORE / (1 + (codes == 7)), fields={"store": codes}, features=[{"v:n": codes}]
+    )
+    names = [row["name"] for row in compare(batch, segments=["store", "n"])["segments"]]
+    assert (names[0], names[40], len(names)) == ("store = 7", "v:n < 8", 45)
+
+
 def test_grid_bins_equal_a_binary_search() -> None:
     edges = grid_edges()
     values = np.concatenate([edges, np.nextafter(edges, -np.inf), [np.inf, -0.0, 1e300]])
@@ -105,7 +114,7 @@ def test_features_are_compared_by_value() -> None:
 
 
 def test_served_versions_may_differ_in_their_features() -> None:
-    comparison = Comparison(ComparisonSettings(segments=["x"], model_segments=["region"]))
+    comparison = Comparison(ComparisonSettings(segments=["x"], model_segments=("region",)))
     for features in ({}, {"v:x": [1]}, {"v:x": [1.5]}):
         comparison.add(build_batch([0], [1], features=[features, {}]))
     result = comparison.result()
