@@ -573,6 +573,8 @@ def _format_details(data: ModelDetails) -> str:
         inputs["features"] = f"{len(data['inputs']['features'])} from service {data['service']}"
     if "left_out" in inputs:
         inputs["left_out"] = format_omitted_features(data["inputs"]["left_out"])
+    if refit := data["inputs"].get("refit"):
+        inputs["refit"] = f"on all {refit['rows']:,} rows; the metrics describe the held-out model"
     fields = {k: v for k, v in data.items() if k not in _CUSTOM_FORMAT_FIELDS}
     times = {
         name: format_short_time(data[name]) for name in ("createdAt", "prunedAt") if data[name]

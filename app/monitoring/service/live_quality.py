@@ -210,6 +210,7 @@ def _measure_versions(
             metrics = compute_metrics(
                 _to_outcomes(log.take(labeled_indices), labels.take(labeled_indices), output_type),
                 output_type,
+                model.top_k_metrics if output_type.kind == "ranking" else (),
             )
         if output_type is not None and output_type.kind == "probability" and len(indices):
             scores = log.column(PREDICTION).take(indices).to_numpy()

@@ -209,7 +209,7 @@ def test_what_was_bought_suffices_to_learn_taste(tmp_path: Path) -> None:
     )
     expected = [order[USERS.index(user)].index(ITEMS.index(item)) for user, item in rows]
     runtime = evaluation_runtime(package, retrieval_items(data))
-    assert runtime.predict(data.test.matrix).tolist() == expected
+    assert runtime.predict(data.test.matrix).tolist() == [[rank, rank] for rank in expected]
     found = evaluate("pairs", data, runtime)
     assert found.value("recall_10") == np.mean(np.array(expected) < 10)
 
