@@ -67,7 +67,15 @@ def _charts(result: BacktestResult, title: str, starts: Sequence[str]) -> list[T
         if summary[name] is not None and (kind != "other" or summary["periods"] > 1)
     ]
     direction = "Higher" if result["higher_is_better"] else "Lower"
-    reading = f"{direction} is better. Shaded areas are 95% confidence intervals."
+    reading = f"{direction} is better. The band is the retrained model's 95% confidence interval."
+    if (
+        summary["baseline"]
+        and summary["periods"] > 1
+        and _is_distant_constant(models[-1], models[:-1])
+    ):
+        models.pop()
+        level = format_number(summary["baseline"]["value"])
+        reading += f" The baseline is off the chart, at {level} in every period."
     charts = [chart(f"{title} by period", fit_axis(title, _extent(models)), models, reading)]
     if summary["periods"] < 2:
         return charts
@@ -75,7 +83,7 @@ def _charts(result: BacktestResult, title: str, starts: Sequence[str]) -> list[T
     if values := _extent(gains):
         reading = (
             "Above zero, the retrained model is better. Both models score the same rows, so this "
-            "band can be clear of zero even where their own bands overlap."
+            "interval is usually narrower."
         )
         axis = fit_axis(f"gain in {title}", [0.0, *values])
         charts.append(chart("Gain from retraining", axis, gains, reading))
@@ -96,9 +104,16 @@ def _series(
     name: str, estimates: Iterable[BacktestEstimate | None], kind: str = "model"
 ) -> TimeSeries:
     points = [None if e is None else Estimate(e["value"], e["low"], e["high"]) for e in estimates]
-    if kind == "reference":  # a third band would hide the others
+    if kind != "model":  # overlapping bands cannot be told apart
         points = [point and Estimate(point.value) for point in points]
     return TimeSeries(name, points, kind)
+
+
+def _is_distant_constant(baseline: TimeSeries, models: Sequence[TimeSeries]) -> bool:
+    """Returns whether a flat line, such as an AUC of 0.5, would squeeze the models together."""
+    levels, values = _extent([baseline]), _extent(models)
+    span = max(levels + values) - min(levels + values)
+    return len(set(levels)) == 1 and span > 3 * (max(values) - min(values))
 
 
 def _extent(series: Sequence[TimeSeries]) -> list[float]:

@@ -105,6 +105,13 @@ def test_backtests_of_any_length(count: int, gaps: tuple[int, ...], badge: str) 
     assert len(backtests.format_markdown(result)) < 8_000
 
 
+def test_a_baseline_is_drawn_unless_it_is_flat_and_distant() -> None:
+    result = build_backtest(2)
+    assert "off the chart, at 0.5000" in backtests.render_html(result)
+    result["periods"][0]["baseline"] = {"value": 0.52, "low": None, "high": None}
+    assert '<path class="reference"' in backtests.render_html(result)
+
+
 def test_lines_and_bands_do_not_bridge_gaps() -> None:
     point = Estimate(0.5, 0.25, 0.75)
     series = TimeSeries("a", [point, point, None, Estimate(0.0), Estimate(1.0)])
