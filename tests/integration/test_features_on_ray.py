@@ -23,6 +23,7 @@ from tondo.features import (
     Expect,
     FeatureService,
     FeatureView,
+    Label,
     Library,
     RequestView,
     Source,
@@ -40,6 +41,7 @@ from tondo.features.algebra.view import valid_events
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput, NotFound
+from tondo.features.labels.engine import label_rows
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import join_local
@@ -271,3 +273,18 @@ def test_tasks_survive_a_lost_worker_and_raise_plain_errors(tmp_path: Path) -> N
     with pytest.raises(BadInput) as error:
         run("stage", square, [1, -1, 2])
     assert type(error.value) is BadInput
+
+
+@pytest.mark.thorough
+def test_labels_on_ray_equal_those_in_one_process(lake: IcebergLake) -> None:
+    view, spine = calls_plan().views[0], calls_spine(500)
+    keys = dict(zip(view.key_columns, view.view.event_key_columns, strict=True))
+    label = Label(view.view.source, count(), within=hours(3), on=keys, wait=0, closed="right")
+
+    def join(plan: Any, rows: Any, out: Any, **options: Any) -> Any:
+        return join_on_ray(plan, lake.root, rows, out=out, **options)
+
+    local = label_rows(label, spine, lake, time_column="asked_at")
+    on_ray = label_rows(label, spine, lake, time_column="asked_at", join=join)
+    assert len(local.values.unique()) > 2
+    assert (on_ray.values, on_ray.report) == (local.values, local.report)
