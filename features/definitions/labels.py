@@ -23,7 +23,13 @@ from tondo.features.language.aggregation_types import check_aggregation_inputs
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import aggregations_in
 from tondo.features.language.derivation import check_expr_size, error_context, feature_references
-from tondo.features.language.expressions import Expr, reject_incomplete_when, to_expr, walk
+from tondo.features.language.expressions import (
+    Expr,
+    reject_incomplete_when,
+    to_expr,
+    uses_query_time,
+    walk,
+)
 from tondo.features.language.previous import reject_previous
 from tondo.features.language.python_calls import calls_python
 from tondo.features.values.checks import (
@@ -106,6 +112,12 @@ class Label(ByValue, SuggestsAttributes):
                 "Use aggregations, and col('…') for a column of the row.",
             )
         for each in aggregations_in(outcome):
+            if any(map(uses_query_time, each.expressions())):
+                raise DefinitionError(
+                    "query_time() cannot be used inside an aggregation",
+                    "Set the window with within= and after=, or subtract the row's time from an "
+                    "aggregation, as in min(col('at')) - query_time().",
+                )
             check_aggregation_inputs(each)
             if each.window or each.event_count or each.includes_request:
                 method = "including_request()" if each.includes_request else "over()"
@@ -137,8 +149,7 @@ class Label(ByValue, SuggestsAttributes):
             raise DefinitionError(f"{context} has no window", "Set within=, such as days(30).")
         if self.closed is not None:
             check_choice(context, "closed", self.closed, ("left", "right"))
-        if isinstance(self.wait, str):
-            validate_duration(context, "wait", self.wait)  # raises, since months are not allowed
+        validate_duration(context, "wait", self.wait, least=0)  # rejects calendar months
         set_fields(
             self,
             within=validate_period(context, "within", self.within),

@@ -14,6 +14,7 @@ import pyarrow.compute as pc
 from tondo.features.batch.join import spine_column
 from tondo.features.batch.queries import Mask
 from tondo.features.definitions.labels import Label
+from tondo.features.errors import BadInput
 from tondo.features.labels.coverage import Coverage, measure_coverage, with_lake_schema
 from tondo.features.labels.mistakes import constant_warnings, label_warnings
 from tondo.features.labels.plan import (
@@ -162,13 +163,16 @@ def label_batches(
 
 def outcome_column_types(label: Label, rows: pa.Table) -> dict[str, DType]:
     """Returns the types of the row's columns that the outcome reads."""
-    types = {name: rows[name].type for name in to_expr(label.outcome).names()}
-    return {
-        name: label.source.columns.get(name, "float")
-        if pa.types.is_null(each)
-        else from_arrow(each)
-        for name, each in types.items()
-    }
+    types = {}
+    for name in to_expr(label.outcome).names():
+        if pa.types.is_null(rows[name].type):
+            types[name] = label.source.columns.get(name, "float")
+            continue
+        try:
+            types[name] = from_arrow(rows[name].type)
+        except BadInput as error:
+            raise BadInput(f"the spine's column {name!r}: {error.what}", error.hint) from None
+    return types
 
 
 def _count_values(

@@ -15,7 +15,9 @@ import pytest
 import tondo
 import tondo.features as f
 from tests.support.features.label_data import TIME, day, micros
+from tests.support.loopback import on_port
 from tondo.app.access.roles import Identity, Role
+from tondo.app.api.application import build_app
 from tondo.app.client.local import Store
 from tondo.app.installation.compose import open_platform
 from tondo.features.labels.engine import label_rows
@@ -114,6 +116,14 @@ def test_command_reads_the_labels_keys_with_their_types(project, tmp_path):
     arguments = "features join --spine ../rows.csv --features seen:n --label payee --out a.parquet"
     subprocess.run([Path(sys.executable).with_name("tondo"), *arguments.split()], check=True)
     assert pq.read_table("a.parquet")["label"].to_pylist() == [2]
+
+
+def test_remote_viewer_joins_a_label(project):
+    platform = open_platform()
+    key = platform.keys().create("ann", role="viewer", projects=["shop"])
+    with on_port(build_app(platform)) as port:
+        rows = tondo.connect(f"http://127.0.0.1:{port}", key).join(ROWS, "seen:n", label="spend")
+    assert rows["label"].to_pylist() == [None, 7, 0, None]
 
 
 def test_label_cannot_read_the_table_of_another_project(project):

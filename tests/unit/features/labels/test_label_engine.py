@@ -46,6 +46,8 @@ def run(label, events, days, key="a", **options):
         ({"outcome": f.sum(f.col("text"))}, "type str"),
         ({"outcome": f.max(X), "sales": source(before_image="old")}, "reversed"),
         ({"sales": source(stream="sales")}, "wait="),
+        ({"outcome": f.min(f.col("at") - f.query_time())}, "subtract the row's time"),
+        ({"wait": "1mo"}, "duration"),
         ({"within": 60}, "duration"),
         ({"after": 1}, "duration"),
         ({"on": "K"}, "not found"),
