@@ -14,7 +14,7 @@ from tondo.features.batch.queries import Ints, Mask
 from tondo.features.definitions.periods import format_period
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND, duration
 from tondo.features.errors import BadInput
-from tondo.features.labels.report import format_time
+from tondo.features.labels.timeline import format_time
 from tondo.features.language.expressions import to_epoch_micros
 from tondo.features.offline.splits import is_in_split
 from tondo.training.canvas import CanvasModel

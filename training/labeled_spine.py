@@ -19,8 +19,7 @@ from tondo.features.errors import BadInput
 from tondo.features.labels.coverage import label_snapshots, measure_coverage
 from tondo.features.labels.engine import label_rows
 from tondo.features.labels.regular_rows import regular_rows
-from tondo.features.labels.report import format_time
-from tondo.features.labels.timeline import Timeline
+from tondo.features.labels.timeline import Timeline, format_time
 from tondo.features.offline.join import Join, pin_snapshots
 from tondo.features.offline.lake import Lake
 from tondo.features.values.dtypes import to_arrow

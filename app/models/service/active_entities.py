@@ -22,8 +22,8 @@ from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY, Duration
 from tondo.features.labels.coverage import measure_coverage
 from tondo.features.labels.regular_rows import regular_rows
-from tondo.features.labels.report import format_time
 from tondo.features.labels.schedule import Schedule
+from tondo.features.labels.timeline import format_time
 from tondo.features.language.aggregate_functions import count
 from tondo.features.offline.training_set import staging_folder
 from tondo.features.values.naming import short_name
