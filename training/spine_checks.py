@@ -28,6 +28,13 @@ def check_spine_inputs(
 ) -> None:
     """Raises DefinitionError if the model reads a column that its rows lack or get only later."""
     spine = model.spine
+    if model.answer_kind == "retrieval" and spine.window_labels():
+        raise DefinitionError(
+            f"{model.family}: a retrieval model cannot use a Label, because it reads the features "
+            "of the item in each row",
+            "Use the events as rows and their item column as label=, or rank pairs of users and "
+            'items with answer="ranking".',
+        )
     if spine.every is not None:
         _check_regular_rows(model, plans, source)
     if spine.label_known_at in ("", spine.time):

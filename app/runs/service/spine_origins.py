@@ -25,7 +25,7 @@ def spine_origins(model: CanvasModel, names: Iterable[str]) -> Iterator[RowLinea
     yield RowLineage(spine.place, columns, model.family)
     for label in spine.window_labels().values():
         yield RowLineage(label.source.table, label.keys, model.family)
-        if model.answer_kind not in ("classes", "retrieval"):
+        if model.answer_kind != "classes":
             continue
         for aggregation in aggregations_in(label.outcome):  # such as the next shop that is visited
             if aggregation.kind in _SELECTING_KINDS and isinstance(aggregation.of, Col):

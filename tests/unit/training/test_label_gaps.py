@@ -182,6 +182,12 @@ def test_contradictory_options_are_refused(options: Any, message: str) -> None:
         read(define(**options))
 
 
+def test_a_retrieval_model_needs_its_item_in_the_row() -> None:
+    model = replace(define(), answer="retrieval", metric="", parameters={"items": ["products"]})
+    with pytest.raises(DefinitionError, match="retrieval model cannot use a Label"):
+        read(model)
+
+
 def test_every_change_to_a_label_changes_its_text() -> None:
     changes: list[Any] = [{}, {"within": "1mo"}, {"after": WINDOW}, {"wait": WINDOW}]
     changes += [{"on": "kind"}, {"closed": "left"}, {"zone": "Asia/Tokyo"}]
