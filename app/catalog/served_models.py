@@ -118,3 +118,8 @@ def deployment_feature_plan(
         return resolve(library, services[spec.family])
     except (KeyError, TondoError):
         return None
+
+
+def label_delay(family: Resource | None) -> int:
+    """Returns the time (µs) from a prediction until its label is complete, or 0 if undeclared."""
+    return int(family.spec.get("label_delay", 0)) if family else 0

@@ -14,13 +14,12 @@ from tests.support.app.live_labels import (
     open_shop,
     payment_rows,
     returning_payments,
+    start_experiment,
+    start_rollout,
     store_log,
     write_shop,
 )
 from tests.support.training.learnable_flights import START
-from tests.unit.app.api.test_console import without_access_control
-from tests.unit.app.experiments.test_experiments import begin as start_experiment
-from tests.unit.app.monitoring.test_live_quality import begin as start_rollout
 from tests.unit.conftest import DEPLOYMENT
 from tondo.app.api.application import build_app
 from tondo.app.api.console.rendering import CONSOLE_PATH
@@ -40,6 +39,12 @@ pytestmark = pytest.mark.thorough
 def shop(tmp_path: Path) -> Path:
     """The churn project."""
     return write_shop(tmp_path / "shop")
+
+
+def without_access_control(platform: Platform) -> Platform:
+    """The same installation with ``http.auth`` set to off."""
+    http = platform.settings.http.model_copy(update={"auth": "off"})
+    return Platform(platform.settings.model_copy(update={"http": http}))
 
 
 def write_resource(shop: Path, kind: str, name: str, spec: str) -> None:
@@ -95,6 +100,7 @@ def test_a_rollout_counts_each_entity_once(tondo: Any, shop: Path, card_count: i
         platform, cards, START + np.arange(600), version=1 + cards % 2, prediction=cards % 2 / 2
     )
     start_rollout(platform, 1, 2)
+    register_versions(platform, ("fraud", "60d"), ("fraud", "60d"))
     early = compare_outcomes(platform, "fraud")
     assert (early["new"], early["pending"]["count"], early["notes"]) == (0, 300, [])
     status = tondo("rollout", "status", "fraud").out

@@ -13,9 +13,9 @@ from tondo.app.catalog.deployment_status import STAGED_ROLLOUT_PHASES, progress_
 from tondo.app.catalog.experiment_status import RUNNING, stored_experiment_state
 from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.run_status import ACTIVE_PHASES
+from tondo.app.catalog.served_models import label_delay
 from tondo.app.catalog.specs import DeploymentSpec, ExperimentSpec, MonitorSpec
 from tondo.app.catalog.store import Catalog
-from tondo.app.deployments.policy.label_delays import label_delay
 from tondo.app.deployments.policy.rollout import stage_at
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.ray_jobs import unfinished_jobs

@@ -5,17 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 
 from tondo.app.catalog.resources import Resource
-from tondo.app.catalog.served_models import deployed_models
+from tondo.app.catalog.served_models import deployed_models, label_delay
 from tondo.app.catalog.specs import ExperimentSpec, RolloutSpec
 from tondo.app.deployments.policy.rollout import Stage, build_stages
 from tondo.app.errors import DefinitionError
 from tondo.features.durations import duration
 from tondo.serving.arms.split import SHADOW
-
-
-def label_delay(family: Resource | None) -> int:
-    """Returns the time (µs) from a prediction until its label is complete, or 0 if undeclared."""
-    return int(family.spec.get("label_delay", 0)) if family else 0
 
 
 def describe_short_stages(stages: Sequence[Stage], delay: int) -> str:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from tondo.app.catalog.deployment_status import RolloutProgress, progress_from_status
+from tondo.app.catalog.served_models import label_delay
 from tondo.app.catalog.specs import DeploymentSpec, RolloutSpec
 from tondo.app.control.client import control
-from tondo.app.deployments.policy.label_delays import describe_short_stages, label_delay
+from tondo.app.deployments.policy.label_delays import describe_short_stages
 from tondo.app.deployments.policy.rollout import build_stages
 from tondo.app.deployments.results import (
     RolloutOutcomes,

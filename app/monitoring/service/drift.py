@@ -18,8 +18,8 @@ import pyarrow as pa
 
 from tondo.app.catalog.resources import StoredResource, is_default_monitor
 from tondo.app.catalog.selecting import FamilyScope, family_scopes, rule_applies_to
+from tondo.app.catalog.served_models import label_delay
 from tondo.app.catalog.specs import DRIFT, MonitorSpec, RuleSpec
-from tondo.app.deployments.policy.label_delays import label_delay
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.policy.retraining import (

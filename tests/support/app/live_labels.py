@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +12,19 @@ import pyarrow as pa
 
 from tests.support.training.learnable_flights import START
 from tests.unit.conftest import DEPLOYMENT, PROJECT, create_table, times
+from tondo.app.catalog.changes import Put
+from tondo.app.catalog.deployment_status import (
+    CANARY,
+    RolloutProgress,
+    VersionCandidate,
+    status_from_progress,
+)
+from tondo.app.catalog.experiment_status import (
+    RUNNING,
+    current_experiment_state,
+    to_experiment_status,
+)
+from tondo.app.catalog.resources import make
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.features.durations import DAY
@@ -112,3 +126,32 @@ def log_rows(cards: Any, at: Any, **columns: Any) -> pa.Table:
 def store_log(platform: Platform, cards: Any, at: Any, **columns: Any) -> None:
     """Writes the family's prediction log."""
     create_table(platform.lake(), "lake.predictions_shop_fraud", log_rows(cards, at, **columns))
+
+
+def start_rollout(platform: Platform, served: int, new: int) -> None:
+    """Lets a version answer some requests beside another."""
+    course = {
+        "target": VersionCandidate(new, "b"),
+        "serving": VersionCandidate(served, "a"),
+        "stage": 1,
+    }
+    with platform.catalog_writer("a test") as catalog:
+        stored = catalog.get("Deployment", "fraud")
+        spec = {"family": FAMILY, "rollout": {}}
+        catalog.write([Put(make("Deployment", "fraud", spec, project="shop"), stored.version)])
+        progress = RolloutProgress(phase=CANARY, began=START, **course)
+        catalog.set_status(
+            "Deployment", "fraud", status_from_progress(progress, START, stored.status)
+        )
+
+
+def start_experiment(platform: Platform, **changes: Any) -> None:
+    """The experiment has been running since the first answer."""
+    with platform.catalog_writer("test") as catalog:
+        stored = catalog.get("Experiment", "deeper-trees")
+        versions = (VersionCandidate(1, "a"), VersionCandidate(2, "b"))
+        known = {"phase": RUNNING, "versions": versions, "began": START, **changes}
+        course = replace(current_experiment_state(stored), **known)
+        catalog.set_status(
+            "Experiment", "deeper-trees", to_experiment_status(course, stored.status, 0)
+        )

@@ -11,6 +11,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
+from tests.support.app.live_labels import start_experiment
 from tests.support.training.learnable_flights import START, flights_frame, flights_plan
 from tests.support.training.made_packages import put
 from tests.unit.conftest import DEPLOYMENT, create_table, times
@@ -18,8 +19,6 @@ from tondo.app.catalog.deployment_status import VersionCandidate
 from tondo.app.catalog.experiment_status import (
     RUNNING,
     STOPPED,
-    current_experiment_state,
-    to_experiment_status,
 )
 from tondo.app.catalog.served_models import deployment_of
 from tondo.app.experiments.service.report import build_report
@@ -71,18 +70,6 @@ def store(platform: Platform, **tables: pa.Table) -> None:
         create_table(platform.lake(), f"lake.{name}", table)
 
 
-def begin(platform: Platform, **changes: Any) -> None:
-    """The experiment has been running since the first answer."""
-    with platform.catalog_writer("test") as catalog:
-        stored = catalog.get("Experiment", "deeper-trees")
-        versions = (VersionCandidate(1, "a"), VersionCandidate(2, "b"))
-        known = {"phase": RUNNING, "versions": versions, "began": START, **changes}
-        course = replace(current_experiment_state(stored), **known)
-        catalog.set_status(
-            "Experiment", "deeper-trees", to_experiment_status(course, stored.status, 0)
-        )
-
-
 def apply(tondo: Any, shop: Path, text: str = EXPERIMENT, more: str = "") -> None:
     """Applies the shop with an experiment."""
     (shop / "experiment.yaml").write_text(text.format(more=more))
@@ -124,7 +111,7 @@ def fill(platform: Platform, effect: float = 0.0, lost: float = 0.0, before: flo
         }
     )
     store(platform, predictions_shop_fraud=log, payments=payments)
-    begin(platform)
+    start_experiment(platform)
 
 
 def told(platform: Platform, **options: Any) -> dict[str, Any]:
@@ -202,7 +189,9 @@ def test_a_decision_deploys_the_version_of_an_arm(
             for number in (1, 2)
         ]
         gallery.move_alias("shop.fraud", "champion", 1, None)
-    begin(platform, versions=tuple(VersionCandidate(each.version, each.digest) for each in made))
+    start_experiment(
+        platform, versions=tuple(VersionCandidate(each.version, each.digest) for each in made)
+    )
 
     assert "Did you mean deeper?" in tondo(*decide, "deper").err
     ran = tondo(*decide, "deeper", "-o", "json")
@@ -226,7 +215,7 @@ def test_deciding_for_the_current_version_changes_nothing(platform: Platform, to
         for number in (1, 2, 3):
             gallery.create(ModelVersion("shop.fraud", f"{number}" * 64, "fraud"))
         gallery.move_alias("shop.fraud", "champion", 3, None)
-    begin(platform)
+    start_experiment(platform)
     decide = ("experiment", "decide", "deeper-trees", "--arm", "control", "--reason", "no gain")
     assert tondo(*decide, "-o", "json").data["version"] == 3
     with platform.gallery() as gallery:
@@ -239,7 +228,7 @@ def test_a_decision_overwrites_nobodys_change(
     """If the deployment changes at the same moment, the decision has to be made again."""
     (shop / "deployment.yaml").write_text(DEPLOYMENT.replace("@champion", "1"))
     assert tondo("apply", shop, "--yes").code == 0
-    begin(platform)
+    start_experiment(platform)
 
     def overtaken(*given: Any) -> Any:
         found = deployment_of(*given)
@@ -258,9 +247,9 @@ def test_a_decision_overwrites_nobodys_change(
 def test_an_ended_experiment_needs_nothing(platform: Platform, tondo: Any, shop: Path) -> None:
     """Its deployment may leave the project, which a running experiment prevents."""
     (shop / "deployment.yaml").unlink()
-    begin(platform)
+    start_experiment(platform)
     assert "required by Experiment/deeper-trees" in tondo("apply", shop, "--yes").err
-    begin(platform, phase=STOPPED)
+    start_experiment(platform, phase=STOPPED)
     assert tondo("apply", shop, "--yes").code == 0
 
 
@@ -291,7 +280,7 @@ def test_units_that_changed_their_arm_do_not_blur_the_effect(platform: Platform)
     cards = [f"c{i}" for i in card]
     payments = pa.table({"card": cards, "amount": paid, "paid_at": times(at + MINUTE)})
     store(platform, predictions_shop_fraud=log, payments=payments)
-    begin(platform, adapted=((START + changed * DAY, (0.05, 0.95)),))
+    start_experiment(platform, adapted=((START + changed * DAY, (0.05, 0.95)),))
     revenue, _ = told(platform)["metrics"]
     assert revenue["low"] < 1 < revenue["high"]
     assert revenue["high"] - revenue["low"] < 1
@@ -328,7 +317,7 @@ def test_a_shadow_is_compared_on_the_same_requests(
 ) -> None:
     """Both versions scored the same; a small gain on each request shows with few of them."""
     apply(tondo, shop, SHADOW)
-    begin(platform)
+    start_experiment(platform)
     (shop / "models" / "fraud" / "model.py").write_text(MODEL)
     random, count = np.random.default_rng(1), 600
     lost = random.random(count) < 0.5
@@ -379,7 +368,7 @@ def test_a_better_ranker_is_better_on_the_rows_that_both_ranked(
 ) -> None:
     """Of a large request, a shadow ranks the first 32 rows; its time cannot be compared."""
     apply(tondo, shop, SHADOW.replace("within: 1d}}", "within: 1d}}, {{name: latency_ms}}"))
-    begin(platform)
+    start_experiment(platform)
     (shop / "models" / "fraud" / "model.py").write_text(RANKING)
     random, sizes = np.random.default_rng(3), np.array([40] * 120 + [4] * 110)
     asked, row = np.repeat(np.arange(230), sizes), np.concatenate([np.arange(n) for n in sizes])
@@ -425,7 +414,9 @@ def test_a_part_of_a_model_has_a_report(
     query = put(made, plan, flights_frame(300), "leg__distance")
     shutil.copytree(LocalArtifacts(made).path(query), tmp_path / "whole" / "query")
     package = f"{platform.artifacts().put(tmp_path / 'whole')}/query"
-    begin(platform, versions=(VersionCandidate(1, package), VersionCandidate(2, package)))
+    start_experiment(
+        platform, versions=(VersionCandidate(1, package), VersionCandidate(2, package))
+    )
     rows = np.arange(300)
     log = log_of(
         *(rows, np.where(rows % 2, "deeper-trees.deeper", "deeper-trees.control")),

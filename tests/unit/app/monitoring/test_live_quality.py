@@ -10,17 +10,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pytest
 
+from tests.support.app.live_labels import start_rollout
 from tests.support.training.learnable_flights import START
 from tests.support.training.made_packages import store
 from tests.unit.conftest import create_table, times
-from tondo.app.catalog.changes import Put
 from tondo.app.catalog.deployment_status import (
     CANARY,
-    RolloutProgress,
-    VersionCandidate,
-    status_from_progress,
 )
-from tondo.app.catalog.resources import make
 from tondo.app.data.service.prediction_table import LakePredictions, prediction_tables
 from tondo.app.deployments.service.rollouts import check_outcomes
 from tondo.app.errors import NotFound
@@ -206,30 +202,13 @@ def test_a_calibrated_version_promises_its_quality(
     assert "AUC EXPECTED" in tondo("monitor", "quality", FAMILY).out
 
 
-def begin(platform: Platform, served: int, new: int) -> None:
-    """Lets a version answer some requests beside another."""
-    course = {
-        "target": VersionCandidate(new, "b"),
-        "serving": VersionCandidate(served, "a"),
-        "stage": 1,
-    }
-    with platform.catalog_writer("a test") as catalog:
-        stored = catalog.get("Deployment", "fraud")
-        spec = {"family": FAMILY, "rollout": {}}
-        catalog.write([Put(make("Deployment", "fraud", spec, project="shop"), stored.version)])
-        progress = RolloutProgress(phase=CANARY, began=START, **course)
-        catalog.set_status(
-            "Deployment", "fraud", status_from_progress(progress, START, stored.status)
-        )
-
-
 @pytest.mark.parametrize(("served", "new", "phase"), [(2, 1, "RolledBack"), (1, 2, "Canary")])
 def test_a_version_whose_answers_turn_out_worse_is_taken_back(
     platform: Platform, shop: Path, tondo: Any, served: int, new: int, phase: str
 ) -> None:
     """The first version is worse than the second; a better one stays."""
     (shop / "models" / "fraud" / "model.py").write_text(MODEL.format(served=""))
-    begin(platform, served, new)
+    start_rollout(platform, served, new)
     found = tondo("rollout", "check", "fraud", "-o", "json").data
     assert (found["new"], found["current"]) == (200, 200), "the next outcome of a card counts"
     after = tondo("rollout", "status", "fraud", "-o", "json").data
@@ -244,7 +223,7 @@ def test_a_version_whose_answers_turn_out_worse_is_taken_back(
 def test_a_rollout_without_outcomes_goes_on(platform: Platform, shop: Path, tondo: Any) -> None:
     """It says what is missing; without a stage there is nothing to compare."""
     assert tondo("rollout", "check", "fraud").code == 1
-    begin(platform, 2, 1)
+    start_rollout(platform, 2, 1)
     (shop / "models" / "fraud" / "model.py").unlink()
     assert "no longer exists" in tondo("rollout", "check", "fraud").out
     assert tondo("rollout", "status", "fraud", "-o", "json").data["phase"] == CANARY
@@ -254,7 +233,7 @@ def test_a_late_comparison_takes_back_no_other_version(
     platform: Platform, tondo: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What it found was about a stage that has ended."""
-    begin(platform, 1, 2)
+    start_rollout(platform, 1, 2)
     found = {"began": 0, "worse": "it was worse"}
     monkeypatch.setattr("tondo.app.deployments.service.rollouts.compare_outcomes", lambda *_: found)
     assert check_outcomes(platform, "fraud") == found
