@@ -103,6 +103,7 @@ class DraftChoices:
         unused: The reason for each excluded table.
         prepared: The preprocessing applied to each table.
         gap: The gap between the periods of a time-based split (µs).
+        reads_label: Whether earlier labels are features, and so are known at their event time.
         assumptions: Assumptions behind the score that the data cannot verify.
     """
 
@@ -120,6 +121,7 @@ class DraftChoices:
     prepared: Mapping[str, Sequence[str]] = field(default_factory=dict)
     notes: Sequence[str] = ()
     gap: int = 0
+    reads_label: bool = False
     assumptions: Sequence[str] = ()
 
     @property
@@ -393,6 +395,7 @@ def choose_features_and_split(
             *link_notes(name, links),
         ],
         gap=separation.gap,
+        reads_label=reads_label,
         assumptions=[
             *column_assumptions(main_table, inputs, views, linked_views, screening),
             *assumptions,

@@ -31,7 +31,8 @@ def render_model_file(choices: DraftChoices, family: str, name: str, question: s
     imports, constants = [], ""
     if not choices.by:
         mature = without_immature_labels(main_table.columns[choices.time], outcome, choices.gap)
-        spine_arguments += ["label_delay=GAP"] if choices.gap else []
+        if choices.gap or choices.reads_label:
+            spine_arguments.append(f"label_delay={'GAP' if choices.gap else 0}")
         spine_arguments += [] if mature else ["complete_until=END + GAP"]
         constants = f"{_render_split_constants(choices, mature or outcome)}\n\n"
         imports.append(f"from datetime import datetime{', timedelta' if choices.gap else ''}\n")

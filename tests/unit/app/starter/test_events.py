@@ -71,6 +71,12 @@ def test_mistaken_options_are_explained(tmp_path: Path, options: str, message: s
     assert message in str(refusal(tmp_path, options, orders=ORDERS))
 
 
+def test_a_forecast_declares_that_its_label_is_known_at_once(tmp_path: Path) -> None:
+    sales = query("SELECT ordered_at::DATE AS day, sum(amount) AS y FROM t GROUP BY 1", t=ORDERS)
+    project = run_init(tmp_path, "--predict y --ahead 7d", sales=sales)
+    assert runpy.run_path(str(project / "models/y/model.py"))["MODEL"].spine.label_delay == 0
+
+
 def test_dates_need_a_horizon_of_whole_days(tmp_path: Path) -> None:
     orders = query("SELECT * REPLACE (ordered_at::DATE AS ordered_at) FROM t", t=ORDERS)
     assert refusal(tmp_path, "--predict event --next 36h", orders=orders).hint == "Use --next 2d."

@@ -99,6 +99,8 @@ class EventDefinitionsFile(DefinitionsFile):
         for length, over in windows.items():
             yield f"count_{length}", f"{self._count}{where}{over}"
         yield f"active_days_{longest}", f"f.distinct(event_day){where}{windows[longest]}"
+        yield "active_days", f"f.distinct(event_day){where}"
+        yield "days_since_first", _days_since("f.first(event_time)")
         # Totals over all history grow with the calendar, whereas this rate stays comparable.
         yield "active_day_share", f"f.distinct(event_day){where} / (tenure / f.days(1))"
         if self._label.conditions:

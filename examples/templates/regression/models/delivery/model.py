@@ -12,7 +12,9 @@ END = datetime.fromisoformat("$end")
 MODEL = CanvasModel(
     family="$project.delivery",
     service="delivery_time",
-    spine=Spine(table="lake.deliveries", time="picked_up_at", label="minutes"),
+    spine=Spine(
+        table="lake.deliveries", time="picked_up_at", label="minutes", label_known_at="delivered_at"
+    ),
     split=TimeSplit(train=(START, VALIDATE), validate=(VALIDATE, TEST), test=(TEST, END)),
     framework="$framework",
     parameters={"objective": "reg:squarederror"},
