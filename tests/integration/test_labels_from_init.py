@@ -141,3 +141,28 @@ def test_a_label_column_that_looks_ahead_declares_its_delay(
     assert (spine.label_delay, spine.complete_until is None) == (days * DAY, has_room)
     store.train(load_project(store, project), project=project, local=True)
     assert len(training_rows(store, "customer_id", "ordered_at")[-1]) > len(orders) / 10
+
+
+def test_monthly_rows_get_calendar_months(tmp_path: Path) -> None:
+    """Thirty days from February 1 would include the row for March."""
+    sql = "SELECT DISTINCT customer_id, date_trunc('month', ordered_at::DATE) AS billed_on FROM t"
+    bills, store = query(sql, t=purchases(3, days=700)), tondo.open()
+    project = run_init(tmp_path, "--predict churn --next 30d", bills=bills)
+    store.train(load_project(store, project), project=project, local=True)
+    expected = query(
+        """SELECT a.customer_id AS who, a.billed_on + INTERVAL 1 MONTH AS t,
+            (b.billed_on IS NULL)::DOUBLE AS label
+        FROM bills a LEFT JOIN bills b
+        ON a.customer_id = b.customer_id AND b.billed_on = a.billed_on + INTERVAL 1 MONTH""",
+        bills=bills,
+    )
+    for rows in training_rows(store, "customer_id", "billed_on"):
+        assert_same_labels(rows, expected)
+
+
+def test_no_period_falls_into_an_outage(tmp_path: Path) -> None:
+    orders = query("FROM t WHERE ordered_at NOT BETWEEN '2024-09-01' AND '2024-11-10'", t=ORDERS)
+    project, store = run_init(tmp_path, "--predict churn --next 30d", orders=orders), tondo.open()
+    store.train(load_project(store, project), project=project, local=True)
+    for rows in training_rows(store, "customer_id", "ordered_at"):
+        assert 0 < rows["label"].to_numpy().mean() < 0.4

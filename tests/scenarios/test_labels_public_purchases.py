@@ -84,7 +84,12 @@ def test_churn_is_labeled_backtested_and_served(
         sql = "SELECT who FROM b GROUP BY who ORDER BY count(*), who"
         households = query(sql, b=baskets)["who"].to_pylist()[::40]
         before = datetime.now(UTC)
-        served = [shell.api.predict("churn", {KEY: who})["predictions"][0] for who in households]
+        with shell.client() as client:
+            responses = [
+                client.post("/v1/models/churn/predict", json={"entities": {KEY: who}})
+                for who in households
+            ]
+        served = [response.raise_for_status().json()["predictions"][0] for response in responses]
         # Recency grows with the clock, so a score may change during the requests.
         offline = [
             store.predict_rows(

@@ -26,7 +26,11 @@ def refusal(folder: Path, options: str, **tables: object) -> TondoError:
 
 @pytest.mark.parametrize(
     "columns",
-    ["*", "customer_id AS card_id, hash(order_id) % 9 AS shop_id, ordered_at, amount"],
+    [
+        "*",
+        "customer_id AS email, ordered_at, amount",
+        "customer_id AS card_id, hash(order_id) % 9 AS shop_id, ordered_at, amount",
+    ],
 )
 def test_without_a_label_the_offered_options_work(tmp_path: Path, columns: str) -> None:
     """The history is too short for the usual horizons."""

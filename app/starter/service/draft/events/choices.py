@@ -204,6 +204,8 @@ def _choose_windows(label: EventLabel) -> list[int]:
     A window that is long for the history is still filling up during most of the training period.
     """
     horizon, (start, end) = label.options.horizon, label.history
+    if unit := label.months(1) * 31 * DAY:
+        return [count * unit for count in (1, 3, 6)]
     shortest = max(horizon // 10, DAY if label.period or horizon >= 7 * DAY else 0)
     windows = [window for window in _WINDOWS if shortest <= window <= (end - start) // 4]
     if not any(horizon / 1.5 < window < horizon * 1.5 for window in windows):

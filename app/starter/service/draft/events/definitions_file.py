@@ -53,7 +53,8 @@ class EventDefinitionsFile(DefinitionsFile):
         return f"f.distinct({render_column(basket)})" if basket else "f.count()"
 
     def _render_label(self) -> str:
-        label = self._label
+        label, horizon = self._label, self._label.options.horizon
+        months = label.months(horizon)
         value = {
             "event": f"f.count(){self._where} > 0",
             "churn": f"f.count(){self._where} == 0",
@@ -63,7 +64,7 @@ class EventDefinitionsFile(DefinitionsFile):
         lines = [
             f"{self.source_names[label.table.name]},",
             f"{value},",
-            f"within={render_duration(label.options.horizon)},",
+            f'within="{months}mo",' if months else f"within={render_duration(horizon)},",
             f"on={self._define_entity(self._history)},",
         ]
         if label.zone:

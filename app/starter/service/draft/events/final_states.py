@@ -16,6 +16,7 @@ from tondo.app.starter.service.draft.screening import Screening
 from tondo.app.starter.service.draft.views import LookupView
 from tondo.training.leaks import explained_variance
 
+_MIN_ENTITIES = 30
 _MIN_EXCESS = 0.3
 """How much better an attribute must explain the time of the last event than that of the first."""
 
@@ -34,6 +35,8 @@ def screen_final_states(label: EventLabel, view: LookupView, screening: Screenin
     rows = rows[np.lexsort((times[rows], codes[rows]))]
     first_rows = rows[np.diff(codes[rows], prepend=-1) != 0]
     last_rows = rows[np.diff(codes[rows], append=-1) != 0]
+    if len(last_rows) < _MIN_ENTITIES:
+        return
     keys = [take_rows(key, last_rows) for key in select_columns(events, view.columns)]
     matches = matching_rows(keys, select_columns(view.table, view.keys))
     for column in select_columns(view.table, view.features):

@@ -31,6 +31,8 @@ from tondo.features.durations import DAY, duration
 from tondo.features.labels.timeline import Timeline
 from tondo.features.system.clock import SystemClock
 
+MEAN_MONTH = 1461 * int(DAY) // 48
+
 
 @dataclass(frozen=True)
 class EventLabel:
@@ -82,9 +84,25 @@ class EventLabel:
         zone = self.table.local_zone
         return zone if self.period and zone not in ("", "UTC") else None
 
+    def months(self, length: int) -> int:
+        """Rounds a length (µs) to calendar months if all times start a month. Otherwise 0."""
+        unit = {"month": 1, "quarter": 3, "year": 12}.get(self.period, 0)
+        return unit and max(1, round(length / MEAN_MONTH / unit)) * unit
+
+    def format_length(self, length: int) -> str:
+        """Formats a length (µs) in words that can follow "every", such as "day" or "2 months"."""
+        if months := self.months(length):
+            return "month" if months == 1 else f"{months} months"
+        return format_duration_words(length).removeprefix("1 ")
+
     @cached_property
     def history(self) -> tuple[int, int]:
         """The first and last event time (µs), without stray timestamps, as training sees them."""
+        return self.timeline.start(self.options.horizon), self.timeline.end()
+
+    @cached_property
+    def timeline(self) -> Timeline:
+        """The times of past events. Raises BadInput if there are none."""
         times, timeline = self.table.columns[self.time].times, Timeline()
         timeline.add(times[times <= SystemClock().now()])
         if not len(timeline.counts):
@@ -92,7 +110,7 @@ class EventLabel:
                 f"column {self.time} in {self.table.name} is in the future in all rows",
                 "If the dates were shifted, such as for privacy, move them into the past.",
             )
-        return timeline.start(self.options.horizon), timeline.end()
+        return timeline
 
     @property
     def description(self) -> str:
@@ -105,7 +123,7 @@ class EventLabel:
             "count": "The number of events",
             "sum": f"The sum of {' × '.join(self.factors)}",
         }[self.options.kind]
-        horizon = format_duration_words(self.options.horizon).removeprefix("1 ")
+        horizon = self.format_length(self.options.horizon)
         return f"{subject} {events} in the next {horizon}, for each {' and '.join(self.key)}."
 
     def notes(self) -> Iterator[str]:

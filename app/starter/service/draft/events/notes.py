@@ -24,8 +24,7 @@ def label_notes(choices: EventChoices) -> Iterator[str]:
     rows = "one per event"
     if options.step:
         step, recency = (
-            format_duration_words(length).removeprefix("1 ")
-            for length in (options.step, options.active_within)
+            label.format_length(length) for length in (options.step, options.active_within)
         )
         event = "such an event" if label.filters_rows else "any event"
         rows = f"every {step}, one per {' and '.join(label.key)} with {event} in the last {recency}"
@@ -39,8 +38,8 @@ def label_notes(choices: EventChoices) -> Iterator[str]:
         yield f"Check: one outcome is rare. A {direction} --next would make it more common."
     yield (
         f"Split: {format_duration_words(sample.train)} for training, then "
-        f"{format_duration_words(sample.held_out)} each for validation and testing, with gaps of "
-        f"{format_duration_words(options.horizon)}. It moves forward as you load new events."
+        f"{format_duration_words(sample.held_out)} each for validation and testing, with gaps for "
+        "the labels to complete. It moves forward as you load new events."
     )
     yield from label.notes()
 

@@ -15,6 +15,7 @@ from tondo.app.starter.service.draft.events.roles import (
     event_tables,
     find_amount_factors,
     quantity_columns,
+    recurring_columns,
 )
 from tondo.app.starter.service.draft.events.sample import find_learnable_horizon
 from tondo.app.starter.service.draft.tables import Table
@@ -46,8 +47,13 @@ def _table_offers(
 ) -> Iterator[tuple[str, str]]:
     names, key_option = entity_columns(table), ""
     if not (key and set(key) <= set(table.columns)):
-        key = [max(names, key=lambda name: table.columns[name].distinct_count)]
-        key_option = f" --key {shlex.quote(key[0])}" if names[1:] else ""
+        key = [
+            max(
+                names or recurring_columns(table)[:1],
+                key=lambda name: table.columns[name].distinct_count,
+            )
+        ]
+        key_option = f" --key {shlex.quote(key[0])}" if len(names) != 1 else ""
     quantities = quantity_columns(table)
     factors = find_amount_factors(quantities) or quantities[:1]
     for kind, (usual_horizon, meaning) in _USUAL_LABELS.items():

@@ -48,6 +48,11 @@ def event_tables(tables: Sequence[Table], key: Sequence[str]) -> list[Table]:
         [t for t in timed_tables if key and set(key) <= set(t.columns) and not is_unique(t, key)]
         or [table for table in timed_tables if any(map(_is_person, entity_columns(table)))]
         or [table for table in timed_tables if entity_columns(table)]
+        or [
+            t
+            for t in timed_tables
+            if any(t.columns[n].dtype == "str" for n in recurring_columns(t))
+        ]
     )
 
 
@@ -95,6 +100,17 @@ def entity_columns(table: Table) -> list[str]:
     return [*filter(_is_person, names)] or names
 
 
+def recurring_columns(table: Table) -> list[str]:
+    """Returns the columns that could be an entity's key whatever their names, likeliest first."""
+    columns = sorted(table.columns.values(), key=lambda c: (c.dtype != "str", -c.distinct_count))
+    return [
+        column.name
+        for column in columns
+        if column.has_key_type and 1 < column.distinct_count < column.non_null_count
+        if not _is_basket(column.name)
+    ]
+
+
 def _is_basket(name: str) -> bool:
     return key_stem(name) in _BASKET_STEMS
 
@@ -109,11 +125,7 @@ def choose_entity_key(table: Table, guidance: InitOptions) -> tuple[str, ...]:
         return guidance.key
     if len(names := entity_columns(table)) == 1:
         return (names[0],)
-    names = names or [
-        column.name
-        for column in sorted(table.columns.values(), key=lambda each: -each.distinct_count)
-        if column.has_key_type and 1 < column.distinct_count < column.non_null_count
-    ]
+    names = names or recurring_columns(table)
     if not names:
         raise BadInput(
             f"no id occurs in several rows of {table.name}, so no row has later events",

@@ -11,7 +11,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.events.label import EventLabel
+from tondo.app.starter.service.draft.events.label import MEAN_MONTH, EventLabel
 from tondo.app.starter.service.draft.horizons import format_duration_words
 from tondo.app.starter.service.draft.measures import Ints, key_codes, take_rows, to_floats
 from tondo.app.starter.service.draft.outcomes import Outcome
@@ -23,8 +23,8 @@ from tondo.features.labels.schedule import Schedule
 from tondo.training.package.arrays import Floats
 
 _MAX_SAMPLE_ROWS = 100_000
-_HELD_OUT_FRACTION = 0.15
-"""The fraction of the usable time for validation, and again for testing."""
+_HELD_OUT_FRACTIONS = (0.15, 0.25, 0.35)
+"""The fraction of the usable time for validation, and again for testing: the first that works."""
 _MIN_STEPS = 4
 """The minimum number of row times: two for training, and one each for validation and testing."""
 _MIN_MINORITY_ROWS = 5
@@ -82,32 +82,53 @@ def find_learnable_horizon(label: EventLabel) -> int:
 
 
 def _sample_rows(label: EventLabel) -> LabeledSample:
-    options, window = label.options, label.options.horizon
+    options, window = label.options, _longest(label, label.options.horizon)
     start, end = label.history
     usable_time = end - start - 3 * window  # two gaps, and the test rows' own window
     unit = DAY if label.period else _round_unit(usable_time)
     if options.step and unit % options.step:
         unit = options.step
+    unit = _longest(label, options.step or unit) if label.months(unit) else unit
     if (steps := usable_time // unit) < _MIN_STEPS:
         raise _Unlearnable(
             f"{label.table.name} covers {_format_span(end - start)}, but --next "
             f"{duration(options.horizon)} needs {_format_span(3 * window + _MIN_STEPS * unit)}: "
             "the training, validation and test periods are each followed by a label window"
         )
-    held_out = max(1, round(_HELD_OUT_FRACTION * steps)) * unit
     events, times, row_count = _draw_rows(label, start, end - window)
+    for hole_start, hole_end in label.timeline.holes(window // 20):  # these rows may get no label
+        is_clear = (times + window <= hole_start) | (times >= hole_end)
+        events, times = events[is_clear], times[is_clear]
     values = _compute_labels(label, events, times)
-    train = steps * unit - 2 * held_out
-    period_end = times.max(initial=start) + 1
-    for name, length in (("test", held_out), ("validation", held_out), ("training", train)):
-        in_period = (times >= period_end - length) & (times < period_end)
-        _require_variation(label, values[in_period], name)
-        period_end -= length + window
+    for fraction in _HELD_OUT_FRACTIONS:
+        held_out = max(1, round(fraction * steps)) * unit
+        train = steps * unit - 2 * held_out
+        try:
+            _check_periods(label, times, values, train, held_out)
+            break
+        except _Unlearnable:
+            if fraction == _HELD_OUT_FRACTIONS[-1]:
+                raise
     column = DraftColumn(label.name, "float", pa.array(values))
     if options.answer == "probability":
         column = DraftColumn(label.name, "bool", pa.array(values > 0))
     outcome, backtest_step = Outcome(column, options.answer), max(1, steps // 16) * unit
+    if unit == DAY and backtest_step > 7 * DAY:
+        backtest_step -= backtest_step % (7 * DAY)
     return LabeledSample(events, times, outcome, row_count, train, held_out, backtest_step)
+
+
+def _longest(label: EventLabel, length: int) -> int:
+    return label.months(length) * 31 * int(DAY) or length
+
+
+def _check_periods(
+    label: EventLabel, times: Ints, values: Floats, train: int, held_out: int
+) -> None:
+    end = times.max(initial=label.history[0]) + 1
+    for name, length in (("test", held_out), ("validation", held_out), ("training", train)):
+        _require_variation(label, values[(times >= end - length) & (times < end)], name)
+        end -= length + _longest(label, label.options.horizon)
 
 
 def _round_unit(span: int) -> int:
@@ -122,10 +143,11 @@ def _draw_rows(label: EventLabel, start: int, end: int) -> tuple[Ints, Ints, int
     """Samples the rows in [start, end]. Returns their events and times, and the total count."""
     events, codes, times = _distinct_events(label)
     if step := label.options.step:
-        row_times = Schedule(Duration(step), zone=label.zone).times(start, end)
+        every = f"{label.months(step)}mo" if label.months(step) else Duration(step)
+        row_times = Schedule(every, zone=label.zone).times(start, end)
         # An event gives rows until its entity's next event, or until it is too old.
         next_times = np.where(np.diff(codes, append=-1) != 0, end, np.roll(times, -1))
-        last_times = np.minimum(next_times, times + label.options.active_within)
+        last_times = np.minimum(next_times, times + _longest(label, label.options.active_within))
         firsts = np.searchsorted(row_times, times, "right")
         counts = np.searchsorted(row_times, last_times, "right") - firsts
     else:
@@ -150,7 +172,9 @@ def _distinct_events(label: EventLabel) -> tuple[Ints, Ints, Ints]:
 
 
 def _compute_labels(label: EventLabel, events: Ints, times: Ints) -> Floats:
-    table, kind = label.table, label.options.kind
+    table, kind, window = label.table, label.options.kind, label.options.horizon
+    if months := label.months(window):  # ending in mid-month avoids calendar arithmetic
+        window = int((months + (-0.5 if label.options.step else 0.5)) * MEAN_MONTH)
     rows = np.flatnonzero(label.is_counted)
     if label.basket and kind == "count":
         baskets = key_codes(table, [*label.key, label.basket])[rows]
@@ -164,8 +188,8 @@ def _compute_labels(label: EventLabel, events: Ints, times: Ints) -> Floats:
     )
     if kind == "sum":
         amounts = np.prod([to_floats(table.columns[name])[rows] for name in label.factors], axis=0)
-        return join.later_sum(amounts, label.options.horizon)
-    counts = join.count(0, label.options.horizon)
+        return join.later_sum(amounts, window)
+    counts = join.count(0, window)
     return np.asarray({"event": counts > 0, "churn": counts == 0}.get(kind, counts), np.float64)
 
 

@@ -46,9 +46,13 @@ def _render_model(project: str, choices: EventChoices, source: str) -> str:
         units.add(unit)
         return f"{unit}({count})"
 
+    def render_period(length: int) -> str:
+        return f'"{label.months(length)}mo"' if label.months(length) else render(length)
+
     rows, imports = f"time={to_literal(label.time)}", [label.name, source]
     if options.step:
-        rows = f"every={render(options.step)}, active_within={render(options.active_within)}"
+        rows = f"every={render_period(options.step)}"
+        rows += f", active_within={render_period(options.active_within)}"
     if label.filters_rows:
         rows += ", where=is_counted"
         imports.append("is_counted")
