@@ -312,6 +312,19 @@ static inline float leaf(const Trees *self, int root, const float *values) {
     return nodes[at].score;
 }
 
+/* Descends one level at a time for TOGETHER rows, so that the processor overlaps their loads. */
+static void add_leaves(const Trees *self, int root, const float *values, int width, float *totals) {
+    const Node *nodes = self->nodes;
+    int32_t at[TOGETHER];
+    for (int i = 0; i < TOGETHER; i++) at[i] = root;
+    for (int level = 0; level < self->depth; level++)
+        for (int i = 0; i < TOGETHER; i++) {
+            const Node *node = nodes + at[i];
+            at[i] = node->left + (values[(size_t)i * width + node->column] >= node->split);
+        }
+    for (int i = 0; i < TOGETHER; i++) totals[i] += nodes[at[i]].score;
+}
+
 /* With the rounding of ONNX Runtime. */
 static double logistic(float total) {
     float chance = 1.0f / (1.0f + (float)exp(-fabs((double)total)));
@@ -329,7 +342,10 @@ static int score_rows(const Trees *self, const float *matrix, Py_ssize_t rows, i
             float totals[TOGETHER];
             /* The base first, then one tree after the other, as XGBoost does: another order rounds differently. */
             for (int i = 0; i < some; i++) totals[i] = self->base[part];
-            for (int root = part * each; root < (part + 1) * each; root++)
+            int root = part * each, end = root + each;
+            if (some == TOGETHER && self->depth <= DEEP)
+                for (; root < end; root++) add_leaves(self, root, values, width, totals);
+            for (; root < end; root++)
                 for (int i = 0; i < some; i++) totals[i] += leaf(self, root, values + (size_t)i * width);
             for (int i = 0; i < some; i++)
                 found[(start + i) * self->parts + part] = self->is_logistic ? logistic(totals[i]) : totals[i];
