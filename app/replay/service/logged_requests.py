@@ -49,11 +49,10 @@ class LoggedRequests:
 
     def read(self, folder: Path, advance: ProgressCallback) -> None:
         """Writes the parts into a folder. Raises NotFound if the period has no predictions."""
-        library = self._platform.library()
-        flush_to_lake(self._platform, library)
+        self._flush()
         for part in thread_mapper()(lambda item: write_part(*item), self._split(folder)):
             self.parts.append(part)
-            advance(f"read {self.rows:,} predictions", 0, 0)
+            advance(f"read the log: {self.rows:,} predictions", 0, 0)
         self._count_fallbacks()
         if not self.rows:
             raise NotFound(
@@ -61,7 +60,11 @@ class LoggedRequests:
                 " ".join(["Send a request, or use an earlier --since.", *self._traffic.notes()]),
             )
         # The newest predictions may have seen events that arrived after the first flush.
-        flush_to_lake(self._platform, library)
+        self._flush()
+
+    def _flush(self) -> None:
+        if self._platform.cluster() is not None:
+            flush_to_lake(self._platform, self._platform.library())
 
     def _split(self, folder: Path) -> Iterator[tuple[LogPart, pa.Table]]:
         numbers = itertools.count()

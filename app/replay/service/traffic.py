@@ -16,7 +16,7 @@ from tondo.app.catalog.history import DELETE
 from tondo.app.catalog.served_models import deployed_models
 from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.catalog.store import PHASE_ACTION
-from tondo.app.errors import NotFound
+from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.replay.results.replay import LOG_GAPS_NOTE
 from tondo.features.algebra.view import to_micros_array
@@ -42,9 +42,15 @@ class Traffic:
 
     def __init__(self, platform: Platform, deployment: str, caller: Identity) -> None:
         with platform.catalog() as catalog:
+            if catalog.find("Chain", deployment) and not catalog.find("Deployment", deployment):
+                hint = "Replay the deployment of each of its parts: tondo get Deployment"
+                raise BadInput(
+                    f"{deployment} is a chain, which cannot be replayed as a whole", hint
+                )
             self.resource = catalog.get("Deployment", deployment).resource
             deployments, chains = catalog.resources("Deployment"), catalog.resources("Chain")
             all_deployments = [*catalog.replaced("Deployment"), *deployments]
+            experiments = [*catalog.replaced("Experiment"), *catalog.resources("Experiment")]
         self.spec = spec = DeploymentSpec.model_validate(self.resource.spec)
         self.version = _deployed_version(platform, deployment)
         fallback = deployed_models(deployments).get(spec.fallback.model)
@@ -58,6 +64,9 @@ class Traffic:
         } - {deployment}
         self._spans = _served_spans(platform, deployment)
         self._sibling_spans = [span for name in siblings for span in _served_spans(platform, name)]
+        self._other_experiments = {each.name for each in experiments} - {
+            each.name for each in experiments if each.spec["model"] == spec.served_name
+        }
         self._is_in_chain = any(
             part["model"] == spec.served_name for chain in chains for part in chain.spec["parts"]
         )
@@ -82,6 +91,9 @@ class Traffic:
             is_sibling = _in_spans(rows, self._sibling_spans)
             is_sibling &= _is_in(rows["arm"], CURRENT_ARM, CANARY)
             exclusions["sibling"] = is_sibling & ~_in_spans(rows, self._spans)
+            arms = rows["arm"].unique().to_pylist()  # an experiment's are named EXPERIMENT.ARM
+            other_arms = (a for a in arms if a.rpartition(".")[0] in self._other_experiments)
+            exclusions["sibling"] |= _is_in(rows["arm"], *other_arms)
         for name, mask in exclusions.items():
             self._counts[name] += int((is_selected & mask).sum())
             is_selected &= ~mask
