@@ -29,7 +29,7 @@ else:
 class ReplayMethods(OperationClient):
     """The replay method shared by ``Store`` and ``Remote``."""
 
-    def replay(
+    def replay_deployment(
         self,
         deployment: str,
         *,

@@ -79,7 +79,7 @@ def replay(
     """
     from tondo.app.replay.service.reports import format_report
 
-    report = current_client().replay(
+    report = current_client().replay_deployment(
         deployment,
         since=since,
         until=until,

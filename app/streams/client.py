@@ -21,6 +21,8 @@ class StreamMethods(OperationClient):
     def replay(self, source: str) -> ReplayedTopic:
         """Reprocesses a topic's dead letters, and ingests any that are now valid.
 
+        To replay logged requests, as ``tondo replay`` does, use ``replay_deployment``.
+
         Args:
             source: The name of a source that reads a Kafka topic.
         """

@@ -34,7 +34,7 @@ def test_streamed_requests_are_reproduced_and_compared(
         assert_eventually(push_and_predict, 60, "requests see new orders")
     project = shutil.copytree(platform.folder, tmp_path / "shop")
     replace_in(project / "definitions.py", "f.count()", 'f.count(f.col("amount"))')
-    report = platform.api.replay(FAMILY, since=since, project=project, train=True)
+    report = platform.api.replay_deployment(FAMILY, since=since, project=project, train=True)
     reproduction, candidate, comparison = (
         report["reproduction"],
         report["candidate"],

@@ -67,9 +67,9 @@ def _measure_join(folder: Path) -> ResourceUsage:
 
 def _measure_replay(folder: Path, requests: int, version: int | None) -> ResourceUsage:
     store = Store(open_installation(folder))
-    store.replay(DEPLOYMENT, since=LOG_START, until=LOG_START + HOUR, version=version)
+    store.replay_deployment(DEPLOYMENT, since=LOG_START, until=LOG_START + HOUR, version=version)
     result, usage = report.measure(
-        lambda: store.replay(DEPLOYMENT, since=LOG_START, version=version)
+        lambda: store.replay_deployment(DEPLOYMENT, since=LOG_START, version=version)
     )
     if (reproduced := result["reproduction"]["reproduced"]) != requests:
         raise DamagedData(f"the replay reproduced {reproduced:,} of {requests:,} predictions")

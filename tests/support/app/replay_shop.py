@@ -136,7 +136,7 @@ class ReplayShop:
         self.store.ingest("orders", table)
 
     def replay(self, **options: Any) -> Any:
-        return self.store.replay("returns", **options)
+        return self.store.replay_deployment("returns", **options)
 
 
 def _edit(project: Path, edits: Sequence[tuple[str, str]]) -> None:

@@ -65,7 +65,7 @@ CALLS: dict[str, tuple[Any, ...]] = {
     "prompt": ("p",),
     "promote_prompt": ("p@1",),
     "quality": ("f",),
-    "replay": ("d",),
+    "replay_deployment": ("d",),
     "rebuild": ("f:1",),
     "rebuild_set": ("0",),
     "resource": ("Project", "p"),

@@ -29,7 +29,7 @@ def test_a_released_log_is_reproduced_and_its_project_changes_nothing(
     project, rows = unpacked(tmp_path, home_format), sum(rows_by_arm.values())
     monkeypatch.setenv("TONDO_HOME", str(project / ".tondo"))
     monkeypatch.chdir(project)
-    report: Any = tondo.open().replay(deployment, since="2000-01-01Z", project=project)
+    report: Any = tondo.open().replay_deployment(deployment, since="2000-01-01Z", project=project)
     assert {each["arm"]: each["rows"] for each in report["versions"]} == rows_by_arm
     assert report["reproduction"]["reproduced"] == report["comparison"]["rows"] == rows
     assert (report["comparison"]["changed"], report["verdict"]["passed"]) == (0, True)
