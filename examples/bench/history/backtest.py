@@ -1,11 +1,15 @@
 """Compares a backtest of twelve weeks with one join and twelve plain XGBoost trainings.
 
-Both train on the same rows with the same parameters, early stopping and one thread. The baseline
-only joins and trains. The backtest also scores three models per week and computes their intervals.
+Both train on the same rows with the same parameters and one thread. The baseline only joins and
+trains. The backtest also scores three models per week and computes their intervals.
+
+The first ratio is for equal numbers of rounds. With early stopping, Tondo trains more rounds than
+plain XGBoost, because it stops only at a checkpoint.
 """
 
 from __future__ import annotations
 
+import shutil
 import time
 from pathlib import Path
 
@@ -27,7 +31,7 @@ SEED = 2013
 _START_TIME = 1_672_617_600_000_000  # Monday, 2023-01-02
 _HISTORY_DAYS, _PERIODS, _ROWS_PER_CUSTOMER = 308, 12, 50
 _PARAMETERS = {"max_depth": 6, "eta": 0.05}
-_ROUNDS, _EARLY_STOPPING = 300, 20
+_ROUNDS, _MAX_ROUNDS, _PATIENCE = 150, 300, 20
 _PROJECT_FILES = {
     "project.yaml": "apiVersion: tondo/v1\nkind: Project\nmetadata: {name: shop}\n",
     "definitions.py": """
@@ -60,7 +64,7 @@ from tondo.training import CanvasModel, RollingSplit, Spine
 
 MODEL = CanvasModel(
     family="shop.returns", service="history",
-    parameters={_PARAMETERS}, rounds={_ROUNDS}, early_stopping={_EARLY_STOPPING},
+    parameters={_PARAMETERS},
     spine=Spine(table="lake.orders", time="ordered_at", label="returned", label_delay=days(3)),
     split=RollingSplit(train=days(180), validate=days(21), test=days(7)),
 )
@@ -78,34 +82,56 @@ def measure(folder: Path, rows: int) -> tuple[Json, dict[str, float]]:
     store, orders = Store(platform), _generate_orders(rows)
     store.apply(project)
     store.ingest("orders", orders)
+    values, ratio = _compare(platform, orders, _ROUNDS, 0)
+    shutil.rmtree(platform.home.steps)  # which has the joined rows
+    stopping_values, stopping_ratio = _compare(platform, orders, _MAX_ROUNDS, _PATIENCE)
+    values |= {f"early_stopping_{name}": value for name, value in stopping_values.items()}
+    return {"backtest_rows": rows, **values}, {
+        "backtest_vs_plain_trainings_and_join": ratio,
+        "early_stopping_backtest_vs_plain": stopping_ratio,
+    }
+
+
+def _compare(
+    platform: Platform, orders: pa.Table, rounds: int, patience: int
+) -> tuple[Json, float]:
     plan, lake = resolve(platform.library(), "history"), platform.lake()
     join_table(plan, lake, orders[:10], time_column="ordered_at")  # warms up both sides
     end = _START_TIME + (_HISTORY_DAYS - 7) * DAY
 
     start_time = time.perf_counter()
-    result = store.backtest(
-        "shop.returns", every="7d", start=end - _PERIODS * 7 * DAY, end=end, local=True
+    result = Store(platform).backtest(
+        "shop.returns",
+        every="7d",
+        start=end - _PERIODS * 7 * DAY,
+        end=end,
+        local=True,
+        rounds=rounds,
+        early_stopping=patience,
     )
     backtest_s = time.perf_counter() - start_time
 
     start_time = time.perf_counter()
     joined_rows = join_table(plan, lake, orders, time_column="ordered_at")
     join_s = time.perf_counter() - start_time
-    plain_rounds = _train_plain(joined_rows, [output.column for output in plan.outputs], result)
+    plain_rounds = _train_plain(
+        joined_rows, [output.column for output in plan.outputs], result, rounds, patience
+    )
     plain_s = time.perf_counter() - start_time
 
     values = {
-        "backtest_rows": rows,
         "backtest_s": round(backtest_s, 3),
         "backtest_best_rounds": sum(p["model"]["rounds"] for p in result["periods"] if p["model"]),
         "plain_join_s": round(join_s, 3),
         "plain_trainings_s": round(plain_s - join_s, 3),
         "plain_best_rounds": plain_rounds,
     }
-    return values, {"backtest_vs_plain_trainings_and_join": backtest_s / plain_s}
+    return values, backtest_s / plain_s
 
 
-def _train_plain(rows: pa.Table, columns: list[str], result: BacktestResult) -> int:
+def _train_plain(
+    rows: pa.Table, columns: list[str], result: BacktestResult, max_rounds: int, patience: int
+) -> int:
     """Trains on the rows of each fold, and returns the sum of the best numbers of rounds."""
     matrix = np.column_stack([rows[name].to_numpy().astype(np.float32) for name in columns])
     labels, times = rows["returned"].to_numpy(), rows["ordered_at"].cast(pa.int64()).to_numpy()
@@ -120,12 +146,12 @@ def _train_plain(rows: pa.Table, columns: list[str], result: BacktestResult) -> 
         booster = xgboost.train(
             {**_PARAMETERS, "objective": "binary:logistic", "nthread": 1},
             xgboost.QuantileDMatrix(matrix[train], labels[train], nthread=1),
-            _ROUNDS,
+            max_rounds,
             evals=[(xgboost.DMatrix(matrix[validate], labels[validate], nthread=1), "validate")],
-            early_stopping_rounds=_EARLY_STOPPING,
+            early_stopping_rounds=patience or None,
             verbose_eval=False,
         )
-        rounds += booster.best_iteration + 1
+        rounds += booster.best_iteration + 1 if patience else max_rounds
     return rounds
 
 
