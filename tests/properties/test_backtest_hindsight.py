@@ -25,8 +25,7 @@ _RECIPES = {
         'answer="classes", refit="all"',
         ROLLING,
     ),
-    "random": (DELAYED, "", 'RandomSplit("buyer_id", 0.2, 0.2)'),
-    "events": (f"label=Label(sales, f.count() > 0, {_WINDOW})", 'refit="all"', ROLLING),
+    "events": (f"label=Label(sales, f.count() > 0, {_WINDOW})", "", 'RandomSplit("buyer_id")'),
     "grid": (
         "every=f.days(2), active_within=f.days(9), "
         f'label=Label(credits, f.sum(f.col("amount")), {_WINDOW})',

@@ -26,17 +26,20 @@ _TEMPLATES_DIR = Path(__file__).resolve().parents[3] / "examples" / "templates"
 _PROJECT_NAME_PATTERN = re.compile(r"[a-z][a-z0-9_]*")
 _GIT_ENTRIES = (".git", ".gitignore")
 """A folder that contains only these entries counts as empty."""
-_HISTORY_SPAN, _VALIDATION_OFFSET, _TEST_OFFSET, _LABEL_DELAY = (
+_HISTORY_SPAN, _VALIDATION_OFFSET, _TEST_OFFSET, _END_OFFSET = (
     timedelta(days=days) for days in (60, 21, 14, 7)
 )
-"""Days before today at which the data, validation and test begin, and labels end."""
+"""Days before today at which the data, validation and test begin, and the test ends."""
 
 _ORDER_COUNT, _CUSTOMER_COUNT = 6_000, 300
 _DELIVERY_COUNT, _COURIER_COUNT = 6_000, 60
-_RETURN_WINDOW_DAYS = 7
+_RETURN_WINDOW_DAYS = 3
+"""The template's ``label_delay``. It is short, so that the history suffices for a backtest."""
 
 
-def write_orders_and_returns(folder: Path, start: datetime, now: datetime) -> None:
+def write_orders_and_returns(
+    folder: Path, start: datetime, now: datetime, return_days: int = _RETURN_WINDOW_DAYS
+) -> None:
     """Writes synthetic orders and returns. Return rates depend on the customer and the amount."""
     rng = np.random.default_rng(7)
     customers = rng.integers(0, _CUSTOMER_COUNT, _ORDER_COUNT)
@@ -45,12 +48,8 @@ def write_orders_and_returns(folder: Path, start: datetime, now: datetime) -> No
     amount = np.round(rng.lognormal(3.5, 0.6, _ORDER_COUNT), 2)
     return_probability = 1 / (1 + np.exp(-(return_propensity[customers] + 0.02 * (amount - 40))))
     is_returned = rng.random(_ORDER_COUNT) < return_probability
-    returned_at = ordered_at + _to_timedelta(
-        rng.uniform(1, _RETURN_WINDOW_DAYS, _ORDER_COUNT) * 86_400
-    )
-    is_labeled = ordered_at < np.datetime64(
-        _to_naive(now - timedelta(days=_RETURN_WINDOW_DAYS)), "s"
-    )
+    returned_at = ordered_at + _to_timedelta(rng.uniform(1, return_days, _ORDER_COUNT) * 86_400)
+    is_labeled = ordered_at < np.datetime64(_to_naive(now - timedelta(days=return_days)), "s")
     ids = np.char.add("o", np.arange(_ORDER_COUNT).astype(str))
     names = np.char.add("c", customers.astype(str))
     _write_csv(
@@ -149,7 +148,7 @@ def create_project(folder: Path, template: str, now: datetime) -> str:
         "start": (today - _HISTORY_SPAN).isoformat(),
         "validate": (today - _VALIDATION_OFFSET).isoformat(),
         "test": (today - _TEST_OFFSET).isoformat(),
-        "end": (today - _LABEL_DELAY).isoformat(),
+        "end": (today - _END_OFFSET).isoformat(),
     }
     shutil.copytree(
         _TEMPLATES_DIR / starter.folder,

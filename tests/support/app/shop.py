@@ -12,7 +12,7 @@ from typing import Any
 import orjson
 
 from tests.support.app.installation import Installation
-from tondo.app.starter.service.templates import create_project
+from tondo.app.starter.service.templates import create_project, write_orders_and_returns
 
 PROJECT = "shop"
 FAMILY = f"{PROJECT}.returns"
@@ -49,6 +49,8 @@ _ADDITIONS = {
 }
 _REPLACEMENTS = (
     ("definitions.py", 'table="lake.orders",', 'table="lake.orders",\n    stream="orders",'),
+    # Scenarios report outcomes within seconds.
+    ("models/returns/model.py", ", label_delay=days(3)", ""),
     ("deployment.yaml", "name: returns", f"name: {FAMILY}"),
     ("deployment.yaml", "  model: returns\n", ""),
 )
@@ -57,6 +59,7 @@ _REPLACEMENTS = (
 def write_project(folder: Path) -> None:
     """Writes the project and its data into a new folder, which must be named ``shop``."""
     create_project(folder, "classification", TODAY)
+    write_orders_and_returns(folder / "data", TODAY - timedelta(days=60), TODAY, return_days=7)
     for name, text in _ADDITIONS.items():
         (folder / name).write_text((folder / name).read_text() + text)
     for name, old, new in _REPLACEMENTS:

@@ -6,7 +6,8 @@ from tondo.training import CanvasModel, Gates, RollingSplit, Spine
 MODEL = CanvasModel(
     family="baskets.offers",
     service="acceptance",
-    spine=Spine(table="lake.offers", time="shown_at", label="accepted"),
+    # An offer is accepted or declined on the spot.
+    spine=Spine(table="lake.offers", time="shown_at", label="accepted", label_delay=0),
     split=RollingSplit(train=days(30), validate=days(7), test=days(7)),
     framework="xgboost",
     rounds=40,

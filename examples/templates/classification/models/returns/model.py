@@ -2,6 +2,7 @@
 
 from datetime import datetime
 
+from tondo.features import days
 from tondo.training import CanvasModel, Gates, Spine, TimeSplit
 
 START = datetime.fromisoformat("$start")
@@ -12,7 +13,7 @@ END = datetime.fromisoformat("$end")
 MODEL = CanvasModel(
     family="$project.returns",
     service="return_risk",
-    spine=Spine(table="lake.orders", time="ordered_at", label="returned"),
+    spine=Spine(table="lake.orders", time="ordered_at", label="returned", label_delay=days(3)),
     split=TimeSplit(train=(START, VALIDATE), validate=(VALIDATE, TEST), test=(TEST, END)),
     framework="$framework",
     rounds=60,
