@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Literal
 
 from tondo.app.reports.numbers import MISSING, format_interval, format_number, format_times
 from tondo.app.reports.text import Block, Table, to_markdown, to_terminal
@@ -11,7 +11,8 @@ from tondo.app.terminal.output import format_count
 from tondo.training.backtest.results import BacktestEstimate, BacktestPeriod, BacktestResult
 from tondo.training.evaluation_page.drawing import describe_metric
 
-MODELS: Final = ("retrained", "never_retrained", "baseline")
+_Model = Literal["retrained", "never_retrained", "baseline"]
+MODELS: tuple[_Model, ...] = ("retrained", "never_retrained", "baseline")
 _MAX_MARKDOWN_PERIODS, _MAX_PERIOD_NOTES = 60, 5
 
 

@@ -54,7 +54,9 @@ def measure_changes(batch: ComparedBatch, tolerance: float) -> RowChanges:
     else:
         outputs = tuple(name for name in old.names if name in new.names)
     before, after = _align(batch.before, outputs), _align(batch.after, outputs)
-    has_before, has_after = (np.isfinite(s.matrix).all(axis=1) for s in (batch.before, batch.after))
+    has_before, has_after = (
+        np.asarray(np.isfinite(s.matrix).all(axis=1)) for s in (batch.before, batch.after)
+    )
     with np.errstate(invalid="ignore", over="ignore"):
         distance = np.abs(after - before)
         size = np.linalg.norm(distance, axis=1) if new.width else distance.max(axis=1)

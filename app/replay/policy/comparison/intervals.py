@@ -54,7 +54,7 @@ def compare_sums(
         differences = formula(new_total - after) - formula(old_total - before)
     if not math.isfinite(new - old):
         return None
-    is_used = before.any(axis=2) | after.any(axis=2)
+    is_used = np.asarray(before.any(axis=2) | after.any(axis=2))
     replicates = (values[mask] for values, mask in zip(differences, is_used, strict=True))
     return paired_metric(metric, old, new, replicates)
 

@@ -53,12 +53,12 @@ def ranking_terms(label: Floats, scores: Floats, requests: Ints, metric: str) ->
         return np.asarray(np.bincount(index, gain / np.log2(rank + 2.0)))
 
     ideal = discounted_gains(label)
-    weights = (ideal > 0) * 1.0
+    weights = (ideal > 0).astype(float)
     ndcg = weights * discounted_gains(scores) / np.where(weights, ideal, 1)
     terms: Terms = {"ndcg": (ndcg, weights)}
     if (top_k := parse_top_k(metric)) is not None:
         measure, k = top_k
-        index, rank, relevance = rank_in_groups(requests, -scores, (label > 0) * 1.0)
+        index, rank, relevance = rank_in_groups(requests, -scores, (label > 0).astype(float))
         possible = np.bincount(index, relevance if measure == "recall" else rank < k)
         hits = np.bincount(index, relevance * (rank < k))
         terms[metric] = weights * hits / np.where(weights, possible, 1), weights

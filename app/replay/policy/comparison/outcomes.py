@@ -146,7 +146,7 @@ class OutcomeCounter:
             sums = sum_by_group(cells, weights, len(names) * GROUPS)
             return sums.reshape(len(groups), len(names), GROUPS)
 
-        actual = count(np.maximum(label, 0).astype(np.int64), (label >= 0) * 1.0)
+        actual = count(np.maximum(label, 0).astype(np.int64), (label >= 0).astype(float))
         for side, choice in enumerate(choices):
             terms = count(choice, (choice == label) * 2.0), actual + count(choice, None)
             for name, sums in zip(names, np.stack(terms, axis=-1).swapaxes(0, 1), strict=True):
