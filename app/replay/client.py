@@ -110,7 +110,8 @@ class ReplayMethods(OperationClient):
             deployment=deployment,
             request=request,
         )
-        report["notes"] += warnings  # such as a file whose definitions the project does not load
+        if warnings:  # such as a file whose definitions the project does not load
+            report["notes"] += warnings
         for path in paths:
             write_report(path, report, show_values=show_values)
         return as_result(report)

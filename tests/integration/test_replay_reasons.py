@@ -23,7 +23,7 @@ from tondo.serving.errors import Forbidden
 from tondo.serving.prediction_logs.buffer import table_name
 
 pytestmark = pytest.mark.thorough
-LOG, REWRITE = table_name(FAMILY), ("f.count()", "f.count(amount)")
+LOG, REWRITE = table_name(FAMILY), ("f.count().over", "f.count(amount).over")
 LABEL, ROUNDS = 'label="returned"', "rounds=12"
 
 
