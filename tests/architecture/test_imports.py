@@ -93,6 +93,7 @@ ONLY_HERE_MAY = {
     "training/package/structure/": {"google", "onnx", "safetensors"},
     "training/evaluation_page/rendering": {"jinja2"},
     "training/plots": {"matplotlib"},
+    "training/backtest/results": {"typing_extensions"},
     "training/results": {"typing_extensions"},
     "training/tuning/on_ray": {"optuna", "ray"},
     "training/tuning/search": {"optuna"},

@@ -68,7 +68,7 @@ def entity_columns(model: CanvasModel, keys: Sequence[str], rows: pa.Table) -> t
 
 def assign_groups(rows: pa.Table, columns: Sequence[str]) -> Ints:
     """Assigns time-ordered rows to groups by entity, or by time span if they have no entity."""
-    spans = np.arange(rows.num_rows) * GROUPS // rows.num_rows
+    spans: Ints = np.arange(rows.num_rows) * GROUPS // rows.num_rows
     if not columns:
         return spans
     is_anonymous = np.logical_or.reduce([rows[name].is_null().to_numpy() for name in columns])
