@@ -126,6 +126,7 @@ ONLY_HERE_MAY = {
     "app/api/recent_metrics": {"prometheus_client"},
     "app/catalog/cron": {"cronsim"},
     "app/cluster/service/kubernetes/export": {"jinja2"},
+    "app/reports/pages": {"jinja2"},
     "app/api/agents/server": {"anyio", "mcp"},
     "app/installation/postgres": {"psycopg"},
     "app/installation/postgres_connection": {"psycopg"},
