@@ -252,9 +252,9 @@ def _evaluate_and_register(
         None if comparison.note else comparison.champion,  # the page is about all test rows
         fitted_model,
         decision,
+        popularity,
+        [*notes, *context.frame.record.get("notes", ())],
     )
-    page_data["popularity"] = popularity
-    page_data["notes"] = [*notes, *context.frame.record.get("notes", ())]
     page_data_path = write_numbers(inputs.folder / "evaluation.json", page_data)
     context.report(Progress("register"))
     ports.commit()

@@ -71,6 +71,8 @@ def build_page_data(
     champion: Mapping[str, float | None] | None,
     fitted_model: FittedModel,
     decision: Decision,
+    popularity: Mapping[str, float | None] | None = None,
+    notes: Collection[str] = (),
 ) -> PageNumbers:
     """Combines the measurements with the training run's results into the page's data."""
     return {
@@ -86,6 +88,8 @@ def build_page_data(
         "baselines": {name: baseline.numbers() for name, baseline in baselines.items()},
         "curve": {name: list(values) for name, values in fitted_model.curve.items()},
         "best_round": fitted_model.best_round,
+        "popularity": dict(popularity or {}),
+        "notes": list(notes),
     }
 
 
