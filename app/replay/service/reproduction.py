@@ -103,7 +103,7 @@ class _PartCheck:
 
     def __init__(self, part: LogPart, changes: HistoryChanges) -> None:
         self._part, self._changes, self._log = part, changes, part.log()
-        no_rows = partial(np.zeros, part.rows, dtype=bool)
+        no_rows = np.zeros(part.rows, dtype=bool).copy
         self._masks, self._altered = (
             defaultdict[Reason, Mask](no_rows),
             defaultdict[str, Mask](no_rows),
