@@ -9,10 +9,10 @@ from typing import Any
 from pydantic import BaseModel, ConfigDict
 
 from tondo.app.installation.compose import Platform
-from tondo.training.canvas import SPLIT_END_SETTINGS
 from tondo.training.compression.distillation import STUDENT_OF_KEY
 from tondo.training.gallery import ModelVersion
 from tondo.training.provenance import code_state
+from tondo.training.splits import SPLIT_END_SETTINGS
 
 
 class ModelFileSummary(BaseModel):
