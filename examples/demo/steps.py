@@ -21,6 +21,7 @@ from tondo.examples.demo.retrain import detect_drift, retrain
 from tondo.examples.demo.stage import DemoContext
 from tondo.examples.demo.starting import restart_platform, start_platform, stop_platform
 from tondo.examples.demo.verification import verify
+from tondo.examples.demo.what_if import replay_change
 from tondo.features.system.progress import ProgressCallback
 
 R = TypeVar("R", bound=DemoStepResult)
@@ -67,7 +68,7 @@ def run_demo(
     """Runs all steps, stops the platform if the demo started it, and writes the report.
 
     ``tell`` is called with each finished step. With ``quick``, the demo stops after the first
-    prediction. If ``retrains`` is false, it stops after verifying the served features. Raises
+    prediction. If ``retrains`` is false, it stops before checking for drift. Raises
     BadInput if ``days`` is less than 1.
     """
     if days < 1:
@@ -103,6 +104,7 @@ def _run_steps(context: DemoContext, runner: DemoRunner, quick: bool, should_ret
     if has_shared_cache(context):
         run("every cache used", lambda: exercise_caches(context, period))
     run("served features verified", lambda: verify(context))
+    run("changed definition replayed", lambda: replay_change(context, period))
     if not should_retrain:
         return
     drift = run("drift checked", lambda: detect_drift(context))

@@ -64,6 +64,10 @@ def test_the_demo_holds(environment: dict[str, str], tmp_path: Path) -> None:
     proof = steps["served features verified"]["data"]
     assert (proof["mismatches"], proof["rows"] >= replayed["requests"]) == (0, True)
     assert proof["values"] > 10 * replayed["requests"]
+    what_if = steps["changed definition replayed"]["data"]
+    assert what_if["reproduced"] == what_if["rows"] >= replayed["requests"]
+    assert what_if["changed_features"]
+    assert all("late_share" in name for name in what_if["changed_features"])
     assert steps["drift checked"]["data"]["drift"]["drifted"]
     retrained = steps["model retrained under load"]["data"]
     assert retrained["answers"]["failures"] == 0
