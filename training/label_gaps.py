@@ -31,12 +31,37 @@ _GAP_QUANTILE = 0.95
 
 def label_gap(model: CanvasModel, rows: pa.Table) -> int:
     """Returns the gap (µs) between the periods of a rolling split, given rows with ``KNOWN_AT``."""
-    spine = model.spine
-    if not spine.label_known_at or not rows.num_rows:
-        return spine.delay
-    delays = read_times(rows, KNOWN_AT) - read_times(rows, spine.time)
-    usual_delay = int(np.quantile(delays, _GAP_QUANTILE, method="higher"))
-    return spine.delay if usual_delay <= spine.delay else _round_up(usual_delay)
+    delay = _usual_delay(model, rows)
+    return model.spine.delay if delay <= model.spine.delay else _round_up(delay)
+
+
+def _usual_delay(model: CanvasModel, rows: pa.Table) -> int:
+    if not model.spine.label_known_at or not rows.num_rows:
+        return model.spine.delay
+    delays = read_times(rows, KNOWN_AT) - read_times(rows, model.spine.time)
+    return int(np.quantile(delays, _GAP_QUANTILE, method="higher"))
+
+
+def drop_early_outcomes(model: CanvasModel, spine: LabeledSpine) -> LabeledSpine:
+    """Omits the newest rows if labels take varying times, since only the quick ones are known.
+
+    Quick outcomes are rarely typical: a return may settle in days, and a kept order in a month.
+    """
+    rows, delay = spine.rows, _usual_delay(model, spine.rows)
+    if delay <= model.spine.delay:
+        return spine
+    known_until = spine.complete_until
+    if model.spine.complete_until is None:  # the clock says nothing about an old export
+        known_until = int(read_times(rows, KNOWN_AT).max())
+    is_early = read_times(rows, model.spine.time) > known_until - delay
+    if not (count := int(is_early.sum())):
+        return spine
+    note = (
+        f"Omitted {count:,} labeled row(s) after {format_time(known_until - delay)}: labels take "
+        f"up to {duration(_round_up(delay))}, so only the quick outcomes of that time are known. "
+        "If all are, set complete_until= on the spine to a later time."
+    )
+    return replace(spine, rows=rows.filter(~is_early), notes=(*spine.notes, note))
 
 
 def overlapping_rows(split: TimeSplit, times: Ints, known_at: Ints) -> Mask:
@@ -53,6 +78,8 @@ def split_with_gaps(model: CanvasModel, spine: LabeledSpine) -> tuple[CanvasMode
     Raises BadInput if a period is left without rows, or if a random split separates rows that
     share outcomes.
     """
+    gap = label_gap(model, spine.rows) if isinstance(model.split, RollingSplit) else 0
+    spine = drop_early_outcomes(model, spine)
     rows, split = spine.rows, model.split
     if not rows.num_rows:
         raise BadInput(
@@ -68,9 +95,8 @@ def split_with_gaps(model: CanvasModel, spine: LabeledSpine) -> tuple[CanvasMode
             "well it predicts the future, use a RollingSplit."
         )
         return model, replace(spine, notes=(*spine.notes, note))
-    times, gap = read_times(rows, model.spine.time), 0
+    times = read_times(rows, model.spine.time)
     if isinstance(split, RollingSplit):
-        gap = label_gap(model, rows)
         split = split.at(int(times.max()) + 1 if split.until is None else split.until, gap)
     is_overlapping = overlapping_rows(split, times, read_times(rows, KNOWN_AT))
     is_used = np.zeros(len(times), np.bool_)

@@ -18,7 +18,7 @@ import pyarrow.compute as pc
 from tondo.features.errors import BadInput
 from tondo.training.backtest.dates import Calendar, format_date, read_times
 from tondo.training.canvas import CanvasModel
-from tondo.training.label_gaps import split_with_gaps
+from tondo.training.label_gaps import drop_early_outcomes, split_with_gaps
 from tondo.training.labeled_spine import LabeledSpine
 from tondo.training.learnable_rows import check_rows
 from tondo.training.package.arrays import Ints
@@ -144,10 +144,11 @@ def _check_date(date: int, known_count: int, first_known: int, complete_until: i
 
 
 def _plan_fold(model: CanvasModel, rows: pa.Table, start: int, end: int) -> Fold:
-    times = read_times(rows, model.spine.time)
+    spine = LabeledSpine(rows, {}, 0, start)
+    times = read_times(drop_early_outcomes(model, spine).rows, model.spine.time)
     model = replace(model, split=_move_split(model.split, int(times[-1]) + 1))
     if model.spine.has_delay:
-        model, spine = split_with_gaps(model, LabeledSpine(rows, {}, 0, start))
+        model, spine = split_with_gaps(model, spine)
         rows = spine.rows
     elif isinstance(model.split, RollingSplit):
         model = replace(model, split=model.split.at(int(times[-1]) + 1))
