@@ -19,16 +19,7 @@ _SYNTAX_HINT = "Use a range like 2..8 or 0.01..0.3:log, or values like hist,appr
 JOB_SETTINGS = ("rounds", "early_stopping", "report_every", "seed")
 """Training settings that are not framework parameters."""
 _UNSEARCHABLE_SETTINGS = frozenset(
-    {
-        "baselines",
-        "item",
-        "map_keys",
-        "refit",
-        "top_k",
-        "train_until",
-        "validate_until",
-        "test_until",
-    }
+    {"baselines", "item", "map_keys", "top_k", "train_until", "validate_until", "test_until"}
 )
 
 
@@ -124,6 +115,11 @@ def _parse_option(name: str, text: str) -> Option | None:
         values = unquoted_to_json(read_yaml_text(f"[{text}]"))
     except yaml.YAMLError:
         raise BadInput(f"invalid search space {name}={text}", _SYNTAX_HINT) from None
+    if name == "refit" and "all" in values and len(values) > 1:
+        raise BadInput(
+            "refit=all cannot be searched, because it happens after the model is tested",
+            "Search refit=true,false, or set refit=all.",
+        )
     return Choice(tuple(values)) if len(values) > 1 else None
 
 

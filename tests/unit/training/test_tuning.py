@@ -144,3 +144,10 @@ def test_ranges_lists_and_single_values() -> None:
         "hidden": ([64, 32], [128]),
     }
     assert fixed == {"gamma": "0.5", "baselines": "a,b"}
+
+
+def test_refit_can_be_searched_except_on_all_rows() -> None:
+    assert [*read_space({"refit": "true,false"})[0]] == ["refit"]
+    assert read_space({"refit": "all"}) == ({}, {"refit": "all"})
+    with pytest.raises(BadInput, match="refit=all cannot be searched"):
+        read_space({"refit": "false,all"})
