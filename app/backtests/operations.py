@@ -30,7 +30,7 @@ def backtest_predictions(
     if not path.exists():
         raise NotFound(
             f"predictions of run {run!r} not found",
-            "Run tondo backtest with --predictions FILE. The platform may delete them after a day.",
+            "Run tondo backtest --predictions FILE. They are kept for a day, or until an erasure.",
         )
     with atomic_write(Path(out)) as temp_path:
         shutil.copyfile(path, temp_path)

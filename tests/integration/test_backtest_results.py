@@ -171,7 +171,8 @@ def test_a_template_can_be_backtested_and_erased(
     rows, entity = pd.read_parquet(path), "courier" if template == "regression" else "customer"
     assert rows["fold"].nunique() >= 4
     keys = rows[f"{entity}_id"]
+    assert [*tondo_home.rglob("backtest-predictions.parquet")]
+    assert [*tondo_home.glob("steps/*/*")]
     erasure = tondo("features", "erase", entity, "--key", f"{keys.name}={keys[0]}", "--yes")
     assert erasure.code == 0, erasure
-    (copy,) = tondo_home.rglob("backtest-predictions.parquet")
-    assert {*pd.read_parquet(copy)[keys.name]} == {*keys} - {keys[0]}
+    assert not [*tondo_home.rglob("backtest-predictions.parquet"), *tondo_home.glob("steps/*/*")]

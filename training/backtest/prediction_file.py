@@ -34,8 +34,6 @@ def open_prediction_file(
     if model.answer_kind in ("classes", "values", "quantiles", "retrieval"):
         score_type = pa.map_(pa.string(), pa.float64())
     names = {LABEL: "label", KNOWN_AT: "known_at"}
-    if model.answer_kind == "retrieval":  # the label is a key, which erasure finds by this name
-        del names[LABEL]
     fields = [
         field.with_name(_unused_name(names[field.name], schema.names))
         if field.name in names

@@ -15,12 +15,12 @@ from pathlib import Path
 from tondo.app.data.service.origins import RowLineage, creator_projects, read_origins
 from tondo.app.erasure.service.lineage import KeyLineage, KeyOwnership
 from tondo.app.installation.compose import Platform
+from tondo.app.runs.service.run_folder import SERVED_FEATURES_FILE
 from tondo.features.offline.training_set import SPINE_FILE, read_parquet_schema
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.training.gallery import ModelVersion
 from tondo.training.spine import LABEL
 
-SERVED_FEATURES_FILE = "served.parquet"
 _LABEL_COLUMN = "label"
 
 

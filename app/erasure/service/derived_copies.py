@@ -15,13 +15,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.data.service.origins import read_origins
-from tondo.app.erasure.service.copies import SERVED_FEATURES_FILE
 from tondo.app.erasure.service.keyless_rows import cast_to_schema
 from tondo.app.erasure.service.locations import LocationResult
 from tondo.app.erasure.service.scope import ErasureScope
 from tondo.app.erasure.service.stale_views import reads_table
 from tondo.app.erasure.service.survey import covering_snapshots
-from tondo.app.runs.service.backtesting.files import PREDICTIONS_FILE
+from tondo.app.runs.service.run_folder import SERVED_FEATURES_FILE
 from tondo.features.definitions.subject import Subject, is_compound, match_known_rows
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Lake
@@ -48,7 +47,6 @@ def erase_copies(scope: ErasureScope, table: str) -> Iterator[LocationResult]:
             )
     for folder, verdict in scope.runs():
         path, owners = folder / SERVED_FEATURES_FILE, tuple(sorted(verdict.projects - {""}))
-        path = path if path.exists() else folder / PREDICTIONS_FILE
         if path.exists() and (
             rows := erase_from_parquet(path, _copied_rows(scope, table, path)).rows
         ):

@@ -22,7 +22,6 @@ from tondo.app.backup.service.standby import StandbyReplicator, is_standby_enabl
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.erasure.policy.pattern_search import PatternSet
 from tondo.app.erasure.service import feature_values
-from tondo.app.erasure.service.copies import SERVED_FEATURES_FILE
 from tondo.app.erasure.service.keyless_rows import keyless_rows
 from tondo.app.erasure.service.lineage import KeyVerdict
 from tondo.app.erasure.service.raw_messages import match_dead_letters
@@ -32,7 +31,8 @@ from tondo.app.erasure.service.stale_views import dropped_versions_with_keys
 from tondo.app.erasure.service.survey import SubjectEvents, Survey
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
-from tondo.app.runs.service.backtesting.files import PREDICTIONS_FILE, remove_backtest_leftovers
+from tondo.app.runs.service.backtesting.files import remove_backtest_leftovers
+from tondo.app.runs.service.run_folder import SERVED_FEATURES_FILE
 from tondo.app.streams.service.processors import checkpoint_folder
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.subject import Subject
@@ -354,7 +354,7 @@ def erase_from_training_sets(survey: Survey) -> Iterator[LocationResult]:
 def erase_from_runs(survey: Survey) -> Iterator[LocationResult]:
     """Erases the entity from training run files, yielding one result per project."""
     results_by_project = defaultdict[frozenset[str], list[EraseResult]](list)
-    remove_backtest_leftovers(survey.platform.home.training)
+    remove_backtest_leftovers(survey.platform.home.training, all_predictions=True)
     for folder, verdict in survey.scope.runs():
         _record_undecided(survey, folder, verdict)
         values = survey.scope.model_key_values(
@@ -364,9 +364,7 @@ def erase_from_runs(survey: Survey) -> Iterator[LocationResult]:
         origins = survey.scope.copy_tracer.trace_run(folder).origins
         for path in sorted(folder.rglob("*.parquet")) if subject.columns or origins else ():
             file_subject = subject.with_known_rows(
-                keyless_rows(survey, origins, path)
-                if path.name in (SERVED_FEATURES_FILE, PREDICTIONS_FILE)
-                else ()
+                keyless_rows(survey, origins, path) if path.name == SERVED_FEATURES_FILE else ()
             )
             results_by_project[verdict.projects].append(erase_from_parquet(path, file_subject))
     for projects, file_results in results_by_project.items():

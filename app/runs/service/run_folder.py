@@ -17,6 +17,8 @@ from typing import Any
 from tondo.app.errors import Cancelled
 from tondo.features.system.files import atomic_write, unique_temp_path
 
+SERVED_FEATURES_FILE = "served.parquet"
+"""The rows of a run that trained on served features, and thus has no training set."""
 _LOCK_FILE, _OUTCOME_FILE = "lock", "end"
 _POLL_INTERVAL_S = 0.25
 

@@ -27,12 +27,15 @@ def work_folder(run_folder: Path) -> Iterator[Path]:
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def remove_backtest_leftovers(runs_folder: Path) -> None:
-    """Deletes the rows that killed backtests left behind, and predictions older than a day."""
+def remove_backtest_leftovers(runs_folder: Path, *, all_predictions: bool = False) -> None:
+    """Deletes the rows that killed backtests left behind, and predictions older than a day.
+
+    An erasure deletes ``all_predictions``, since a key can also be a label or the name of a class.
+    """
     for folder in list(runs_folder.glob(f"*/{_WORK_FOLDER}")):
         if not is_run_active(folder.parent):
             shutil.rmtree(folder, ignore_errors=True)
     for path in runs_folder.glob(f"*/{PREDICTIONS_FILE}"):
         with suppress(FileNotFoundError):
-            if path.stat().st_mtime < time.time() - _KEEP_PREDICTIONS_S:
+            if all_predictions or path.stat().st_mtime < time.time() - _KEEP_PREDICTIONS_S:
                 path.unlink()

@@ -67,6 +67,8 @@ class BacktestRun(Run):
         source = BacktestRowSource(self.platform, delayed_model, service, join, folder)
         spine = source.select_known_rows(reader.read_labeled_spine({service.name: service}))
         plan = plan_folds(model, spine, Calendar(options.every, options.start, options.end))
+        for origin in spine_origins(model, plan.rows.column_names):  # the cache keeps these rows
+            record_origin(self.folder, origin)
         self._report_progress(Progress(f"join {service.name}"))
         rows, remarks = source.add_features(plan.rows, caching.cache if caching else None)
         write = None
@@ -78,8 +80,6 @@ class BacktestRun(Run):
         result = run_backtest(plan, fitter, options.every, write)
         stack.close()
         if options.predictions:
-            for origin in spine_origins(model, plan.rows.column_names):
-                record_origin(self.folder, origin)
             path.rename(self.folder / PREDICTIONS_FILE)
         if options.label_delay:
             result["training_rows"] += f" Labels are known after {duration(options.label_delay)}."
