@@ -24,10 +24,14 @@ _ROUNDING_TOLERANCE, _CORRECTION_TOLERANCE = 1e-6, 0.1
 
 @dataclass(frozen=True, slots=True)
 class VersionLabel:
-    """A version's label definition and training set ID; each is "" if not recorded."""
+    """A version's label definition and training set ID; each is "" if not recorded.
+
+    A version that was trained on served features has the file ``served_rows`` instead of a set.
+    """
 
     definition: str
     training_set: str
+    served_rows: Path | None = None
 
 
 def describe_label_change(old: VersionLabel, new: VersionLabel, training_sets: Path) -> str:
@@ -57,14 +61,18 @@ def _shared_labels(
     old: VersionLabel, new: VersionLabel, training_sets: Path, *, needs_time: bool
 ) -> tuple[pa.Array, pa.Array] | None:
     """Returns the old and new labels of rows in both training sets, or None if too few match."""
-    if not old.training_set or not new.training_set:
-        return None
     try:
-        datasets = [load_training_set(training_sets / item.training_set) for item in (old, new)]
-        old_spine, new_spine = (pq.read_table(item.spine) for item in datasets)
+        if old.training_set and new.training_set:
+            datasets = [load_training_set(training_sets / item.training_set) for item in (old, new)]
+            paths, time_column = [item.spine for item in datasets], datasets[0].time_column
+        elif old.served_rows and new.served_rows:
+            paths, time_column = [old.served_rows, new.served_rows], ARRIVAL_COLUMN
+        else:
+            return None
+        old_spine, new_spine = map(pq.read_table, paths)
     except (NotFound, DamagedData, OSError, pa.ArrowInvalid):
         return None
-    columns, time_column = identity_columns(old_spine, new_spine), datasets[0].time_column
+    columns = identity_columns(old_spine, new_spine)
     # Without a timestamp, the same key may refer to a later event with a different label.
     if not columns or (
         needs_time and (time_column == ARRIVAL_COLUMN or time_column not in columns)

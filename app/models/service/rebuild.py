@@ -21,6 +21,7 @@ from tondo.app.projects.service.loading.paths import load_library, load_model
 from tondo.app.runs.service.compute_usage import new_standalone_usage_file, track_usage
 from tondo.app.runs.service.model_files import model_file, uploaded_project
 from tondo.app.runs.service.request import new_run_id
+from tondo.app.runs.service.run_folder import SERVED_FEATURES_FILE
 from tondo.app.runs.service.trainers import create_trainer
 from tondo.app.runs.service.training_quota import training_slot
 from tondo.app.runs.service.user_errors import locate_user_errors
@@ -168,7 +169,7 @@ def _restore_rows(platform: Platform, version: ModelVersion, folder: Path) -> Pa
     """Returns the path of the version's training rows, rejoining them if the file is missing."""
     set_id = version.lineage.training_set
     if not set_id:
-        served_path = platform.home.training / version.lineage.run_id / "served.parquet"
+        served_path = platform.home.training / version.lineage.run_id / SERVED_FEATURES_FILE
         if served_path.exists():
             return served_path
         raise _missing_input_error(

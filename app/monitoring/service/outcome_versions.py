@@ -14,8 +14,10 @@ from tondo.app.monitoring.service.outcomes import (
     join_outcomes,
     request_rows,
 )
+from tondo.app.runs.service.run_folder import SERVED_FEATURES_FILE
 from tondo.features.definitions.plan import ServicePlan
 from tondo.training.canvas import CanvasModel
+from tondo.training.gallery import ModelVersion
 from tondo.training.label_change import VersionLabel, describe_label_change
 
 
@@ -37,12 +39,15 @@ def label_mismatch(platform: Platform, model: CanvasModel, version: int) -> str:
             return ""
         current_versions = [v for v in gallery.list(model.family) if v.target == definition]
     # A training on the new definition may show that the values are the same, as after a rename.
-    training_set = current_versions[0].lineage.training_set if current_versions else ""
+    new = _label_of(platform, current_versions[0]) if current_versions else None
     return describe_label_change(
-        VersionLabel(old.target, old.lineage.training_set),
-        VersionLabel(definition, training_set),
-        platform.home.training_sets,
+        _label_of(platform, old), new or VersionLabel(definition, ""), platform.home.training_sets
     )
+
+
+def _label_of(platform: Platform, version: ModelVersion) -> VersionLabel:
+    served_rows = platform.home.training / version.lineage.run_id / SERVED_FEATURES_FILE
+    return VersionLabel(version.target, version.lineage.training_set, served_rows)
 
 
 def log_outcomes(

@@ -24,6 +24,7 @@ from tondo.app.data.service.served_log import (
 )
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
+from tondo.app.runs.service.run_folder import SERVED_FEATURES_FILE
 from tondo.features.definitions.fingerprint import plan_covers
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
@@ -71,7 +72,7 @@ def build_served_frame(
         )
     if model.refits_all:
         joined_rows = joined_rows.filter(refit_mask(model, joined_rows))
-    path = folder / "served.parquet"
+    path = folder / SERVED_FEATURES_FILE
     pq.write_table(joined_rows, path)
     snapshots |= {name: lake.describe(name).snapshot or 0 for name in tables}
     record: dict[str, Any] = {"snapshots": snapshots, "digest": file_digest(path)}

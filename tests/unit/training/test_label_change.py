@@ -6,6 +6,7 @@ from typing import Any
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 
 from tests.support.training.learnable_flights import MINUTE, START
@@ -73,3 +74,14 @@ def test_without_shared_rows_the_definition_decides() -> None:
         VersionLabel("a", "gone"), VersionLabel("b", "gone"), folder
     )
     assert not describe_label_change(VersionLabel("a", ""), VersionLabel("a", ""), folder)
+
+
+def test_versions_trained_on_served_features_are_compared_by_request(tmp_path: Any) -> None:
+    def served(definition: str, values: Any) -> VersionLabel:
+        path = tmp_path / f"{definition}.parquet"
+        pq.write_table(pa.table({"request": [f"r{n}" for n in range(300)], LABEL: values}), path)
+        return VersionLabel(definition, "", path)
+
+    old = served("returned", FLAGS)
+    assert not describe_label_change(old, served("is_returned", FLAGS), tmp_path)
+    assert "has changed" in describe_label_change(old, served("kept", 1 - FLAGS), tmp_path)
