@@ -65,6 +65,11 @@ class LabeledSpine:
         """The notes, followed by the warnings."""
         return (*self.notes, *self.remarks)
 
+    def known_by(self, time: int) -> LabeledSpine:
+        """Returns the rows that were known, with their labels, at ``time`` (UTC µs)."""
+        rows = self.rows.filter(read_times(self.rows, KNOWN_AT) <= time)
+        return replace(self, rows=rows, complete_until=min(self.complete_until, time))
+
 
 def with_applied_sources(model: CanvasModel, sources: Iterable[Source]) -> CanvasModel:
     """Replaces the sources of a delayed spine with the applied ones of the same name and table."""

@@ -26,20 +26,19 @@ class BackfillPlan:
     schedule: str
     spec: ScheduleSpec
     times: tuple[int, ...]
-    label_delay: int = 0
-    """The time (µs) that a label takes. Later rows were immature when a run was due."""
+    has_delayed_labels: bool = False
+    """Whether the periods end with the labels that were complete when a run was due."""
 
     def train(self, moment: int, advance: ProgressCallback) -> ScheduleBackfillRun:
         """Trains a model for one scheduled time. Failures are returned rather than raised."""
         settings = {name: str(value) for name, value in self.spec.settings.items()}
-        # The end is exclusive, and a label that is complete exactly on time counts.
-        test_until = moment - self.label_delay + 1 if self.label_delay else moment
         request = RunRequest(
             self.spec.family,
-            settings | {"test_until": str(test_until)},
+            settings if self.has_delayed_labels else settings | {"test_until": str(moment)},
             run_id=new_run_id(self.spec.family),
             why=f"Schedule/{self.schedule}: backfill for {format_time(moment)}",
             if_new=True,
+            as_of=moment if self.has_delayed_labels else None,
         )
         train = run_in_process if self.platform.cluster() is None else submit_and_wait
         try:
@@ -89,4 +88,4 @@ def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> B
             f"{spec.family} has no rolling split, so every run would train on the same data",
             "Use a RollingSplit, whose periods are relative to the run's scheduled time.",
         )
-    return BackfillPlan(platform, schedule, spec, tuple(scheduled_times), model.spine.delay)
+    return BackfillPlan(platform, schedule, spec, tuple(scheduled_times), model.spine.has_delay)

@@ -65,6 +65,7 @@ class RunRequest:
         classes: The family's classes in the imported model's output order.
         model_output: The imported model's outputs to serve.
         backtest: The backtest to run instead of training a version.
+        as_of: For delayed labels, use only the rows and labels known at this time (UTC µs).
     """
 
     family: str
@@ -86,6 +87,7 @@ class RunRequest:
     classes: Sequence[str] = ()
     model_output: str = ""
     backtest: BacktestOptions | None = None
+    as_of: int | None = None
 
     def __post_init__(self) -> None:
         if self.promote and self.is_trial:
@@ -129,8 +131,9 @@ def save_run_request(folder: Path, request: RunRequest) -> None:
     """Saves a request in its run's folder."""
     folder.mkdir(parents=True, exist_ok=True)
     data = asdict(request)
-    if request.backtest is None:  # earlier releases reject the field
-        del data["backtest"]
+    for name in ("backtest", "as_of"):
+        if data[name] is None:  # earlier releases reject the field
+            del data[name]
     write_json_atomically(folder / REQUEST_FILE, data)
 
 

@@ -98,14 +98,20 @@ class RowSource:
         return self._join_frames(plans, required_plans)
 
     def read_labeled_spine(
-        self, plans: Mapping[str, ServicePlan], champion: Package | None = None
+        self,
+        plans: Mapping[str, ServicePlan],
+        champion: Package | None = None,
+        as_of: int | None = None,
     ) -> LabeledSpine:
-        """Returns all mature rows with their labels, including the champion's input columns."""
+        """Returns all mature rows with their labels, including the champion's input columns.
+
+        With ``as_of`` (UTC µs), they are the rows that were mature at that time.
+        """
         self._check_tables()
         self.report(Progress("compute labels"))
         # An erasure removes any staging folder that a killed process left behind.
         with staging_folder(self.platform.home.training_sets) as scratch:
-            return read_labeled_spine(
+            spine = read_labeled_spine(
                 self.model,
                 self.platform.lake(),
                 self._required_plans(plans, champion),
@@ -114,6 +120,7 @@ class RowSource:
                 join=self.create_join(),
                 scratch=scratch,
             )
+        return spine if as_of is None else spine.known_by(as_of)
 
     def _check_tables(self) -> None:
         wait_for_erasures(self.platform.home)

@@ -141,6 +141,28 @@ def test_the_gap_covers_most_varying_delays_and_slower_labels_are_dropped() -> N
     assert f"Omitted {times.count(None)} row(s) that have a label but no" in spine.remarks[0]
 
 
+@pytest.mark.parametrize("split", [ROLLING, RandomSplit("customer_id")])
+def test_the_newest_rows_are_omitted_while_only_quick_outcomes_are_known(split: Any) -> None:
+    """Toys settle after two days and the others after 25, so the last weeks have only toys."""
+    times = [row["at"] + timedelta(days=2 if row["kind"] == "toys" else 25) for row in EVENTS]
+    rows = ROWS.append_column("settled", pa.array([t if t <= END else None for t in times]))
+    options = {"table": "lake.purchases", "time": "at", "label_known_at": "settled"}
+    declared = replace(define(split, label=f.col("kind") == "toys", **options), refit="all")
+    _, spine = split_with_gaps(declared, read(declared, rows))
+    used_times = spine.rows["at"].to_pylist()
+    assert END - timedelta(days=26) < max(used_times) <= END - timedelta(days=25)
+    assert len(used_times) == sum(min(used_times) <= e["at"] <= max(used_times) for e in EVENTS)
+    assert "only the quick outcomes" in spine.notes[1]
+
+
+def test_a_run_for_a_past_date_gets_only_the_labels_known_then() -> None:
+    times = [row["at"] + timedelta(days=row["amount"]) for row in EVENTS]
+    model = define(table="lake.purchases", time="at", label="amount", label_known_at="settled")
+    spine = read(model, ROWS.append_column("settled", pa.array(times)))
+    known_times = spine.known_by(to_epoch_micros(day(100))).rows[KNOWN_AT].to_pylist()
+    assert known_times == [time for time in times if time <= day(100)]
+
+
 def test_only_corrections_before_the_label_is_complete_replace_a_row() -> None:
     schema = {"at": datetime, "seen": datetime, "amount": float, "old": bool}
     source = replace(PURCHASES, schema=schema, available_at="seen", before_image="old")
