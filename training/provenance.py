@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import platform
 import subprocess
+from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from importlib import metadata
 from pathlib import Path
 
@@ -22,11 +23,13 @@ class CodeState:
     """A model directory's content digest, Git commit and dirty flag.
 
     If Git does not track the directory, ``commit`` is empty and the code counts as dirty.
+    ``definition`` has the model's ``definition_digests``, if they are known.
     """
 
     digest: str
     commit: str = ""
     dirty: bool = True
+    definition: Mapping[str, str] = field(default_factory=dict)
 
 
 def code_state(directory: Path) -> CodeState:

@@ -48,6 +48,7 @@ class ModelInputs(TypedDict, total=False):
     learned_until: int
     refit: ModelRefit
     population: Population
+    definition: dict[str, str]
 
 
 class ModelOrigin(TypedDict, total=False):

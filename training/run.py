@@ -461,7 +461,7 @@ def _build_draft(
 ) -> ModelVersion:
     """Builds the draft version to register. The caller adds the metrics."""
     model, plan, record = context.model, dataset.plan, context.frame.record
-    now = context.clock.now()
+    now, definition = context.clock.now(), dict(inputs.code.definition)
     return ModelVersion(
         family=model.family,
         digest=package.digest,
@@ -488,6 +488,7 @@ def _build_draft(
             "request": dict(plan.request_columns),
             "features": [column.name for column in dataset.columns],
             **(ModelInputs(label=inputs.label) if inputs.label else ModelInputs()),
+            **(ModelInputs(definition=definition) if definition else ModelInputs()),
             **population_inputs(model.spine),
             **_unused_features(model, dataset),
             **training_cutoff_override(model, dataset),

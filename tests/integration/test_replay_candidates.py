@@ -167,7 +167,7 @@ def test_new_features_and_sources_are_trained_without_a_trace(shop: ReplayShop) 
     ("edit", "text"),
     [
         (NEW_FEATURE, "does not read buying:rate"),
-        (("rounds=12", "rounds=5"), "files have changed"),
+        (("rounds=12", "rounds=5"), "was trained: rounds"),
         (('"spent": f.sum(amount)', '"spent": f.count()'), "type of buying:spent"),
         (("defaults=", "max_staleness=f.hours(1), defaults="), "max_staleness"),
         (("version: 1", "version: 1, fallback: {constant: 0.1}"), "fallback"),
@@ -179,6 +179,61 @@ def test_a_change_that_is_not_replayed_fails(shop: ReplayShop, edit: Any, text: 
     report = shop.replay(project=shop.changed(edit), train=False)
     assert text in " ".join(report["candidate"]["not_replayed"])
     assert not report["verdict"]["passed"]
+
+
+SHARED = """
+COLUMNS = {'amount': col('basket__amount')}
+WHERE = None
+FRAMEWORK = 'xgboost'
+DAYS = 30
+"""
+
+
+def test_a_model_is_compared_by_what_it_declares_wherever_that_is_written(tmp_path: Path) -> None:
+    shop = ReplayShop(
+        tmp_path,
+        ("MODEL = ", "from definitions import COLUMNS, DAYS, FRAMEWORK, WHERE\n\nMODEL = "),
+        ("rounds=12", "rounds=12, columns=COLUMNS, framework=FRAMEWORK"),
+        ('label="returned")', 'label="returned", where=WHERE)'),
+        ("RollingSplit(days(30)", "RollingSplit(days(DAYS)"),
+        ("customer = f", f"col = f.col\n{SHARED}customer = f"),
+    )
+    shop.run_day()
+    for edit, field in [
+        (("col('basket__amount')", "-col('basket__amount')"), "columns"),
+        (("WHERE = None", "WHERE = col('amount') > 50"), "spine"),
+        (("'xgboost'", "'lightgbm'"), "framework"),
+        (("DAYS = 30", "DAYS = 20"), "split"),
+    ]:
+        report = shop.replay(project=shop.changed(edit), train=False)
+        assert f"was trained: {field}." in " ".join(report["candidate"]["not_replayed"])
+    cosmetic = (
+        "rounds=12",
+        "rounds=12,  # enough\n    description='Returns.', segments=['country']",
+    )
+    report = shop.replay(project=shop.changed(cosmetic), max_changed=0)
+    assert (report["candidate"]["trained"], report["verdict"]["passed"]) == (False, True)
+
+
+def test_a_changed_model_is_trained_on_the_periods_of_the_served_one(shop: ReplayShop) -> None:
+    """Four days were loaded since, and must not count as an effect of the change."""
+    same_as_version_2 = ("rounds=12", "rounds=12, parameters={'max_depth': 2}")
+    report = shop.replay(project=shop.changed(same_as_version_2))
+    assert report["candidate"]["trained"]
+    assert_effect(shop, report, [{**row, "version": 2} for row in shop.served])
+
+
+@pytest.mark.parametrize("delay", ["", ", label_delay=days(2)"])
+def test_retraining_a_model_that_refits_on_all_rows_reports_none(
+    tmp_path: Path, delay: str
+) -> None:
+    edits = ("rounds=12", 'rounds=12, refit="all"'), ('="returned"', f'="returned"{delay}')
+    shop = ReplayShop(tmp_path, *edits)
+    for _ in range(3):
+        shop.run_day()
+    report = shop.replay(project=shop.project, train=True)
+    assert report["candidate"]["trained"]
+    assert (report["comparison"]["rows"], report["comparison"]["changed"]) == (120, 0)
 
 
 def test_a_field_that_requests_lacked_is_refused(shop: ReplayShop) -> None:

@@ -119,7 +119,12 @@ def _register_variant(
         run_id=run_id,
         frames={version.service: run.frame},
         folder=folder,
-        code=CodeState(lineage.code_digest, lineage.commit, lineage.dirty),
+        code=CodeState(
+            lineage.code_digest,
+            lineage.commit,
+            lineage.dirty,
+            version.inputs.get("definition", {}),
+        ),
         plans={version.service: run.frame.plan},
         parents=(version.version,),
     )

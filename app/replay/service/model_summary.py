@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -10,13 +11,14 @@ from pydantic import BaseModel, ConfigDict
 
 from tondo.app.installation.compose import Platform
 from tondo.training.compression.distillation import STUDENT_OF_KEY
+from tondo.training.definition_digests import changed_fields, definition_digests, has_custom_steps
 from tondo.training.gallery import ModelVersion
 from tondo.training.provenance import code_state
 from tondo.training.splits import SPLIT_END_SETTINGS
 
 
 class ModelFileSummary(BaseModel):
-    """A model folder's digest, and the settings that it may import from other files."""
+    """Digests of a model's folder and fields. Older versions have only a label and parameters."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -24,6 +26,22 @@ class ModelFileSummary(BaseModel):
     digest: str
     label: str
     parameters: dict[str, Any]
+    definition: dict[str, str] = {}
+
+
+@dataclass(frozen=True, slots=True)
+class ModelChange:
+    """How a project's model differs from the one that a version was trained from.
+
+    Attributes:
+        text: A clause that describes the difference, or "" if none was found.
+        keeps_rows: Whether the spine and the split are known to be the same.
+        caveat: A sentence about the differences that could not be looked for.
+    """
+
+    text: str = ""
+    keeps_rows: bool = True
+    caveat: str = ""
 
 
 def summarize_models(project: Path) -> Iterator[ModelFileSummary]:
@@ -39,13 +57,37 @@ def summarize_models(project: Path) -> Iterator[ModelFileSummary]:
             parameters={
                 n: v for n, v in model.settings().items() if isinstance(v, int | float | str)
             },
+            definition=definition_digests(model, file),
         )
 
 
-def describe_model_change(
+def find_model_change(
     platform: Platform, version: ModelVersion, model: ModelFileSummary
-) -> str:
-    """Says how a model differs from the one that a version was trained from, or returns ""."""
+) -> ModelChange:
+    """Compares a project's model with the one that a version was trained from."""
+    recorded = version.inputs.get("definition")
+    if not recorded or not model.definition:
+        if text := _compare_files(platform, version, model):
+            return ModelChange(text, keeps_rows=False)
+        return ModelChange(
+            caveat=f"Only the model's folder, label and parameters could be compared with "
+            f"{version.name}. If it imports anything else that has changed, add --train."
+        )
+    since = f"since {version.name} was trained"
+    if names := changed_fields(recorded, model.definition):
+        keeps_rows = {"spine", "split"}.isdisjoint(names)
+        return ModelChange(f"The model has changed {since}: {', '.join(names)}", keeps_rows)
+    if not has_custom_steps(recorded):
+        return ModelChange()
+    if model.digest != version.lineage.code_digest:
+        return ModelChange(f"The model's files have changed {since}")
+    return ModelChange(
+        caveat="Data files that the model's steps read from outside its folder were not compared. "
+        "If they have changed, add --train."
+    )
+
+
+def _compare_files(platform: Platform, version: ModelVersion, model: ModelFileSummary) -> str:
     since = f"since {version.name} was trained"
     if model.digest != version.lineage.code_digest:
         return f"The model's files have changed {since}"

@@ -18,7 +18,7 @@ from tondo.app.projects.service.permissions import resolve_resources
 from tondo.app.replay.service.candidate import Candidate, version_candidate
 from tondo.app.replay.service.feature_changes import changed_outputs, model_inputs
 from tondo.app.replay.service.history_changes import with_joined_views
-from tondo.app.replay.service.model_summary import ModelFileSummary, describe_model_change
+from tondo.app.replay.service.model_summary import ModelChange, ModelFileSummary, find_model_change
 from tondo.app.replay.service.scoring import load_version
 from tondo.app.replay.service.traffic import Traffic
 from tondo.app.runs.service.code_uploads import unpack_project
@@ -36,6 +36,7 @@ from tondo.serving.errors import Forbidden
 from tondo.training.gallery import ModelVersion
 from tondo.training.import_leakage import IMPORTED_KEY
 from tondo.training.package import Package
+from tondo.training.splits import SPLIT_END_SETTINGS
 
 _LOAD_OPTIONS = (
     "dates",
@@ -118,7 +119,7 @@ class ProjectComparison:
         underived = [*self._underived_sources()]
         redefined, reasons = self._compare_features(package, version, underived)
         model_change = self._model_change(version)
-        reasons += filter(None, [model_change])
+        reasons += filter(None, [model_change.text])
         hint = "To replay this with a newly trained model, add --train."
         is_automatic = self._change.train is None and not (
             is_moved or underived or IMPORTED_KEY in version.lineage.parameters
@@ -126,7 +127,7 @@ class ProjectComparison:
         candidate = None
         if self._change.train or (is_automatic and reasons):
             try:
-                candidate = self._train(None if model_change else version, reasons, folder, advance)
+                candidate = self._train(version, model_change, reasons, folder, advance)
             except Forbidden as error:
                 if self._change.train:
                     raise
@@ -138,6 +139,7 @@ class ProjectComparison:
                     reasons.append(f"{version.name} keeps its definitions of {_list(redefined)}")
             else:
                 notes = [_NOT_RETRAINED] if redefined.outputs else []
+                notes += filter(None, [model_change.caveat])
                 candidate = Candidate(self._name, redefined, notes=notes)
             candidate = replace(candidate, not_replayed=[f"{each}. {hint}" for each in reasons])
         return replace(
@@ -178,18 +180,20 @@ class ProjectComparison:
             reasons.append("The service's lag has changed, which affects only training")
         return select_outputs(plan, redefined), reasons
 
-    def _model_change(self, version: ModelVersion) -> str:
+    def _model_change(self, version: ModelVersion) -> ModelChange:
         if f"ModelFamily/{version.family}" not in self._proposed:
-            return ""
+            return ModelChange()
         models = {model.family: model for model in self._change.models}
         model = models.get(version.family) or models.get(version.family.partition(".")[2])
         if model is None:
-            return "The request does not describe the model's files, which may have changed"
-        return describe_model_change(self._platform, version, model)
+            text = "The request does not describe the model's files, which may have changed"
+            return ModelChange(text, keeps_rows=False)
+        return find_model_change(self._platform, version, model)
 
     def _train(
         self,
-        template: ModelVersion | None,
+        version: ModelVersion,
+        change: ModelChange,
         reasons: Sequence[str],
         folder: Path,
         advance: ProgressCallback,
@@ -210,11 +214,19 @@ class ProjectComparison:
         file = model_file(self._platform, self._spec.family, project)
         model = replace(load_project_model(self._platform, file), service=self._service)
         note = "The candidate was trained for this replay, and is not registered."
-        if template is not None and IMPORTED_KEY not in template.lineage.parameters:
-            model = model.with_settings(template.lineage.parameters)
-            note += f" It has the settings and periods of {template.name}."
-        else:
+        settings = version.lineage.parameters
+        # A refit on all rows has no period that would keep newer rows out.
+        known_until = version.inputs.get("learned_until") if "refit" in version.inputs else None
+        if IMPORTED_KEY in settings or not change.keeps_rows:
+            known_until = None
             note += " Its changes include the effect of any newer training data."
+        elif change.text:
+            ends = {name: settings[name] for name in SPLIT_END_SETTINGS if name in settings}
+            model = model.with_settings(ends)
+            note += f" It has the settings of its file, and the periods of {version.name}."
+        else:
+            model = model.with_settings(settings)
+            note += f" It has the settings and periods of {version.name}."
         candidate = train_candidate(
             self._platform,
             model,
@@ -223,6 +235,7 @@ class ProjectComparison:
             self._spec.part,
             folder / "training",
             advance,
+            known_until,
         )
         notes = [" ".join([*(f"{reason}." for reason in reasons), note])]
         return replace(candidate, name=self._name, notes=notes)

@@ -23,11 +23,16 @@ from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import TrainingFrame
 from tondo.training.gallery import MemoryGallery
 from tondo.training.label_gaps import split_with_gaps
-from tondo.training.labeled_spine import read_labeled_spine, with_applied_sources
+from tondo.training.labeled_spine import read_labeled_spine, read_times, with_applied_sources
 from tondo.training.learnable_rows import check_rows, drop_rows_outside_splits, with_fixed_split
-from tondo.training.learned_rows import TRAINING_CUTOFF_KEY, training_cutoff_override
+from tondo.training.learned_rows import (
+    TRAINING_CUTOFF_KEY,
+    knowledge_cutoff,
+    training_cutoff_override,
+)
 from tondo.training.package import load_package
 from tondo.training.provenance import CodeState
+from tondo.training.refit import refit_on_all_rows
 from tondo.training.run import RunInputs, RunPorts, run_steps
 from tondo.training.spine import read_spine, spine_table
 
@@ -40,8 +45,12 @@ def train_candidate(
     tower: str,
     folder: Path,
     advance: ProgressCallback,
+    known_until: int | None = None,
 ) -> Candidate:
-    """Trains the model in ``file`` in this process, and charges it to the project's quota."""
+    """Trains the model in ``file`` in this process, and charges it to the project's quota.
+
+    Rows and labels that became known after ``known_until`` (UTC µs) are not used.
+    """
     folder.mkdir()
     run_id, family = new_run_id(model.family), model.family
     with (
@@ -52,7 +61,8 @@ def train_candidate(
     ):
         check_local_gpu(model)
         advance("join the training rows", 0, 0)
-        model, frame = _build_frame(platform, replace(model, baselines=()), library, folder)
+        model = replace(model, baselines=())
+        model, frame = _build_frame(platform, model, library, folder, known_until)
         ports = RunPorts(
             MemoryGallery(platform.clock),
             platform.artifacts(),
@@ -61,17 +71,20 @@ def train_candidate(
             lambda progress: advance(progress.step, progress.done, progress.total),
         )
         inputs = RunInputs(run_id, {model.service: frame}, folder, CodeState(""))
-        outputs = run_steps(model, inputs, ports, "assemble").outputs
-    package = outputs["assemble"].value
+        stepper = run_steps(model, inputs, ports, "assemble")
+        dataset, package = (stepper.outputs[step].value for step in ("prepare", "assemble"))
+        cutoff = training_cutoff_override(model, dataset)
+        until = cutoff.get(TRAINING_CUTOFF_KEY, model.split.ends().get("validate_until"))
+        if model.refits_all:
+            refit = refit_on_all_rows(stepper)
+            package, until = refit.package, knowledge_cutoff(model, [refit.dataset.train.table])
     if tower:
         package = load_package(package.path / tower, f"{package.digest}/{tower}")
-    cutoff = training_cutoff_override(model, outputs["prepare"].value)
-    until = cutoff.get(TRAINING_CUTOFF_KEY, model.split.ends().get("validate_until"))
     return Candidate(family, package.plan, package, model=model, trained_until=until)
 
 
 def _build_frame(
-    platform: Platform, model: CanvasModel, library: Library, folder: Path
+    platform: Platform, model: CanvasModel, library: Library, folder: Path, known_until: int | None
 ) -> tuple[CanvasModel, TrainingFrame]:
     """Returns the model with fixed periods, and the rows that ``tondo train`` would give it."""
     lake, plan, sources = platform.lake(), resolve(library, model.service), library.sources()
@@ -81,6 +94,8 @@ def _build_frame(
     if model.spine.has_delay:
         now = platform.clock.now()
         labeled_spine = read_labeled_spine(model, lake, [plan], sources, now=now, scratch=folder)
+        if known_until is not None:
+            labeled_spine = labeled_spine.known_by(known_until)
         model, labeled_spine = split_with_gaps(model, labeled_spine)
     else:
         model = with_fixed_split(model, lake)
@@ -93,6 +108,8 @@ def _build_frame(
     if labeled_spine is None:
         table = spine_table(model, lake)
         rows = read_spine(model, table, table.latest(), [plan], sources)
+        if known_until is not None:
+            rows = rows.filter(read_times(rows, model.spine.time) < known_until)
     else:
         rows = labeled_spine.rows
     check_rows(model, rows)

@@ -18,6 +18,8 @@ from tondo.app.runs.service.spine_sources import resolve_spine_sources
 from tondo.app.runs.service.user_errors import locate_user_errors
 from tondo.features.system.project_folders import DEFINITIONS_FILE, find_import_roots
 from tondo.training.canvas import CanvasModel
+from tondo.training.definition_digests import definition_digests
+from tondo.training.provenance import CodeState, code_state
 
 
 def model_file(platform: Platform, family: str, project: Path | None = None) -> Path:
@@ -111,6 +113,19 @@ def load_project_model(platform: Platform, file: Path) -> CanvasModel:
     """Loads a model and resolves its family, services and table to their stored names."""
     with locate_user_errors(find_import_roots(file)[1]):
         model = load_model(file)
+    return _with_stored_names(platform, file, model)
+
+
+def load_model_and_code(platform: Platform, file: Path) -> tuple[CanvasModel, CodeState]:
+    """Loads a model as ``load_project_model`` does, with the state of its code for a version."""
+    code = code_state(file.parent)
+    with locate_user_errors(find_import_roots(file)[1]):
+        model = load_model(file)
+    code = replace(code, definition=definition_digests(model, file))
+    return _with_stored_names(platform, file, model), code
+
+
+def _with_stored_names(platform: Platform, file: Path, model: CanvasModel) -> CanvasModel:
     names = platform.names(TABLE, "FeatureService", "ModelFamily")
     folder = find_project_dir(file)
     project = detect_project(folder) or _applied_project(platform, folder, model.family)

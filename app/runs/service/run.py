@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -231,7 +231,9 @@ class Run:
         row_source = self._row_source
         version = self._find_champion(controlled_gallery(self.platform, self.commands))
         champion = None if version is None else self._load_package(version)
-        spine = row_source.read_labeled_spine(row_source.resolve_plans(), champion)
+        spine = row_source.read_labeled_spine(
+            row_source.resolve_plans(), champion, self.request.as_of
+        )
         model, spine = split_with_gaps(self.model, spine)
         with pin_snapshots(self.platform.lake(), spine.snapshots):
             result = replace(self, model=model, spine=spine)._train_and_evaluate()
@@ -438,10 +440,11 @@ class Run:
         write_progress(self.folder, step, progress.done, progress.total)
 
     def _record_status(self, phase: str, message: str, usage: Usage, **detail: Any) -> None:
+        code = self.code
         base_detail = {
             "by": self.request.by or whoami(),
             "parameters": self.model.settings(),
-            "code": asdict(self.code),
+            "code": {"digest": code.digest, "commit": code.commit, "dirty": code.dirty},
             "table": self.model.spine.place,
         }
         if phase != RUNNING:

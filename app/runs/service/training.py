@@ -37,6 +37,7 @@ from tondo.app.runs.service import run_folder
 from tondo.app.runs.service.model_files import (
     find_project_dir,
     latest_uploaded_project,
+    load_model_and_code,
     load_project_model,
     model_file,
 )
@@ -55,7 +56,6 @@ from tondo.app.runs.service.training_quota import check_training_quota, training
 from tondo.app.runs.service.training_slots import admission_lock
 from tondo.features.system.progress import ProgressCallback
 from tondo.training.canvas import Resources
-from tondo.training.provenance import code_state
 
 _MAX_LOCAL_ROWS = 1_000_000
 _TRIALS_FILE, _RESULT_FILE = "search/trials.jsonl", "result.json"
@@ -217,10 +217,8 @@ def run_in_process(
     """Executes a training run in this process. Only Ray jobs and imports use cluster workers."""
     try:
         file = model_file(platform, request.family, request.project)
-        code = code_state(file.parent)
-        model = load_project_model(platform, file).with_settings(
-            parse_training_settings(request.settings)
-        )
+        model, code = load_model_and_code(platform, file)
+        model = model.with_settings(parse_training_settings(request.settings))
     except TondoError as error:
         if in_ray_job() and request.run_id:  # otherwise only the job log has the error
             write_error(platform.home.training / request.run_id, error)
