@@ -140,3 +140,22 @@ def test_mixed_kinds_of_events_get_a_where_option(tmp_path: Path, capsys: Captur
     notes = capsys.readouterr().err
     assert "where status is not 'cancelled'" in notes
     assert "--where" not in notes
+
+
+@pytest.mark.parametrize("invoice", ["InvoiceNo", "Invoice", "OrderNumber", "txn_id"])
+def test_invoice_lines_with_quantities_and_refunds(tmp_path: Path, invoice: str) -> None:
+    quantity = "CASE WHEN hash(order_id) % 10 = 0 THEN -1 ELSE 1 END * (range + 1)"
+    columns = f"customer_id, ordered_at, {quantity} AS Quantity, amount AS UnitPrice"
+    lines = query(f"SELECT order_id AS {invoice}, {columns} FROM t, range(2)", t=ORDERS)
+    project = run_init(tmp_path, "--predict count --next 14d", lines=lines)
+    text = (project / "definitions.py").read_text().lower()
+    assert f'f.distinct(f.col("{invoice.lower()}")).where(is_counted)' in text
+    assert 'amount = f.col("quantity") * f.col("unitprice")' in text
+    assert 'is_counted = f.col("quantity").fill_null(0) >= 0' in text
+
+
+def test_a_likely_arrival_time_is_pointed_out(tmp_path: Path, capsys: Capture) -> None:
+    orders = query("SELECT *, ordered_at + INTERVAL 3 DAY AS loaded_at FROM t", t=ORDERS)
+    project = run_init(tmp_path, f"{CHURN} --time ordered_at", orders=orders)
+    assert 'add available_at="loaded_at"' in capsys.readouterr().err
+    assert '"customer_id": "someone"' in (project / "test_definitions.py").read_text()

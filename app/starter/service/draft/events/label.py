@@ -18,8 +18,8 @@ from tondo.app.starter.service.draft.events.conditions import (
 )
 from tondo.app.starter.service.draft.events.options import EventOptions
 from tondo.app.starter.service.draft.events.roles import (
-    find_amount_factors,
     find_basket_column,
+    find_refund_columns,
     quantity_columns,
 )
 from tondo.app.starter.service.draft.horizons import format_duration_words
@@ -182,7 +182,7 @@ def resolve_label(
                 f"Use {option} {duration((length // DAY + 1) * DAY)}.",
             )
     if "none" not in options.where:
-        amounts = find_amount_factors(label.factors or quantity_columns(table))
+        amounts = find_refund_columns(label.factors or quantity_columns(table))
         amounts = [name for name in amounts if name not in {c.column for c in label.conditions}]
         label = replace(label, refunds=refund_condition(table, amounts, label.is_counted))
     return replace(label, basket=find_basket_column(table, key, time, label.is_counted))

@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from dataclasses import replace
 
 from tondo.app.starter.service.draft.coverage import coverage_notes
 from tondo.app.starter.service.draft.events.choices import EventChoices
 from tondo.app.starter.service.draft.horizons import format_duration_words
+from tondo.app.starter.service.draft.measures import to_floats
 from tondo.app.starter.service.draft.outcomes import Outcome
 from tondo.app.starter.service.draft.row_counts import incomplete_row_notes
-from tondo.features.durations import DAY
+from tondo.app.starter.service.draft.tables import Table
+from tondo.features.durations import DAY, MINUTE
 from tondo.features.system.clock import SystemClock
 
 _RARE_FRACTION = 0.01
+_ARRIVAL_PATTERN = re.compile(
+    r"load|ingest|insert|import|receiv|arriv|record|report|sync|process|availab|post|creat|etl"
+)
 
 
 def label_notes(choices: EventChoices) -> Iterator[str]:
@@ -50,6 +56,7 @@ def data_notes(choices: EventChoices) -> Iterator[str]:
     for table, time in draft.sources().values():
         key = label.key if table.name == label.table.name else ()
         yield from incomplete_row_notes(table, [*key, time], "Not counted")
+        yield from _arrival_notes(table, time)
     # Every event with a key contributes to the labels.
     outcome = Outcome(label.table.columns[label.key[0]], "classes")
     yield from dict.fromkeys(
@@ -60,3 +67,17 @@ def data_notes(choices: EventChoices) -> Iterator[str]:
             f"Check: {label.table.name} ends {age // DAY:,} days ago. Training and backtests are "
             "not affected, but live predictions see everyone as inactive until you load new events."
         )
+
+
+def _arrival_notes(table: Table, time: str) -> Iterator[str]:
+    """Points out a column that may say when each event became known."""
+    for name, column in table.columns.items():
+        if not time or name == time or column.dtype != "time" or not _ARRIVAL_PATTERN.search(name):
+            continue
+        delays = to_floats(column) - to_floats(table.columns[time])
+        if (delays > MINUTE).any() and not (delays < 0).any():
+            yield (
+                f"Check: {name} in {table.name} is later than {time}. If events become known only "
+                f'then, add available_at="{name}" to the source and wait= to the label, or '
+                "training and backtests will see them too early."
+            )

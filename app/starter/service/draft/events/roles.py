@@ -29,6 +29,10 @@ from tondo.features.durations import HOUR
 _BASKET_STEMS = frozenset(
     {"basket", "bill", "booking", "cart", "invoice", "order", "purchase", "receipt", "transaction"}
 )
+_BASKET_PATTERN = re.compile(
+    rf"({'|'.join(_BASKET_STEMS)}|inv|trans|txn)_?(id|no|nr|num|nbr|number|code|ref)"
+    r"|basket|invoice|receipt"
+)
 _PERSON_STEMS = frozenset({"cust", "donor", "shopper", "subscriber", "visitor"})
 _AMOUNT_PATTERN = re.compile(r"amount|revenue|sales|spen[dt]|total|dollar|paid|(^|_)amt(_|$)")
 _SIDE_AMOUNT_PATTERN = re.compile(
@@ -112,7 +116,7 @@ def recurring_columns(table: Table) -> list[str]:
 
 
 def _is_basket(name: str) -> bool:
-    return key_stem(name) in _BASKET_STEMS
+    return key_stem(name) in _BASKET_STEMS or bool(_BASKET_PATTERN.fullmatch(name))
 
 
 def _is_person(name: str) -> bool:
@@ -163,10 +167,16 @@ def quantity_columns(table: Table) -> list[str]:
     ]
 
 
+def find_refund_columns(names: Sequence[str]) -> list[str]:
+    """Returns the numeric columns in which a negative value suggests a refund."""
+    return [*dict.fromkeys([*find_amount_factors(names), *filter(_QUANTITY_PATTERN.search, names)])]
+
+
 def find_amount_factors(names: Sequence[str]) -> list[str]:
     """Returns the numeric columns whose product is the money spent, judging by their names."""
+    quantities = [*filter(_QUANTITY_PATTERN.search, names)][:1]
     names = [name for name in names if not _SIDE_AMOUNT_PATTERN.search(name)]
     if amounts := [*filter(_AMOUNT_PATTERN.search, names)]:
         return amounts[:1]
     prices = [name for name in names if "price" in name][:1]
-    return [*filter(_QUANTITY_PATTERN.search, names)][:1] + prices
+    return quantities + prices if prices else []

@@ -85,6 +85,8 @@ def _render_test(label: EventLabel, view: str) -> str:
     index = int(np.argmax(label.is_counted & (key_codes(label.table, label.key) >= 0)))
     names = [*label.key, *(condition.column for condition in label.filters)]
     row = {name: label.table.columns[name].values[index].as_py() for name in names}
+    # The file will be committed, where no erasure reaches a real key.
+    row |= {name: "someone" if isinstance(row[name], str) else 1 for name in label.key}
     fields = ", ".join(
         f"{to_literal(name)}: {to_literal(value) if isinstance(value, str) else value}"
         for name, value in row.items()
