@@ -148,6 +148,21 @@ def test_doubtful_matches_of_a_delayed_column_are_reported(tondo: Any, tmp_path:
     assert outcomes.summarize_pending() == {"count": 1, "first": None, "last": None}
 
 
+@pytest.mark.parametrize("delay", ["", "label_delay=f.days(1)"])
+def test_a_row_with_the_exact_float_wins_over_a_nearer_one(
+    tondo: Any, tmp_path: Path, delay: str
+) -> None:
+    """A value that no row has may have been rounded, so that request gets the nearest row."""
+    at = START + np.array([MINUTE, HOUR, 2 * HOUR, *(np.arange(1, 6) * DAY)])
+    payments = payment_rows([1, 1, 1] + [2] * 5, at, amount=2.0 ** np.arange(8))
+    feature = 'f.sum(f.col("amount")).over(f.days(1)).including_request()'
+    spine = f'time="paid_at", label="amount", {delay}'
+    shop = write_shop(tmp_path / "s", spine, "", 'answer="value",', feature)
+    requests = [json.dumps({"amount": amount}) for amount in (4.0, 2.0, 1.001)]
+    log = log_rows([1] * 3, [START] * 3, request=requests)
+    assert live_outcomes(open_shop(tondo, shop, 9, payments), log).labels.to_pylist() == [4, 2, 1]
+
+
 @pytest.mark.parametrize("served", ["", 'served="id"'])
 def test_a_plain_label_is_the_first_copy_and_must_have_arrived(
     tondo: Any, tmp_path: Path, served: str

@@ -109,21 +109,29 @@ class OutcomeRows:
             return [MatchRule((spine.served,), UNLIMITED, limit, not spine.window_labels())]
         required = {**plan.key_columns, **plan.request_columns}
         fields = tuple(n for n, dtype in required.items() if n in self._names and "<" not in dtype)
-        # A float, such as a distance, may have been rounded on its way into the table.
+        # A float, such as a distance, may have been rounded on its way into the table. Rows that
+        # have its exact value come first.
         keys = tuple(name for name in fields if required[name] != "float")
         if not spine.has_delay:
-            return [MatchRule(keys, 0, within - 1)] if keys else []
+            column_sets = dict.fromkeys([fields, keys]) if keys else ()
+            return [MatchRule(columns, 0, within - 1) for columns in column_sets]
         base = (() if self.needs_row else spine.entity_columns) or keys
         after = tolerance if spine.window_labels() else DEFAULT_WITHIN - 1
         ids = self._source.id_columns if self._source else ()
         rules = [
-            MatchRule(tuple(dict.fromkeys([*base, *names])), DEFAULT_WITHIN, DEFAULT_WITHIN)
+            # If a request names its event, no other event may stand in for it.
+            MatchRule(
+                tuple(dict.fromkeys([*base, *names])),
+                DEFAULT_WITHIN,
+                DEFAULT_WITHIN,
+                is_final=names == ids,
+            )
             for names in (ids, (spine.time,))
             if names and {*names} <= self._types.keys()
         ]
         rules += [
-            MatchRule(tuple(dict.fromkeys([*base, *names])), tolerance, tolerance)
-            for names in (fields, keys)
+            MatchRule(tuple(dict.fromkeys([*base, *names])), tolerance, limit)
+            for names, limit in ((fields, tolerance), (fields, after), (keys, tolerance))
         ]
         return list(dict.fromkeys([*rules, MatchRule(base, tolerance, after)])) if base else []
 

@@ -30,13 +30,15 @@ class MatchRule:
     """Selects the row with equal ``columns`` that is nearest in time to a request.
 
     The row may be up to ``before`` µs older or ``after`` µs newer than the request. With
-    ``takes_latest``, the newest row in that range is selected instead.
+    ``takes_latest``, the newest row in that range is selected instead. With ``is_final``, no
+    later rule is tried for a request that has all ``columns``.
     """
 
     columns: tuple[str, ...]
     before: int
     after: int
     takes_latest: bool = False
+    is_final: bool = False
 
 
 def match_rows(
@@ -71,8 +73,11 @@ def match_rows(
 def _match_group(requests: pa.Table, rows: pa.Table, rules: Sequence[MatchRule]) -> pa.Table:
     value_columns = [name for name in rows.column_names if name not in requests.column_names]
     matches, is_ambiguous = np.full(len(requests), -1), np.zeros(len(requests), dtype=bool)
+    is_open = np.ones(len(requests), dtype=bool)
     for rule in rules:
-        unmatched = np.flatnonzero(matches < 0)
+        unmatched = np.flatnonzero((matches < 0) & is_open)
+        if rule.is_final and len(requests):
+            is_open &= _key_codes(requests.select(rule.columns)) < 0
         if len(unmatched) and len(rows):
             matches[unmatched], is_ambiguous[unmatched] = _apply_rule(
                 requests.take(unmatched), rows, rule, value_columns

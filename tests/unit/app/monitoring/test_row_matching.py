@@ -40,3 +40,15 @@ def test_matches_equal_a_loop(tmp_path: Path, takes_latest: bool) -> None:
             assert match["value"] == (sign * candidates[0][2] if candidates else None)
             ties = {value for _, row_time, value in candidates if row_time == candidates[0][1]}
             assert match[IS_AMBIGUOUS] == (len(ties) > 1)
+
+
+def test_a_request_with_an_unknown_id_gets_no_other_row(tmp_path: Path) -> None:
+    requests = {
+        "key": ["a"] * 3,
+        "id": ["declined", "o2", None],
+        REQUEST_TIME_COLUMN: times([1] * 3),
+    }
+    rows = {"key": ["a"], "id": ["o2"], ROW_TIME: times([2]), "value": [7], IS_ELIGIBLE: [True]}
+    rules = [MatchRule(("key", "id"), 9, 9, is_final=True), MatchRule(("key",), 9, 9)]
+    (result,) = match_rows([pa.table(requests)], [pa.table(rows)], rules, tmp_path)
+    assert result["value"].to_pylist() == [None, 7, 7]
