@@ -31,6 +31,7 @@ from tondo.app.erasure.service.stale_views import dropped_versions_with_keys
 from tondo.app.erasure.service.survey import SubjectEvents, Survey
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.erasable_folders import delete_erasable_folders
 from tondo.app.runs.service.backtesting.files import remove_backtest_leftovers
 from tondo.app.runs.service.run_folder import SERVED_FEATURES_FILE
 from tondo.app.streams.service.processors import checkpoint_folder
@@ -327,9 +328,7 @@ def stale_joined_versions(survey: Survey, recorded: Collection[str]) -> dict[str
 
 def erase_from_training_sets(survey: Survey) -> Iterator[LocationResult]:
     """Cleans training sets, and marks those that lost rows or source events as erased."""
-    folder = survey.platform.home.training_sets
-    for staging_dir in folder.glob(".making-*"):
-        shutil.rmtree(staging_dir)
+    delete_erasable_folders(survey.platform.home)
     scope = survey.scope
     for path, plan, verdict in scope.training_sets():
         _record_undecided(survey, path, verdict)

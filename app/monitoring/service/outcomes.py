@@ -16,7 +16,7 @@ from tondo.app.data.service.large_work import create_join
 from tondo.app.data.service.served_log import request_ids, spine_from_log
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.pending_erasures import wait_for_erasures
+from tondo.app.installation.erasable_folders import erasable_folder
 from tondo.app.monitoring.service.logged_outcomes import (
     LoggedOutcomes,
     OutcomeFlag,
@@ -46,7 +46,6 @@ from tondo.features.labels.coverage import measure_coverage
 from tondo.features.labels.engine import LabeledRows, label_batches
 from tondo.features.offline.buckets import assign_buckets
 from tondo.features.offline.join import create_local_join
-from tondo.features.offline.training_set import staging_folder
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN
 from tondo.training.canvas import CanvasModel
 from tondo.training.labeled_spine import NO_TIME, read_times, with_applied_sources
@@ -114,10 +113,8 @@ def join_outcomes(
     spine, now = model.spine, platform.clock.now() if now is None else now
     for name in {spine.place, *(source.table for source in spine.sources())}:
         check_derived_table(platform, name)
-    wait_for_erasures(platform.home)
-    table = OutcomeRows(model, plan, platform.lake(), sources, resolve_within(model, within))
-    # Backups skip a staging folder, and an erasure removes any that a killed process left behind.
-    with staging_folder(platform.home.training_sets) as folder:
+    with erasable_folder(platform.home) as folder:
+        table = OutcomeRows(model, plan, platform.lake(), sources, resolve_within(model, within))
         batches = RequestBatches(map(partial(_select_inputs, model, table), requests), folder)
         if not batches.sizes:
             return
