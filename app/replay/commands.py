@@ -75,7 +75,7 @@ def replay(
     """Reproduce logged predictions, and show what a change would have done to them.
 
     Exits with 1 if a difference is unexplained, a change could not be replayed, a limit is
-    exceeded, or the candidate is worse on known outcomes.
+    exceeded, or the candidate has new errors or is worse on known outcomes.
     """
     from tondo.app.replay.service.reports import format_report
 

@@ -170,6 +170,7 @@ def test_new_features_and_sources_are_trained_without_a_trace(shop: ReplayShop) 
         (("rounds=12", "rounds=5"), "was trained: rounds"),
         (('"spent": f.sum(amount)', '"spent": f.count()'), "type of buying:spent"),
         (("defaults=", "max_staleness=f.hours(1), defaults="), "max_staleness"),
+        (("defaults=", 'clock="replay", defaults='), "clock"),
         (("version: 1", "version: 1, fallback: {constant: 0.1}"), "fallback"),
         (("schema=columns)", 'schema=columns, times="Europe/Paris")'), "times="),
         (("amount = f", f"{DERIVED}\namount = f"), "derived table of big"),
@@ -234,6 +235,35 @@ def test_retraining_a_model_that_refits_on_all_rows_reports_none(
     report = shop.replay(project=shop.project, train=True)
     assert report["candidate"]["trained"]
     assert (report["comparison"]["rows"], report["comparison"]["changed"]) == (120, 0)
+
+
+def test_versions_with_other_definitions_neither_dilute_nor_fail_a_replay(tmp_path: Path) -> None:
+    shop = ReplayShop(tmp_path)
+    shop.run_day()
+    shop.store.apply(shop.changed(NEW_FEATURE))
+    shop.store.train(FAMILY, local=True)
+    shop.project = shop.changed(NEW_FEATURE, ("version: 1", "version: 2"))
+    shop.store.apply(shop.project)
+    shop.run_day(2)
+    report = shop.replay(project=shop.changed(('"returned")), ', '"returned")) * 9, ')))
+    assert report["comparison"]["rows"] == 40
+    assert "40 predictions were not compared" in " ".join(report["notes"])
+    rollback = shop.replay(project=shop.changed(("version: 2", "version: 1")))
+    assert (rollback["candidate"]["version"], rollback["candidate"]["not_replayed"]) == (1, [])
+
+
+def test_a_new_way_to_read_the_spine_is_not_replayed(tmp_path: Path) -> None:
+    source = 'late = f.Source("late", table="lake.late", event_time="at", schema=columns)\n'
+    shop = ReplayShop(tmp_path, ("amount = f", f"{source}amount = f"))
+    shop.store.ingest("late", orders(0, 60))
+    shop.project = shop.changed(
+        ('"lake.orders", time', '"lake.late", time'), ("version: 1", "version: 2")
+    )
+    shop.store.train(FAMILY, local=True, project=shop.project)
+    shop.store.apply(shop.project)
+    shop.run_day(2)
+    report = shop.replay(project=shop.changed(('"lake.late", ev', '"lake.late", times="UTC", ev')))
+    assert "Source/late changes times=" in " ".join(report["candidate"]["not_replayed"])
 
 
 def test_a_field_that_requests_lacked_is_refused(shop: ReplayShop) -> None:

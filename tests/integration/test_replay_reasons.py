@@ -96,6 +96,20 @@ def test_an_erasure_explains_the_features_of_other_entities(tmp_path: Path) -> N
     assert reasons(shop.replay()) == {"erased": sum(r["customer_id"] != 0 for r in shop.served)}
 
 
+def test_an_erasure_is_no_excuse_for_the_features_of_unrelated_entities(tmp_path: Path) -> None:
+    shop = ReplayShop(tmp_path)
+    shop.run_day()
+    lake, library = shop.platform.lake(), shop.platform.library()
+    log = lake.scan(LOG)
+    index = next(n for n, row in enumerate(shop.served) if row["customer_id"])
+    row = log.to_pylist()[index]
+    damaged_rows = [row | {"buying__orders": 999}, row | {"prediction": 0.123}]
+    lake.append(LOG, pa.Table.from_pylist(damaged_rows, log.schema))
+    subject = Subject.from_keys(library.view("buying").entity, [[0]])
+    erase(shop.platform, library, subject, ignore_progress)
+    assert reasons(shop.replay()) == {"unexplained": 2}
+
+
 def test_a_new_python_function_is_replayed(tmp_path: Path) -> None:
     function = "@f.function\ndef same(x: float) -> float:\n    return x\n\namount = f"
     shop = ReplayShop(tmp_path, ("amount = f", function), ("f.sum(amount)", "f.sum(same(amount))"))
@@ -103,6 +117,16 @@ def test_a_new_python_function_is_replayed(tmp_path: Path) -> None:
     report = shop.replay(project=shop.changed(("return x", "return x * 9")))
     assert reasons(report) == {}
     assert [each["feature"] for each in report["comparison"]["features"]] == ["buying:spent"]
+    failing = shop.replay(
+        project=shop.changed(
+            ("same(amount))", "amount)"),
+            (": amount}", ": same(amount)}"),
+            ("return x", "return x / (x < 150)"),
+        )
+    )
+    count = sum(row["amount"] >= 150 for row in shop.served)
+    assert f"fails to compute basket:amount in {count} rows" in str(failing["verdict"]["checks"])
+    assert not failing["verdict"]["passed"]
 
 
 def test_a_table_without_times_is_reproduced_as_it_was_materialized(tmp_path: Path) -> None:

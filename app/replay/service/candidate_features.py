@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import chain
 from pathlib import Path
@@ -46,8 +47,15 @@ class CandidateFeatures:
         columns = outputs.keys() & changed_outputs(self._served, candidate.plan)
         self.plan = minimal_plan(candidate.plan, columns)
         self._check_inputs()
+        self._new_errors: dict[tuple[int, str], int] = {}
         self._roles = position_roles(self._served, self.plan)
         self._join = PositionJoin(self.plan, [part.path for part in parts], self._roles, folder)
+
+    @property
+    def is_comparable(self) -> bool:
+        """Whether the served models read all changed features. Others would dilute the effect."""
+        outputs = self._candidate.plan.outputs
+        return self._candidate.package is not None or all(map(self._counterpart, outputs))
 
     def describe(self) -> Iterator[ReplayedFeature]:
         """Lists the computed features, and which events each of them sees."""
@@ -69,9 +77,19 @@ class CandidateFeatures:
         """Returns all of the candidate's outputs for a part."""
         log, recomputed = self.parts[index].log(), self.parts[index].load(RECOMPUTED)
         computed = self._join.outputs(index)
+        for name, is_error in computed.errors.items():
+            was_computed = value_states(log, name) == ValueState.COMPUTED
+            self._new_errors[index, name] = int((is_error & was_computed).sum())
         return pa.table(
             {name: self._values(o, log, recomputed, computed) for name, o in self.outputs.items()}
         )
+
+    def count_new_errors(self) -> Counter[str]:
+        """Counts, by feature, the rows read so far that only the candidate fails to compute."""
+        counts = Counter[str]()
+        for (_, name), count in self._new_errors.items():
+            counts[self.outputs[name].ref] += count
+        return +counts
 
     def lacks_history(self, index: int, now: int) -> Mask:
         """Marks the rows whose computed features would show changes to the lake as an effect."""

@@ -46,7 +46,7 @@ class CandidateRun:
         outcomes: ReplayOutcomeReader,
     ) -> None:
         self._platform, self._candidate, self._outcomes = platform, candidate, outcomes
-        self._now, self._skipped_rows = platform.clock.now(), 0
+        self._now, self._skipped_rows, self._older_rows = platform.clock.now(), 0, 0
         keys, columns = set[str](), {o.ref for group in groups for o in group.outputs.values()}
         for package in {part.package for group in groups for part in group.parts}:
             settings.check(package.manifest.answer, (candidate.package or package).manifest.answer)
@@ -62,6 +62,9 @@ class CandidateRun:
     ) -> None:
         """Compares a group whose parts have been reproduced."""
         parts = group.parts
+        if not group.is_comparable:
+            self._older_rows += sum(part.rows for part in parts)
+            return
         labels = self._outcomes.read(parts)
 
         def package_for(index: int) -> Package:
@@ -86,6 +89,11 @@ class CandidateRun:
             notes.append(
                 f"{self._skipped_rows:,} predictions were not compared, because the history that "
                 "the candidate's features need has changed or expired since."
+            )
+        if self._older_rows:
+            notes.append(
+                f"{self._older_rows:,} predictions were not compared, because their versions do "
+                "not read the changed features. To include them, add --train."
             )
         return self._comparison.result(), notes
 

@@ -34,6 +34,7 @@ class HistoryChanges:
         sources = [each.view.source for view in plan.views for each in with_joined_views(view)]
         tables = {each.table for source in sources for each in (source, *upstream_sources(source))}
         self._marks = {n: self._lake.describe(n).summary for n in tables & {*self._lake.tables()}}
+        self._library = platform.library()
         stale_views = read_pending(platform.home).stale_views
         self._stale = [
             v for each in stale_views if not each.is_outage_snapshot for v in each.versions
@@ -87,13 +88,33 @@ class HistoryChanges:
         yield Reason.ERASED, np.isin(positions.versions, stale)
         for each in with_joined_views(view):
             source = each.view.source
-            for table in (input.table for input in (source, *upstream_sources(source))):
+            tables = [input.table for input in (source, *upstream_sources(source))]
+            for table in () if self._is_erased_whole(view) else tables:
                 yield Reason.ERASED, served_at <= self._mark(table, ERASED_AT_KEY)
             yield Reason.REPLACED, positions.cuts <= self._mark(source.table, REPLACED_AT_KEY)
             yield Reason.EXPIRED, times < expired_before(each, now)
             yield Reason.EXTERNAL, np.full(len(times), source.at is not None)
         uncertain_versions = self._uncertain_versions.get(view.role, [])
         yield Reason.BACKFILL, np.isin(positions.versions, uncertain_versions)
+
+    def _is_erased_whole(self, view: ViewPlan) -> bool:
+        """Whether an erasure removes all of a key's events and requests, or else none of them.
+
+        It then explains no difference in the requests that remain.
+        """
+        definition, source = view.view, view.view.source
+        keys, library = definition.entity.keys, self._library
+        if len(keys) != 1 or source.derived or source.joins or self._plan.keys_of(view.role):
+            return False
+        views = [
+            v
+            for v in (*library.views(), *library.earlier_views())
+            if v.source.table == source.table
+        ]
+        has_other_key = any(v.key or v.entity != definition.entity for v in (definition, *views))
+        other_entities = (each for each in library.entities() if each.keys not in ((), keys))
+        columns = source.view_columns.keys()
+        return not has_other_key and not any(columns & {*each.keys} for each in other_entities)
 
     def _mark(self, table: str, key: str) -> int:
         return int(self._marks.get(table, {}).get(key, -NEVER))

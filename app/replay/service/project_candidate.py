@@ -120,6 +120,9 @@ class ProjectComparison:
         redefined, reasons = self._compare_features(package, version, underived)
         model_change = self._model_change(version)
         reasons += filter(None, [model_change.text])
+        if is_moved and self._matches_served_version(underived):
+            # The project only deploys another version, which may well have other definitions.
+            redefined, reasons = select_outputs(self._plan, []), []
         hint = "To replay this with a newly trained model, add --train."
         is_automatic = self._change.train is None and not (
             is_moved or underived or IMPORTED_KEY in version.lineage.parameters
@@ -144,9 +147,19 @@ class ProjectComparison:
             candidate = replace(candidate, not_replayed=[f"{each}. {hint}" for each in reasons])
         return replace(
             candidate,
-            not_replayed=[*candidate.not_replayed, *self._unreplayable(package.plan, underived)],
+            not_replayed=[
+                *candidate.not_replayed,
+                *self._unreplayable(version, package.plan, underived),
+            ],
             notes=[*candidate.notes, *self._other_changes()],
         )
+
+    def _matches_served_version(self, underived: Sequence[Source]) -> bool:
+        if self._traffic.version is None or self._spec.family != self._traffic.spec.family:
+            return False
+        version, package = load_version(self._platform, self._spec.family, self._traffic.version)
+        redefined, reasons = self._compare_features(package, version, underived)
+        return not (redefined.outputs or reasons or self._model_change(version).text)
 
     def _compare_features(
         self, package: Package, version: ModelVersion, underived: Sequence[Source]
@@ -214,18 +227,18 @@ class ProjectComparison:
         file = model_file(self._platform, self._spec.family, project)
         model = replace(load_project_model(self._platform, file), service=self._service)
         note = "The candidate was trained for this replay, and is not registered."
-        settings = version.lineage.parameters
+        parameters = version.lineage.parameters
         # A refit on all rows has no period that would keep newer rows out.
         known_until = version.inputs.get("learned_until") if "refit" in version.inputs else None
-        if IMPORTED_KEY in settings or not change.keeps_rows:
+        if IMPORTED_KEY in parameters or not change.keeps_rows:
             known_until = None
             note += " Its changes include the effect of any newer training data."
         elif change.text:
-            ends = {name: settings[name] for name in SPLIT_END_SETTINGS if name in settings}
+            ends = {name: parameters[name] for name in SPLIT_END_SETTINGS if name in parameters}
             model = model.with_settings(ends)
             note += f" It has the settings of its file, and the periods of {version.name}."
         else:
-            model = model.with_settings(settings)
+            model = model.with_settings(parameters)
             note += f" It has the settings and periods of {version.name}."
         candidate = train_candidate(
             self._platform,
@@ -251,14 +264,20 @@ class ProjectComparison:
                 except (NotFound, Conflict):
                     yield source
 
-    def _unreplayable(self, served: ServicePlan, underived: Sequence[Source]) -> Iterator[str]:
+    def _unreplayable(
+        self, version: ModelVersion, served: ServicePlan, underived: Sequence[Source]
+    ) -> Iterator[str]:
         """Describes the changes that no replay can show."""
         for source in underived:
             yield (
                 f"The derived table of {source.name} was not built with this definition. Apply the "
                 "source under a new name, run tondo features derive, and replay views that read it."
             )
-        for address in sorted({f"Source/{source.name}" for source in _sources(self._plan)}):
+        tables = self._training_tables(version)
+        training_sources = (each for each in self._library.sources() if each.table in tables)
+        for address in sorted(
+            {f"Source/{s.name}" for s in (*_sources(self._plan), *training_sources)}
+        ):
             if address in self._applied and address in self._proposed:
                 old, new = (
                     to_data(each[address].definition) for each in (self._applied, self._proposed)
@@ -271,10 +290,20 @@ class ProjectComparison:
             self._plan.on_stale,
         ):
             yield "max_staleness or on_stale has changed, but the log lacks the age of values."
+        if served.clock != self._plan.clock:
+            yield "The service's clock has changed, which decides whether requests must have `at`."
         if self._spec.fallback != self._traffic.spec.fallback:
             yield "The deployment's fallback has changed, but the log lacks failed requests."
 
+    def _training_tables(self, version: ModelVersion) -> set[str]:
+        """Returns the tables of a version's spine, labels and features."""
+        with self._platform.catalog() as catalog:
+            run = catalog.find("Run", version.lineage.run_id)
+        return {*version.lineage.snapshots, run.status.detail.get("table", "") if run else ""}
+
     def _other_changes(self) -> Iterator[str]:
+        if (address := self._traffic.resource.address) not in self._resources:
+            yield f"The project no longer defines {address}, which was replayed as it is applied."
         addresses = [
             address
             for address, resource in self._proposed.items()

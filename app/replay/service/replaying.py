@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.pending_erasures import wait_for_erasures
+from tondo.app.installation.erasable_folders import erasable_folder
 from tondo.app.replay.policy.comparison.batch import ComparisonSettings
 from tondo.app.replay.policy.verdict import Limits, judge
 from tondo.app.replay.results.comparison import ReplayCheck, ReplayComparison, ReplayVerdict
@@ -24,8 +23,8 @@ from tondo.app.replay.service.parts import LogPart, group_by_plan
 from tondo.app.replay.service.reasons import Reason, ReasonCounts
 from tondo.app.replay.service.reproduction import reproduce
 from tondo.app.replay.service.traffic import Traffic
+from tondo.app.terminal.output import format_count
 from tondo.app.times import format_time
-from tondo.features.offline.training_set import staging_folder
 from tondo.features.system.progress import ProgressCallback
 
 CandidateFactory = Callable[[Path], Candidate | None]
@@ -52,7 +51,7 @@ def run_replay(
     """Replays all of a deployment's logged requests in a period. Leaves nothing behind."""
     period, family = options.period, traffic.spec.family
     end = platform.clock.now() if period.end is None else period.end
-    with _scratch_folder(platform) as folder:
+    with erasable_folder(platform.home) as folder:
         requests = LoggedRequests(platform, traffic, period)
         requests.read(folder, advance)
         candidate, groups = create_candidate(folder), group_by_plan(requests.parts)
@@ -82,6 +81,7 @@ def run_replay(
             f"{skipped_rows:,} predictions by fallbacks or missing versions were not compared."
         )
     reproduction = counts.result(requests.rows)
+    failures = [*_candidate_failures(candidate, features)] if candidate else []
     return {
         "deployment": traffic.resource.name,
         "family": family,
@@ -92,15 +92,15 @@ def run_replay(
         "candidate": _describe(candidate, features) if candidate else None,
         "comparison": comparison,
         "notes": [*(candidate.notes if candidate else ()), *notes, *traffic.notes()],
-        "verdict": _judge(reproduction, candidate, comparison, options.limits),
+        "verdict": _judge(reproduction, comparison, options.limits, failures),
     }
 
 
 def _judge(
     reproduction: ReplayReproduction,
-    candidate: Candidate | None,
     comparison: ReplayComparison | None,
     limits: Limits,
+    failures: Sequence[ReplayCheck],
 ) -> ReplayVerdict:
     verdict = judge(
         comparison,
@@ -109,24 +109,24 @@ def _judge(
         reproduced=reproduction["reproduced"],
         unexplained=reproduction["unexplained"],
     )
-    if candidate is None or not candidate.not_replayed:
+    if not failures:
         return verdict
-    text = "Some of the project's changes were not replayed, so their effect is unknown."
-    check: ReplayCheck = {"check": "replayed", "passed": False, "text": text}
-    return {"passed": False, "exit_code": 1, "checks": [*verdict["checks"], check]}
+    return {"passed": False, "exit_code": 1, "checks": [*verdict["checks"], *failures]}
 
 
-@contextmanager
-def _scratch_folder(platform: Platform) -> Iterator[Path]:
-    """Yields a folder that an erasure removes, so that no copy of a row outlasts it."""
-    wait_for_erasures(platform.home)
-    with staging_folder(platform.home.training_sets) as folder:
-        try:
-            yield folder
-        except Exception:
-            if folder.exists():
-                raise
-            raise Conflict("an erasure interrupted the replay", "Run the replay again.") from None
+def _candidate_failures(
+    candidate: Candidate, groups: Sequence[CandidateFeatures]
+) -> Iterator[ReplayCheck]:
+    if candidate.not_replayed:
+        text = "Some of the project's changes were not replayed, so their effect is unknown."
+        yield {"check": "replayed", "passed": False, "text": text}
+    if errors := sum((group.count_new_errors() for group in groups), Counter[str]()):
+        counts = ", ".join(f"{name} in {format_count(n, 'row')}" for name, n in errors.items())
+        text = (
+            f"The candidate fails to compute {counts}, whose predictions would be degraded. "
+            "tondo features join shows the errors."
+        )
+        yield {"check": "errors", "passed": False, "text": text}
 
 
 def _track_parts(

@@ -171,7 +171,11 @@ class _PartCheck:
             (Reason.ROUNDING, np.asarray(is_close.reshape(len(scores), -1).all(axis=1))),
             (Reason.MODEL_CODE, np.full(len(scores), package.has_own_code)),
             # An erasure also removes the key from other entities' logged features.
-            *(each for each in self._causes(package.plan) if each[0] is Reason.ERASED),
+            *(
+                (reason, is_possible & _may_lack_key(self._log, package.plan))
+                for reason, is_possible in self._causes(package.plan)
+                if reason is Reason.ERASED
+            ),
             (Reason.UNEXPLAINED, differs),
         ]
         for reason, is_possible in causes:
@@ -197,3 +201,11 @@ class _PartCheck:
             futile_count = futile_count + 1 if differs[start:end].any() else 0
             if futile_count == _MAX_FUTILE_REQUESTS:
                 return
+
+
+def _may_lack_key(log: pa.Table, plan: ServicePlan) -> Mask:
+    """Marks the rows with a feature that an erasure may have nulled or shortened."""
+    columns = [log[output.column] for output in plan.outputs]
+    if any(pa.types.is_nested(column.type) for column in columns):
+        return np.ones(log.num_rows, dtype=bool)
+    return np.asarray(np.logical_or.reduce([column.is_null().to_numpy() for column in columns]))

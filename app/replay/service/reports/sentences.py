@@ -69,7 +69,10 @@ def describe_changes(comparison: ReplayComparison) -> str:
     if decisions and (count := decisions["changed"]):
         noun = format_count(count, "ranking" if decisions["unit"] == "request" else "decision")
         noun += f" ({format_share(count, decisions['compared'])})"
-        text += f", and so would {noun}" if changed else f", but {noun} would change"
+        if changed and comparison["tolerance"]:  # which does not apply to decisions
+            text += f", and {noun} would change"
+        else:
+            text += f", and so would {noun}" if changed else f", but {noun} would change"
     elif decisions and decisions["compared"] and changed:
         text += ", but no decision would"
     if comparison["appeared"]:
