@@ -174,6 +174,16 @@ class Spine:
         column_delay = int(self.label_delay) if isinstance(self.label_delay, int) else 0
         return max([column_delay, *(label.delay for label in self._declared_windows().values())])
 
+    def latest_known(self, time: int) -> int:
+        """Returns the latest completion time (UTC µs) of a label that is known at ``time``.
+
+        As for features, an event at exactly that time is not known yet. Only a window that excludes
+        its end, and waits for nothing, is complete without such events.
+        """
+        labels = self.window_labels().values()
+        reads_end = any(label.closed != "left" or label.has_late_events for label in labels)
+        return time - 1 if reads_end or self.every is None else time
+
     @property
     def entity_columns(self) -> tuple[str, ...]:
         """The columns that match rows with their labels' events. Empty without a ``Label``."""

@@ -51,19 +51,19 @@ class BacktestMethods(RunMethods):
 
         Args:
             model: The model family.
-            every: The time between retrainings, such as ``7d``.
+            every: The time between retrainings, such as ``7d`` or ``1mo``.
             start: The first training date. Defaults to at most 12 periods before ``end``.
             end: The end of the last period, exclusive. Defaults to the end of the labeled rows.
             label_delay: The time until a label column is final, if the spine does not declare it.
             out: A ``.html``, ``.md`` or ``.json`` file for the report.
             predictions: A Parquet file for the scored rows.
-            project: The project directory. Defaults to the applied code.
+            project: A project directory, whose features need not be applied.
             local: True trains in this process, False in parallel on Ray. The default depends on
                 data size.
             settings: Training parameters, such as ``max_depth=4``.
         """
         options = {
-            "every": format_duration_arg(every),
+            "every": every if isinstance(every, str) else format_duration_arg(every),
             "from": _format_date_arg(start),
             "to": _format_date_arg(end),
             "labelDelay": format_duration_arg(label_delay),

@@ -19,7 +19,7 @@ from tondo.app.terminal.output import Output, OutputOption, print_note, show_res
 
 def backtest(
     model: FamilyArgument,
-    every: Annotated[str, typer.Option(help="The time between retrainings, such as 7d.")],
+    every: Annotated[str, typer.Option(help="The time between retrainings, such as 7d or 1mo.")],
     start: Annotated[
         str | None,
         typer.Option("--from", help="The first training date. Default: up to 12 periods back."),

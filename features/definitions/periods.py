@@ -72,12 +72,18 @@ def validate_period(context: str, name: str, value: Any, *, allow_zero: bool = F
     if not isinstance(value, str):
         length = validate_duration(context, name, value, least=0 if allow_zero else MILLISECOND)
         return validate_duration(context, name, value) if length else length
-    if match := re.fullmatch(_MONTHS, value):
-        return f"{int(match[1]) * _MONTHS_BY_UNIT[match[2]]}mo"
+    if months := parse_months(value):
+        return months
     raise DefinitionError(
         f"{context}: {name}={value!r} is not a duration",
         "Use a duration such as days(7), or calendar months such as '1mo', '1q' or '1y'.",
     )
+
+
+def parse_months(text: str) -> str:
+    """Converts months, quarters or years to the form ``"3mo"``. Returns "" for any other text."""
+    match = re.fullmatch(_MONTHS, text)
+    return f"{int(match[1]) * _MONTHS_BY_UNIT[match[2]]}mo" if match else ""
 
 
 def format_period(length: Any) -> str:

@@ -73,18 +73,18 @@ def _fold(shop: BacktestShop, date: float) -> tuple[Any, Any]:
 @given(
     seed=st.integers(0, 1_000),
     date=st.integers(100, 140).map(lambda half_days: half_days / 2),
-    lag=st.sampled_from([timedelta(microseconds=1), timedelta(hours=5), timedelta(days=9)]),
+    lag=st.sampled_from([timedelta(0), timedelta(hours=5), timedelta(days=9)]),
 )
 def test_a_fold_depends_only_on_what_was_known(
     recipe: str, seed: int, date: float, lag: timedelta
 ) -> None:
     rng, sales, later = np.random.default_rng(seed), _history(seed), day(date) + lag
-    known = [row for row in sales if row["arrived"] <= day(date)]
+    known = [row for row in sales if row["arrived"] < day(date)]
     # Rows that were known get other labels, if those were not.
     relabeled = [
         row
-        | ({"returned": not row["returned"]} if row["at"] > day(date - 3) else {})
-        | ({"settled": later} if row["settled"] > day(date) else {})
+        | ({"returned": not row["returned"]} if row["at"] >= day(date - 3) else {})
+        | ({"settled": later} if row["settled"] >= day(date) else {})
         for row in known
     ]
     # Other events, from before the data starts until after it ends. They bring new entities,
@@ -110,17 +110,29 @@ def test_a_fold_depends_only_on_what_was_known(
         assert _fold(shop, date)[0]["digest"] != expected[0]["digest"]
 
 
-def test_a_label_counts_from_the_moment_at_which_it_is_known(tmp_path: Path) -> None:
+def test_a_label_counts_only_if_it_was_known_before_the_date(tmp_path: Path) -> None:
     shop = BacktestShop.create(tmp_path)
     shop.define('label="returned", label_known_at="settled"', 'refit="all"')
     model, _ = _fold(shop, 56)
     late, timely = sale_rows(40, 41, 2, seed=1)
-    shop.load("sales", [late | {"buyer_id": "x", "settled": day(56) + timedelta(microseconds=1)}])
+    shop.load("sales", [late | {"buyer_id": "x", "settled": day(56)}])
     assert shop.backtest(56, 63)["periods"][0]["model"] == model
-    shop.load("sales", [timely | {"buyer_id": "y", "settled": day(56)}])
+    shop.load("sales", [timely | {"buyer_id": "y", "settled": day(56) - timedelta(microseconds=1)}])
     new_model, _ = _fold(shop, 56)
     assert new_model["train"]["rows"] == model["train"]["rows"] + 1
     assert new_model["digest"] != model["digest"]
+
+
+def test_events_at_the_very_date_of_a_fold_are_in_none_of_its_labels(tmp_path: Path) -> None:
+    """In a table of dates, they stand for the whole first day of the scored period."""
+    sales = [row | {"arrived": row["at"]} for row in _history(0)]
+    label = "label=Label(sales, f.count(), within=f.days(4), wait=0, on=buyer)"
+    shop = BacktestShop.create(tmp_path, sales)
+    shop.define(label, 'answer="value", refit="all"')
+    model, _ = _fold(shop, 56)
+    more_sales = [row | {"at": day(56), "arrived": day(56)} for row in sale_rows(56, 57, 300, 1)]
+    shop.load("sales", more_sales)
+    assert shop.backtest(56, 63)["periods"][0]["model"] == model
 
 
 def test_rewritten_history_gets_a_warning(tmp_path: Path) -> None:

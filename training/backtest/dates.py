@@ -5,26 +5,33 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from itertools import pairwise
 
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.durations import DAY, duration
+from tondo.features.definitions.periods import Period, format_period
+from tondo.features.durations import Duration
 from tondo.features.errors import BadInput
+from tondo.features.labels.schedule import Schedule
 from tondo.training.backtest.results import BacktestRows
 from tondo.training.package.arrays import Ints
 
 DEFAULT_PERIODS, MAX_PERIODS = 12, 1_000
-_FIRST_MONDAY = 4 * DAY
 
 
 @dataclass(frozen=True, slots=True)
 class Calendar:
-    """The time between retrainings, the first one's date, and the end of the last period."""
+    """The time between retrainings, the first one's date, and the end of the last period.
 
-    every: int
+    ``every`` is a duration, or calendar months such as ``"1mo"``. With a ``zone``, days and months
+    follow its clocks.
+    """
+
+    every: int | str
     start: int | None = None
     end: int | None = None
+    zone: str | None = None
 
     def periods(self, labeled_until: int) -> list[tuple[int, int]]:
         """Returns [start, end) of each period. Raises BadInput for none, or too many.
@@ -33,13 +40,17 @@ class Calendar:
         fixed grid, so a later backtest can reuse the folds of this one.
         """
         start, end = self.start, self.end
+        every = self.every if isinstance(self.every, str) else Duration(self.every)
+        grid = Schedule(every, anchor=end if start is None else start, zone=self.zone)
+        length = Period.of(every, zone=self.zone).longest
         if start is None:
-            if end is None:
-                end = labeled_until - (labeled_until - _FIRST_MONDAY) % self.every
-            start = end - DEFAULT_PERIODS * self.every
+            limit = labeled_until if end is None else end
+            edges = grid.times(limit - (DEFAULT_PERIODS + 1) * length, limit).tolist()
+            start, end = edges[-DEFAULT_PERIODS - 1], edges[-1]
         elif end is None:
-            end = labeled_until + (start - labeled_until) % self.every
-        dates = range(start, end, self.every)
+            end = int(grid.times(labeled_until, labeled_until + length)[0])
+        # Listing more than the maximum could take long.
+        dates = grid.times(start, min(end - 1, start + MAX_PERIODS * length)).tolist()
         if not dates:
             raise BadInput(
                 f"the backtest starts at {format_date(start)}, but the labeled rows end at "
@@ -48,11 +59,11 @@ class Calendar:
             )
         if len(dates) > MAX_PERIODS:
             raise BadInput(
-                f"retraining every {duration(self.every)} gives {len(dates):,} periods, but the "
-                f"maximum is {MAX_PERIODS:,}",
+                f"retraining every {format_period(every)} gives more than the maximum of "
+                f"{MAX_PERIODS:,} periods",
                 "Choose a longer --every, or a later --from.",
             )
-        return [(date, min(date + self.every, end)) for date in dates]
+        return list(pairwise([*dates, end]))
 
 
 def format_timestamp(micros: int) -> str:

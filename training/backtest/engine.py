@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 
-from tondo.features.durations import duration
+from tondo.features.definitions.periods import format_period
 from tondo.training.backtest import summary
 from tondo.training.backtest.baseline import NaiveBaseline
 from tondo.training.backtest.dates import format_date, format_timestamp, read_times
@@ -28,7 +28,7 @@ from tondo.training.progress import Progress
 
 
 def run_backtest(
-    plan: FoldPlan, fitter: FoldFitter, every: int, write: PeriodWriter | None = None
+    plan: FoldPlan, fitter: FoldFitter, every: int | str, write: PeriodWriter | None = None
 ) -> BacktestResult:
     """Trains and scores all folds. The fitter's rows are the plan's, joined with features."""
     start_time, model = time.perf_counter(), fitter.context.model
@@ -47,7 +47,7 @@ def run_backtest(
         "answer": model.answer_kind,
         "metric": model.metric,
         "higher_is_better": model.metric in HIGHER_IS_BETTER,
-        "every": duration(every),
+        "every": format_period(every),
         "start": format_timestamp(plan.folds[0].start),
         "end": format_timestamp(plan.folds[-1].end),
         "training_rows": summary.describe_training_rows(model),

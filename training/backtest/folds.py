@@ -78,7 +78,7 @@ def plan_folds(model: CanvasModel, spine: LabeledSpine, calendar: Calendar) -> F
     index = rows.select([*dict.fromkeys(columns)]).append_column(_INDEX, [np.arange(len(rows))])
     folds = []
     for start, end in calendar.periods(labeled_until):
-        known_rows = index.filter((times < start) & (known_at <= start))
+        known_rows = index.filter((times < start) & (known_at <= model.spine.latest_known(start)))
         try:
             _check_date(start, len(known_rows), int(known_at.min()), spine.complete_until)
             folds.append(_plan_fold(model, known_rows, start, end))

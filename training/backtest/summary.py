@@ -7,10 +7,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 import numpy as np
+import pyarrow as pa
 
+from tondo.features.definitions.periods import format_period
 from tondo.features.durations import duration
 from tondo.features.values.number_text import format_score
-from tondo.training.backtest.dates import format_date, format_timestamp
+from tondo.training.backtest.dates import format_date, format_timestamp, read_times
 from tondo.training.backtest.folds import MIN_HISTORY_FRACTION, Fold, FoldPlan
 from tondo.training.backtest.intervals import Jackknife, assign_groups, jackknife, weighted_mean
 from tondo.training.backtest.results import (
@@ -141,9 +143,9 @@ def summarize(metric: str, periods: Sequence[MeasuredPeriod]) -> BacktestSummary
     return {"periods": len(periods), "rows": sum(weights), **_estimates(metric, means)}
 
 
-def conclude(metric: str, every: int, summary: BacktestSummary) -> str:
+def conclude(metric: str, every: int | str, summary: BacktestSummary) -> str:
     """Says what retraining is worth."""
-    gain, subject = summary["retraining_gain"], f"Retraining every {duration(every)}"
+    gain, subject = summary["retraining_gain"], f"Retraining every {format_period(every)}"
     if gain is None or summary["periods"] < 2:
         return "Too few periods were scored to measure the gain from retraining."
     value, low, high = gain["value"], gain["low"], gain["high"]
@@ -199,6 +201,11 @@ def result_warnings(
             f"The never-retrained model had only {counts[0] / counts[-1]:.0%} as many training "
             "rows as the last fold, so the gain reflects more data as well as newer data."
         )
+    if count := _count_cut_groups(model, plan):
+        yield (
+            f"{count:,} group(s) have rows in more than one period, and each part is ranked on its "
+            f"own. To keep them whole, give all rows of a {model.spine.group} the same time."
+        )
     if model.prepare or model.evaluate:
         yield (
             "Periods are scored as served, against the spine's label. The model's prepare and "
@@ -206,3 +213,13 @@ def result_warnings(
         )
     if model.framework == "text":
         yield "The pretrained model may have learned from texts that are newer than a fold's date."
+
+
+def _count_cut_groups(model: CanvasModel, plan: FoldPlan) -> int:
+    if not model.spine.group:
+        return 0
+    edges = [*(fold.start for fold in plan.folds), plan.folds[-1].end]
+    periods = np.searchsorted(edges, read_times(plan.rows, model.spine.time), "right")
+    rows = pa.table({"group": plan.rows[model.spine.group], "period": periods})
+    counts = rows.group_by("group").aggregate([("period", "count_distinct")])
+    return int((counts["period_count_distinct"].to_numpy() > 1).sum())

@@ -37,9 +37,9 @@ class TuningOptions:
 
 @dataclass(frozen=True, slots=True)
 class BacktestOptions:
-    """The options of a backtest, with times and durations in µs."""
+    """The options of a backtest, with times and durations in µs, or months as in ``"1mo"``."""
 
-    every: int
+    every: int | str
     start: int | None = None
     end: int | None = None
     label_delay: int | None = None

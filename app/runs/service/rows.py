@@ -5,6 +5,7 @@ from __future__ import annotations
 import tempfile
 from collections import ChainMap
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -17,7 +18,7 @@ from tondo.app.data.service.derived_state import (
 )
 from tondo.app.data.service.large_work import create_join
 from tondo.app.data.service.origins import record_origin
-from tondo.app.errors import BadInput
+from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import wait_for_erasures
@@ -78,6 +79,18 @@ class RowSource:
         store_plan_functions(self.platform, [plan])
         return plan
 
+    def find_unapplied_plan(self) -> ServicePlan | None:
+        """Returns the model's service as the project's files define it, if that is not applied.
+
+        Raises the error of a project that cannot be loaded.
+        """
+        applied = resolve(self._library(), self.model.service)
+        with suppress(NotFound):  # the service may belong to another project
+            library = preview_library(self.platform, find_project_dir(self.file))
+            if (plan := resolve(library, self.model.service)).fingerprint != applied.fingerprint:
+                return plan
+        return None
+
     def _library(self) -> Library:
         library = self.platform.library()
         if all(service.name != self.model.service for service in library.services()):
@@ -120,7 +133,7 @@ class RowSource:
                 join=self.create_join(),
                 scratch=scratch,
             )
-        return spine if as_of is None else spine.known_by(as_of)
+        return spine if as_of is None else spine.known_by(self.model.spine.latest_known(as_of))
 
     def _check_tables(self) -> None:
         wait_for_erasures(self.platform.home)

@@ -275,7 +275,7 @@ class Run:
         data_remarks = [*map(without_tracebacks, self._data_remarks(inputs))]
         inputs = replace(inputs, segment_plan=self._row_source.resolve_segment_plan(inputs.plans))
         result = run_model(model, inputs, ports)
-        result = replace(result, remarks=(*result.remarks, *data_remarks))
+        result = replace(result, remarks=(*result.remarks, *data_remarks, *self._project_remarks()))
         if self.request.search is not None:
             add_to_report(result.report)
         previous_champion = aliases_of(gallery.history(model.family)).get(CHAMPION)
@@ -296,6 +296,17 @@ class Run:
         return run_result.registered_result(
             result, self.request.run_id, is_promoted, views_to_materialize, digest
         )
+
+    def _project_remarks(self) -> Iterator[str]:
+        """Warns if the project that was passed defines other features than those that were used."""
+        if self.request.project is None or self.recorded_inputs is not None:
+            return
+        with suppress(TondoError):  # tondo plan reports why a project does not load
+            if self._row_source.find_unapplied_plan() is not None:
+                yield (
+                    f"The project changes the features of {self.model.service}, but this version "
+                    "has the applied ones. To use the changes, run tondo apply and train again."
+                )
 
     def _data_remarks(self, inputs: RunInputs) -> list[str]:
         """Returns data quality warnings for the joined features and their source tables."""

@@ -10,6 +10,7 @@ from pydantic import BaseModel, ConfigDict, Field
 from tondo.app.errors import BadInput
 from tondo.app.runs.service.request import BacktestOptions
 from tondo.app.times import parse_duration, parse_duration_or_zero, parse_time_or_date
+from tondo.features.definitions.periods import parse_months
 from tondo.training.splits import SPLIT_END_SETTINGS
 
 
@@ -18,7 +19,7 @@ class Backtest(BaseModel):
 
     model_config = ConfigDict(extra="forbid")
 
-    every: Annotated[str, Field(description="The time between retrainings, such as `7d`.")]
+    every: Annotated[str, Field(description="The time between retrainings, such as `7d` or `1mo`.")]
     start: Annotated[str | None, Field(alias="from", description="The first training date.")] = None
     end: Annotated[str | None, Field(alias="to", description="The end of the last period.")] = None
     label_delay: Annotated[str | None, Field(alias="labelDelay")] = None
@@ -35,4 +36,5 @@ class Backtest(BaseModel):
         if start is not None and end is not None and end <= start:
             raise BadInput("the backtest must end after it starts", "Choose a --to after --from.")
         delay = None if self.label_delay is None else parse_duration_or_zero(self.label_delay)
-        return BacktestOptions(parse_duration(self.every), start, end, delay, self.predictions)
+        every = parse_months(self.every) or parse_duration(self.every)
+        return BacktestOptions(every, start, end, delay, self.predictions)

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from tondo.app.data.service.derived_state import derived_table_warnings
 from tondo.app.data.service.origins import record_origin
+from tondo.app.errors import TondoError
 from tondo.app.installation.cluster import connect
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service import run_folder
@@ -60,13 +61,17 @@ class BacktestRun(Run):
         assert options is not None
         # --label-delay decides which rows are known. It adds no gaps, as tondo train would not.
         delayed_model = with_label_delay(model, options.label_delay)
-        service = self._row_source.resolve_plans()[model.service]
+        service, service_warnings = self._choose_service()
         store_plan_functions(self.platform, [service])  # the service may not be applied
         reader = replace(self._row_source, model=delayed_model)
         join = reader.create_join()
         source = BacktestRowSource(self.platform, delayed_model, service, join, folder)
         spine = source.select_known_rows(reader.read_labeled_spine({service.name: service}))
-        plan = plan_folds(model, spine, Calendar(options.every, options.start, options.end))
+        zones = (model.spine.zone, *(label.zone for label in model.spine.window_labels().values()))
+        calendar = Calendar(
+            options.every, options.start, options.end, next(filter(None, zones), None)
+        )
+        plan = plan_folds(model, spine, calendar)
         for origin in spine_origins(model, plan.rows.column_names):  # the cache keeps these rows
             record_origin(self.folder, origin)
         self._report_progress(Progress(f"join {service.name}"))
@@ -84,9 +89,25 @@ class BacktestRun(Run):
         if options.label_delay:
             result["training_rows"] += f" Labels are known after {duration(options.label_delay)}."
         source_warnings = self._source_warnings(service, plan.folds[0].start)
-        result["warnings"] += [*spine.remarks, *source_warnings, *remarks]
+        result["warnings"] += [*service_warnings, *spine.remarks, *source_warnings, *remarks]
         result["on_ray"] = self.cluster is not None
         return result
+
+    def _choose_service(self) -> tuple[ServicePlan, list[str]]:
+        """Returns the features to test, and a warning if the applied ones differ from the files."""
+        applied = self._row_source.resolve_plans()[self.model.service]
+        try:
+            unapplied = self._row_source.find_unapplied_plan()
+        except TondoError as error:
+            return applied, [f"The applied features were used, not the project's: {error.what}."]
+        if unapplied is None:
+            return applied, []
+        if self.request.project is not None:
+            return unapplied, ["The features are the project's, which differ from those applied."]
+        return applied, [
+            "The project's features have changed, but the applied ones were used. To test the "
+            "change, pass the project's folder with --project."
+        ]
 
     def _create_context(self, service: ServicePlan, folder: Path) -> RunContext:
         return RunContext(

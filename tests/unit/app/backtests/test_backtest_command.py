@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.app.backtest_shop import DELAYED, FAMILY, BacktestShop
+from tests.support.app.backtest_shop import DELAYED, FAMILY, BacktestShop, digests
 from tests.support.app.labeled_shop import day
 from tondo.app.errors import TondoError
 
@@ -45,7 +45,7 @@ def test_a_label_delay_hides_the_newest_labels(shop: BacktestShop) -> None:
         (DELAYED, {"start": 0, "end": 14}, "cannot be trained at any date"),
         (DELAYED, {"start": 200, "end": 214}, "the data ends at"),
         (DELAYED, {"end": 56}, "must end after it starts"),
-        (DELAYED, {"every": "1m"}, "30,240 periods"),
+        (DELAYED, {"every": "1m"}, "maximum of 1,000 periods"),
         (DELAYED, {"test_until": "2024-03-01T00:00Z"}, "does not apply to a backtest"),
         (DELAYED, {"predictions": "rows.csv"}, "cannot write the predictions"),
     ],
@@ -56,3 +56,17 @@ def test_doubtful_requests_are_refused(
     shop.define(label)
     with pytest.raises(TondoError, match=message):
         shop.backtest(**options)
+
+
+def test_unapplied_features_are_tested_with_project_and_otherwise_reported(tmp_path: Any) -> None:
+    shop = BacktestShop.create(tmp_path)
+    applied = shop.backtest(56, 63)
+    path = shop.project / "definitions.py"
+    path.write_text(path.read_text().replace("f.days(14)", "f.days(2)"))
+    unchanged, changed = shop.backtest(56, 63), shop.backtest(56, 63, project=shop.project)
+    assert digests(applied) == digests(unchanged) != digests(changed)
+    assert "applied ones were used" in str(unchanged["warnings"])
+    assert "features" not in str(applied["warnings"])
+    assert "has the applied ones" in str(shop.client.train(FAMILY, project=shop.project)["remarks"])
+    shop.client.apply(shop.project)
+    assert digests(shop.backtest(56, 63)) == digests(changed)
