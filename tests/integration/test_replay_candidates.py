@@ -220,7 +220,7 @@ def test_a_changed_model_is_trained_on_the_periods_of_the_served_one(shop: Repla
     """Four days were loaded since, and must not count as an effect of the change."""
     same_as_version_2 = ("rounds=12", "rounds=12, parameters={'max_depth': 2}")
     report = shop.replay(project=shop.changed(same_as_version_2))
-    assert report["candidate"]["trained"]
+    assert "max_depth default → 2" in " ".join(report["notes"])
     assert_effect(shop, report, [{**row, "version": 2} for row in shop.served])
 
 

@@ -16,6 +16,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.operations.permissions import require_role, require_visible
 from tondo.app.projects.service.permissions import resolve_resources
 from tondo.app.replay.service.candidate import Candidate, version_candidate
+from tondo.app.replay.service.candidate_settings import choose_settings
 from tondo.app.replay.service.feature_changes import changed_outputs, model_inputs
 from tondo.app.replay.service.history_changes import with_joined_views
 from tondo.app.replay.service.model_summary import ModelChange, ModelFileSummary, find_model_change
@@ -36,7 +37,6 @@ from tondo.serving.errors import Forbidden
 from tondo.training.gallery import ModelVersion
 from tondo.training.import_leakage import IMPORTED_KEY
 from tondo.training.package import Package
-from tondo.training.splits import SPLIT_END_SETTINGS
 
 _LOAD_OPTIONS = (
     "dates",
@@ -71,12 +71,8 @@ class ProjectComparison:
     def __init__(
         self, platform: Platform, caller: Identity, traffic: Traffic, change: ProjectChange
     ) -> None:
-        self._platform, self._caller, self._traffic, self._change = (
-            platform,
-            caller,
-            traffic,
-            change,
-        )
+        self._platform, self._caller = platform, caller
+        self._traffic, self._change = traffic, change
         resources = resolve_resources(platform, caller, change.documents)
         prepare_unapplied_code(platform, caller, [resource.spec for resource in resources])
         projects = {resource.project for resource in resources}
@@ -220,36 +216,27 @@ class ProjectComparison:
                 raise BadInput(
                     "training needs the project's code", "Send it, or set train to false."
                 )
-            settings, archive = self._platform.settings, self._change.code
             project = unpack_project(
-                settings, self._caller, archive, folder / "project", self._project
+                self._platform.settings,
+                self._caller,
+                self._change.code,
+                folder / "project",
+                self._project,
             )
         file = model_file(self._platform, self._spec.family, project)
         model = replace(load_project_model(self._platform, file), service=self._service)
-        note = "The candidate was trained for this replay, and is not registered."
-        parameters = version.lineage.parameters
-        # A refit on all rows has no period that would keep newer rows out.
-        known_until = version.inputs.get("learned_until") if "refit" in version.inputs else None
-        if IMPORTED_KEY in parameters or not change.keeps_rows:
-            known_until = None
-            note += " Its changes include the effect of any newer training data."
-        elif change.text:
-            ends = {name: parameters[name] for name in SPLIT_END_SETTINGS if name in parameters}
-            model = model.with_settings(ends)
-            note += f" It has the settings of its file, and the periods of {version.name}."
-        else:
-            model = model.with_settings(parameters)
-            note += f" It has the settings and periods of {version.name}."
+        settings = choose_settings(model, version, change)
         candidate = train_candidate(
             self._platform,
-            model,
+            settings.model,
             file,
             self._library,
             self._spec.part,
             folder / "training",
             advance,
-            known_until,
+            settings.known_until,
         )
+        note = f"The candidate was trained for this replay, and is not registered. {settings.note}"
         notes = [" ".join([*(f"{reason}." for reason in reasons), note])]
         return replace(candidate, name=self._name, notes=notes)
 

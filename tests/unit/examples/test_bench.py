@@ -30,6 +30,7 @@ from tondo.examples.bench.registry import BASELINES, run_bench
         pytest.param("online-store", 1_000, marks=pytest.mark.thorough),
         pytest.param("growth", 200, marks=pytest.mark.thorough),
         pytest.param("wide", 100, marks=pytest.mark.thorough),
+        pytest.param("replay", 10_000, marks=pytest.mark.thorough),
         pytest.param("console", 1, marks=pytest.mark.release),
         pytest.param("ingest", 1_000, marks=pytest.mark.release),
         pytest.param("scale", 10_000, marks=pytest.mark.release),

@@ -1,0 +1,57 @@
+"""Chooses a candidate's settings and rows, so that it differs from a version only as proposed."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from tondo.app.replay.service.model_summary import ModelChange
+from tondo.training.canvas import CanvasModel
+from tondo.training.gallery import ModelVersion
+from tondo.training.import_leakage import IMPORTED_KEY
+from tondo.training.splits import SPLIT_END_SETTINGS
+
+
+@dataclass(frozen=True, slots=True)
+class CandidateSettings:
+    """The model to train, and sentences about its settings.
+
+    Rows and labels that became known after ``known_until`` (UTC µs) must not be used.
+    """
+
+    model: CanvasModel
+    note: str
+    known_until: int | None = None
+
+
+def choose_settings(
+    model: CanvasModel, version: ModelVersion, change: ModelChange
+) -> CandidateSettings:
+    """Gives a project's model the version's periods and settings, unless it changes those."""
+    recorded = version.lineage.parameters
+    if IMPORTED_KEY in recorded:
+        return CandidateSettings(model, "Its changes include the effect of its training data.")
+    if not change.keeps_rows:
+        note = "Its changes include the effect of any newer training data."
+        return CandidateSettings(model, note + _describe_differences(model, version))
+    if change.text:
+        model = model.with_settings({n: recorded[n] for n in SPLIT_END_SETTINGS if n in recorded})
+        note = f"It has the periods of {version.name}.{_describe_differences(model, version)}"
+    else:
+        model = model.with_settings({"refit": False, **recorded})
+        note = f"It has the settings and periods of {version.name}."
+    if "refit" in version.inputs:  # a refit has no period that would keep newer rows out
+        return CandidateSettings(model, note, version.inputs.get("learned_until"))
+    if model.refits_all:
+        note += " Its refit also learns from all newer rows."
+    return CandidateSettings(model, note)
+
+
+def _describe_differences(model: CanvasModel, version: ModelVersion) -> str:
+    """Lists the differing settings, which include those that came from --set or tuning."""
+    old, new = version.lineage.parameters, model.settings()
+    differences = [
+        f"{name} {old.get(name, 'default')} → {new.get(name, 'default')}"
+        for name in {**old, **new}
+        if name not in SPLIT_END_SETTINGS and str(old.get(name)) != str(new.get(name))
+    ]
+    return f" Its settings are those of its file: {', '.join(differences)}." if differences else ""
