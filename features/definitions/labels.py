@@ -234,6 +234,6 @@ class Label(ByValue, SuggestsAttributes):
             request: The row's columns, if the outcome reads any.
             times: The time zone of naive times and dates. Defaults to the source's ``times``.
         """
-        from tondo.features.labels.label_test import test_label
+        from tondo.features.labels.in_memory import test_label
 
         return test_label(self, rows, at, key, request, times)
