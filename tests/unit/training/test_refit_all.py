@@ -2,36 +2,19 @@
 
 from __future__ import annotations
 
-import numpy as np
-import pyarrow as pa
-import pyarrow.parquet as pq
 import pytest
 
 from tests.support.training.learnable_flights import (
     MINUTE,
     START,
-    flights_frame,
-    flights_model,
     flights_plan,
 )
-from tests.support.training.trained import trained
+from tests.support.training.refits import spoiled_refit, train_with_refit
 from tondo.features.errors import BadInput
 from tondo.training import TimeSplit, steps
 from tondo.training.dataset import TrainingFrame, make_dataset
 from tondo.training.learned_rows import load_seen_rows
 from tondo.training.promotion import Hold
-
-
-def _run(folder, columns=None, **changes):
-    folder.mkdir(exist_ok=True)
-    rows = flights_frame(1_000)
-    for name, values in (columns or {}).items():
-        rows = rows.drop_columns([name]).append_column(name, pa.array(values))
-    pq.write_table(rows, folder / "rows")
-    model = flights_model(
-        1_000, **{"refit": "all", "rounds": 5, "answer": "value", "metric": "", **changes}
-    )
-    return trained(folder, TrainingFrame(flights_plan(), (folder / "rows",), {}), model)
 
 
 def test_the_refit_learns_gaps_and_newer_rows_but_the_metrics_do_not(tmp_path):
@@ -41,7 +24,7 @@ def test_the_refit_learns_gaps_and_newer_rows_but_the_metrics_do_not(tmp_path):
     ]
     columns = {"leg__dest": [str(row // 100) for row in range(1_000)]}
     plain, refit = (
-        _run(tmp_path / str(refit), columns, split=TimeSplit(*periods), refit=refit)
+        train_with_refit(tmp_path / str(refit), columns, split=TimeSplit(*periods), refit=refit)
         for refit in (False, "all")
     )
     assert refit.version.metrics == plain.version.metrics
@@ -55,9 +38,7 @@ def test_the_refit_learns_gaps_and_newer_rows_but_the_metrics_do_not(tmp_path):
 
 
 def test_a_refit_that_bad_rows_have_spoiled_is_held(tmp_path):
-    """The labels after the test period are in another unit."""
-    label = flights_frame(1_000)["leg__distance"].to_numpy() * np.repeat([1, 100], [800, 200])
-    decision = _run(tmp_path, {"__label": label}, split=flights_model(800).split).decision
+    decision = spoiled_refit(tmp_path).decision
     assert isinstance(decision, Hold)
     assert "worse than the held-out model" in decision.why
 
@@ -70,7 +51,7 @@ def test_the_refit_has_the_best_number_of_rounds(tmp_path):
         fits.append(steps.train(context, dataset))
         return fits[-1]
 
-    _run(tmp_path, train=train, rounds=200)
+    train_with_refit(tmp_path, train=train, rounds=200)
     assert len(fits[1].curve["rmse"]) == fits[0].best_round + 1 < 100
 
 
@@ -81,4 +62,4 @@ def test_a_prepare_step_with_its_own_splits_is_refused(tmp_path):
         return make_dataset(context.model, TrainingFrame(flights_plan(), context.frame.paths, {}))
 
     with pytest.raises(BadInput, match="chooses its own training rows"):
-        _run(tmp_path, prepare=prepare)
+        train_with_refit(tmp_path, prepare=prepare)

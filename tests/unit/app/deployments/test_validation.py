@@ -16,6 +16,7 @@ from tests.conftest import ROOT
 from tests.support.training.hostile_models import CHANGES, as_ubjson
 from tests.support.training.learnable_flights import flights_library
 from tests.support.training.made_packages import FAMILY, Stored, store
+from tests.support.training.refits import spoiled_refit
 from tondo.app.catalog.deployment_status import ValidationVerdict, VersionCandidate
 from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.errors import DamagedData, Unavailable
@@ -154,6 +155,7 @@ def test_the_documented_checks_are_made(with_view: Stored, tmp_path: Path) -> No
         Answer("probability").check(np.array([0.5, 2.0]))
     assert held(good, good) == "passes"
     assert judged(flights_library()) == ""
+    refit_decision = spoiled_refit(tmp_path / "refit").decision
     assert documented == {
         "answers": "is not registered",
         "constant": useless(ConstantCheck(problem="no better"), Gates()),
@@ -165,6 +167,7 @@ def test_the_documented_checks_are_made(with_view: Stored, tmp_path: Path) -> No
         "max_logloss_rise": held({**good, "logloss": 0.7}, good),
         "test": held({}, None),
         "champion": held(good, None, "a column is gone"),
+        "refit": "is held" if isinstance(refit_decision, Hold) else "passes",
         "package": judged(flights_library(), tmp_path),
         "meaning": judged(Library()),
         "online": judged(flights_library(), is_online=lambda view: False),
