@@ -50,7 +50,7 @@ class RandomBaseline(Predictions):
         labels = self.outcomes.label if rows is None else self.outcomes.label[rows]
         valid_labels = labels[labels >= 0]
         fraction = len(valid_labels) / len(labels)
-        return 2 * fraction / (1 + fraction) / max(len(np.unique(valid_labels)), 1)
+        return 2 * fraction / (1 + fraction) / len(np.unique(labels))
 
 
 def check_against_constant(
@@ -158,7 +158,9 @@ def constant_scores(
         return popularity_ranks(train_labels, labels, weights)
     if answer.kind == "classes":
         # Classes that training does not have are -1.
-        counts = np.bincount(train_labels.astype(np.int64) + 1, weights, len(answer.names) + 1)[1:]
+        counts = np.bincount(
+            np.maximum(train_labels.astype(np.int64) + 1, 0), weights, len(answer.names) + 1
+        )[1:]
         value = (counts + 0.5) / (counts + 0.5).sum()  # so that no class is impossible
     elif answer.kind == "quantiles":
         value = _quantiles(train_labels, quantile_levels(answer), weights)

@@ -65,7 +65,7 @@ class Split:
     """A training, validation or test split, with its table, feature matrix and labels.
 
     ``label`` has shape (rows,), or (rows, targets) for a multi-target model. Classes are encoded as
-    indexes, with -1 for classes unseen in training. Retrieval items are encoded as hashes.
+    indexes, negative for classes unseen in training. Retrieval items are encoded as hashes.
     ``group`` contains each row's ranking group ID, or is None if the spine has no group.
     A large ``table`` or ``matrix`` is memory-mapped from a temporary file.
     """
@@ -359,8 +359,12 @@ def _build_split(model: CanvasModel, answer: Answer, table: pa.Table, matrix: Ma
 def label_values(answer: Answer, labels: pa.ChunkedArray) -> Floats:
     """Encodes labels as numbers, as described in ``Split``."""
     if answer.kind == "classes":
-        indexes = pc.index_in(labels.cast(pa.string()), pa.array(answer.names, pa.string()))
-        return np.asarray(indexes.fill_null(-1).to_numpy(), dtype=np.float64)
+        names = labels.cast(pa.string())
+        indexes = pc.index_in(names, pa.array(answer.names, pa.string()))
+        if indexes.null_count:  # each unseen class counts in a macro average
+            unseen = pc.index_in(names, names.filter(indexes.is_null()).unique())
+            indexes = pc.coalesce(indexes, pc.subtract(-1, unseen))
+        return np.asarray(indexes.to_numpy(), dtype=np.float64)
     if answer.kind == "retrieval":
         return _hash_names(labels.combine_chunks())
     if answer.kind == "values":

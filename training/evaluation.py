@@ -11,7 +11,12 @@ import numpy as np
 from tondo.training import scores
 from tondo.training.dataset import Dataset, Split
 from tondo.training.gallery import Metric
-from tondo.training.metrics import Outcomes, compute_metrics, compute_per_output_metrics
+from tondo.training.metrics import (
+    Outcomes,
+    compute_metrics,
+    compute_per_output_metrics,
+    segment_outcomes,
+)
 from tondo.training.package import Runtime
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
@@ -106,7 +111,8 @@ def segment_metrics(
 ) -> Iterator[Metric]:
     """Yields the metrics of each segment of the test rows."""
     for segment, indexes in segments.items():
-        for name, value in compute_metrics(rows.take(indexes), answer, top_k_metrics).items():
+        segment_rows = segment_outcomes(rows, answer, indexes)
+        for name, value in compute_metrics(segment_rows, answer, top_k_metrics).items():
             yield Metric(name, value, "test", segment)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
@@ -25,10 +25,10 @@ class Outcomes:
     """The labels and predictions for a set of rows.
 
     ``label`` has shape (rows,), or (rows, targets) for multiple targets. Classes are indexes into
-    the output's names, or -1 if the model has not seen them. ``group`` identifies the rows that
-    were ranked together. For retrieval, ``score`` is the rank of the row's item among all items,
-    or its best and worst rank among ties. If ``entity`` is set, rows with the same value depend on
-    each other, and intervals resample them together.
+    the output's names, or negative if the model has not seen them. ``group`` identifies the rows
+    that were ranked together. For retrieval, ``score`` is the rank of the row's item among all
+    items, or its best and worst rank among ties. If ``entity`` is set, rows with the same value
+    depend on each other, and intervals resample them together.
     """
 
     label: Floats
@@ -49,6 +49,18 @@ class Outcomes:
             None if self.group is None else self.group[rows],
             None if self.entity is None else self.entity[rows],
         )
+
+
+def segment_outcomes(rows: Outcomes, answer: Answer, indexes: Ints) -> Outcomes:
+    """Returns the rows on which a segment is measured.
+
+    A ranked item still competes with its whole group, but only the segment's items are relevant.
+    """
+    if answer.kind != "ranking" or rows.group is None:
+        return rows.take(indexes)
+    label = np.zeros_like(rows.label)
+    label[indexes] = rows.label[indexes]
+    return replace(rows, label=label).take(np.isin(rows.group, rows.group[indexes]))
 
 
 MetricFunction = Callable[[Outcomes, Answer], float | None]

@@ -126,6 +126,7 @@ def macro_f1(label: Floats, score: Floats) -> float | None:
         denominator = (predictions == index).sum() + (label == index).sum()
         if denominator:
             scores.append(2 * ((predictions == index) & (label == index)).sum() / denominator)
+    scores += [0.0] * _count_unseen_classes(label)
     return float(np.mean(scores)) if scores else None
 
 
@@ -133,7 +134,13 @@ def macro_auc(label: Floats, score: Floats) -> float | None:
     """Returns the macro-averaged one-vs-rest AUC, or None if it is undefined for every class."""
     class_aucs = (auc((label == k).astype(np.float64), score[:, k]) for k in range(score.shape[1]))
     values = [value for value in class_aucs if value is not None]
+    if (label != label[:1]).any():  # an unseen class has the probability 0 in every row
+        values += [0.5] * _count_unseen_classes(label)
     return float(np.mean(values)) if values else None
+
+
+def _count_unseen_classes(label: Floats) -> int:
+    return len(np.unique(label[label < 0]))
 
 
 def pinball(label: Floats, score: Floats, levels: Floats) -> float:

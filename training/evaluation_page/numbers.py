@@ -15,7 +15,7 @@ from tondo.training.evaluation_page.answers import output_sections
 from tondo.training.evaluation_page.importance import feature_importances
 from tondo.training.evaluation_page.remarks import evaluation_warnings
 from tondo.training.evaluation_page.results import PageMeasurements, PageNumbers, SegmentSize
-from tondo.training.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
+from tondo.training.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes, segment_outcomes
 from tondo.training.package import Package, Runtime
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Ints
@@ -123,7 +123,9 @@ def measure_segments(
     return {
         name: {
             "rows": len(indexes),
-            "margin": bootstrap_margins(rows.take(indexes), answer, [metric]).get(metric),
+            "margin": bootstrap_margins(
+                segment_outcomes(rows, answer, indexes), answer, [metric]
+            ).get(metric),
         }
         for name, indexes in segments.items()
     }

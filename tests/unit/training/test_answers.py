@@ -207,7 +207,7 @@ def test_metrics_of_known_cases() -> None:
     expected = -(np.log([0.8, 0.5, 0.2]).sum() + np.log(1e-15)) / 4
     assert scores.multiclass_log_loss(label, score) == pytest.approx(expected)
     assert scores.accuracy(label, score) == 0.5
-    assert scores.macro_f1(label, score) == pytest.approx((2 / 4 + 1 + 0) / 3)
+    assert scores.macro_f1(label, score) == pytest.approx((2 / 4 + 1 + 0 + 0) / 4)
     assert scores.precision_and_recall(label, score, 0) == (1 / 3, 1.0)
     assert scores.pinball(np.array([10.0]), np.array([[8.0, 13.0]]), np.array([0.1, 0.9])) == (
         pytest.approx((0.2 + 0.3) / 2)
