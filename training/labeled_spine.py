@@ -157,6 +157,21 @@ def read_labeled_spine(
     )
 
 
+def was_covered(
+    model: CanvasModel, lake: Lake, snapshots: Mapping[str, int], times: Ints, date: int
+) -> Mask:
+    """Marks the row times whose label windows were within the events known before ``date``.
+
+    Events that arrived since may have filled a hole, but were too late for the labels.
+    """
+    mask = np.ones(len(times), np.bool_)
+    for label in model.spine.window_labels().values():
+        if label.has_late_events:
+            coverage = measure_coverage(label, lake, snapshots, now=date - 1)
+            mask &= coverage.has_events_for(*label.windows(times))
+    return mask
+
+
 def read_times(rows: pa.Table, name: str) -> Ints:
     """Returns a timestamp column in UTC µs, with ``NO_TIME`` for nulls. Raises BadInput."""
     return _to_micros(spine_column(rows, name, "time"))

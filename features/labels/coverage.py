@@ -9,7 +9,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.algebra.view import to_micros_array
-from tondo.features.batch.queries import Ints
+from tondo.features.batch.queries import Ints, Mask
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.periods import Period
 from tondo.features.definitions.sources import Source
@@ -46,6 +46,18 @@ class Coverage:
     late_events: int = 0
     max_delay: int = 0
     has_local_dates: bool = False
+
+    def longest_holes(self, starts: Ints, ends: Ints) -> Ints:
+        """Returns the length of the longest hole that overlaps each window, or 0."""
+        lengths = np.zeros(len(starts), np.int64)
+        for low, high in self.holes:
+            lengths = np.maximum(lengths, ((starts < high) & (ends > low)) * (high - low))
+        return lengths
+
+    def has_events_for(self, starts: Ints, ends: Ints) -> Mask:
+        """Marks the windows that start within the data and overlap no hole over half as long."""
+        is_whole = 2 * self.longest_holes(starts, ends) <= ends - starts
+        return is_whole if self.start is None else is_whole & (starts >= self.start)
 
 
 def with_lake_schema(label: Label, lake: Lake) -> Label:

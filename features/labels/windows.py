@@ -37,11 +37,8 @@ class RowWindows:
         until, start = coverage.until, coverage.start
         self._has_ended = self._has_key & (until is not None and ends <= until - label.wait_us)
         self._is_inside = self._has_ended & (start is None or starts >= start)
-        self._longest_hole = np.zeros(rows.num_rows, np.int64)
-        for low, high in coverage.holes:
-            overlaps = (starts < high) & (ends > low)
-            self._longest_hole = np.maximum(self._longest_hole, overlaps * (high - low))
-        self.is_mature = self._is_inside & (2 * self._longest_hole <= self.lengths)
+        self._longest_hole = coverage.longest_holes(starts, ends)
+        self.is_mature = self._has_ended & coverage.has_events_for(starts, ends)
 
     def queries(self) -> pa.Table:
         """Returns the spine for a ``label_plan``. A null time makes the join skip a row."""

@@ -13,7 +13,7 @@ import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
-from tests.support.app.backtest_shop import DELAYED, ROLLING, BacktestShop, Row, sale_rows
+from tests.support.app.backtest_shop import DELAYED, FAMILY, ROLLING, BacktestShop, Row, sale_rows
 from tests.support.app.labeled_shop import day
 
 pytestmark = pytest.mark.thorough
@@ -133,6 +133,46 @@ def test_events_at_the_very_date_of_a_fold_are_in_none_of_its_labels(tmp_path: P
     more_sales = [row | {"at": day(56), "arrived": day(56)} for row in sale_rows(56, 57, 300, 1)]
     shop.load("sales", more_sales)
     assert shop.backtest(56, 63)["periods"][0]["model"] == model
+
+
+def test_events_that_fill_a_hole_later_do_not_change_a_fold(tmp_path: Path) -> None:
+    sales, models = sale_rows(0, 90, 2_500), []
+    present = [row for row in sales if not day(18) <= row["at"] < day(26)]
+    backfill = [row | {"arrived": day(61)} for row in sales if day(18) <= row["at"] < day(26)]
+    label = f"every=f.days(1), active_within=f.days(20), label=Label(sales, f.count(), {_WINDOW})"
+    for name, rows in {"hole": present, "filled": present + backfill}.items():
+        shop = BacktestShop.create(tmp_path / name, rows)
+        shop.define(label, 'answer="value", refit="all"', service="profile")
+        shop.load("credits", _credits(present))
+        shop.load("tiers", [{"buyer_id": "buyer-000", "tier": "t"}])
+        models.append(_fold(shop, 56))
+    assert models[0] == models[1]
+
+
+def test_periods_with_only_quick_outcomes_are_not_scored(tmp_path: Path) -> None:
+    """Returns settle in a day and kept sales in 20, so the last 20 days have only returns."""
+    sales = sale_rows()
+    sales = [r | {"settled": r["at"] + timedelta(days=1 if r["returned"] else 20)} for r in sales]
+    shop = BacktestShop.create(tmp_path, [row for row in sales if row["settled"] < day(112)])
+    split = "RollingSplit(f.days(14), f.days(5), f.days(5))"
+    shop.define('label="returned", label_known_at="settled"', 'metric="logloss"', split=split)
+    periods = shop.backtest(84, 112)["periods"]
+    assert [each["status"] for each in periods] == ["scored", "partial", "immature", "immature"]
+    assert periods[1]["rows"] == pytest.approx(
+        sum(day(91) <= r["at"] < day(92) for r in sales), abs=6
+    )
+    assert [each["rows"] for each in periods[2:]] == [0, 0]
+
+
+def test_dates_are_midnight_in_the_zone_of_the_rows(tmp_path: Path) -> None:
+    shop = BacktestShop.create(tmp_path)
+    label = f'every=f.days(1), zone="America/New_York", label=Label(sales, f.count(), {_WINDOW})'
+    shop.define(label, 'answer="value"', service="profile")
+    shop.load("credits", _credits(sale_rows()))
+    shop.load("tiers", [{"buyer_id": "buyer-000", "tier": "t"}])
+    result = shop.client.backtest(FAMILY, every="1mo", start="2024-03-01", end="2024-04-01")
+    periods = [(each["start"], each["end"]) for each in result["periods"]]
+    assert periods == [("2024-03-01T05:00:00Z", "2024-04-01T04:00:00Z")]
 
 
 def test_rewritten_history_gets_a_warning(tmp_path: Path) -> None:

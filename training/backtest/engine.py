@@ -81,6 +81,8 @@ def _score_folds(
                     scorer = open_scorer(trained, context.frame.plan, context.folder)
                     scorers[RETRAINED], latest_fold = stack.enter_context(scorer), fold
                     scorers.setdefault(NEVER_RETRAINED, scorers[RETRAINED])
-                start, end = times.searchsorted([fold.start, fold.end])
+                # Later rows have a label only if their outcome came quickly.
+                scored_until = max(fold.start, min(fold.end, plan.labeled_until))
+                start, end = times.searchsorted([fold.start, scored_until])
                 scored = score_period(rows[start:end], scorers, baseline, latest_fold, rows)
             yield fold, trained, scored

@@ -6,7 +6,7 @@ that were known by then, with their labels. Nothing about it may depend on any o
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -25,6 +25,8 @@ from tondo.training.package.arrays import Ints
 from tondo.training.spine import KNOWN_AT, LABEL, invalid_label_error
 from tondo.training.splits import RandomSplit, RollingSplit, Split, TimeSplit
 
+CoverageCheck = Callable[[Ints, int], npt.NDArray[np.bool_]]
+"""Given row times and a date, marks the rows whose label windows had no holes at that date."""
 MIN_HISTORY_FRACTION = 0.5
 """With fewer training rows than this share of the last fold's, a model is a weak reference."""
 _MIN_DEFAULT_FOLDS = 4
@@ -56,7 +58,7 @@ class Fold:
 class FoldPlan:
     """The folds, and the spine rows that they train on or score, in order of time.
 
-    Rows from ``labeled_until`` on may be missing, since the data or its complete labels end there.
+    Rows from ``labeled_until`` on are not scored, since the data or its complete labels end there.
     Up to ``immature_until``, the reason is their labels.
     """
 
@@ -66,19 +68,22 @@ class FoldPlan:
     immature_until: int
 
 
-def plan_folds(model: CanvasModel, spine: LabeledSpine, calendar: Calendar) -> FoldPlan:
+def plan_folds(
+    model: CanvasModel, spine: LabeledSpine, calendar: Calendar, was_covered: CoverageCheck
+) -> FoldPlan:
     """Plans a fold for every period. Raises BadInput if none can be trained."""
     rows = _sort_rows(spine.rows, model.spine.time)
     labels = rows[LABEL]
     if model.answer_kind == "probability" and not np.isin(labels.to_numpy(), (0, 1)).all():
         raise invalid_label_error(model, sorted(pc.unique(labels).to_pylist()))
     times, known_at = read_times(rows, model.spine.time), read_times(rows, KNOWN_AT)
-    labeled_until = _end_of_labeled_rows(model, times, known_at)
+    labeled_until = _end_of_labeled_rows(model, times, known_at, spine.complete_until)
     columns = [model.spine.time, KNOWN_AT, LABEL, *model.split.columns, *model.spine.entity_columns]
     index = rows.select([*dict.fromkeys(columns)]).append_column(_INDEX, [np.arange(len(rows))])
     folds = []
     for start, end in calendar.periods(labeled_until):
-        known_rows = index.filter((times < start) & (known_at <= model.spine.latest_known(start)))
+        is_known = (times < start) & (known_at <= model.spine.latest_known(start))
+        known_rows = index.filter(is_known & was_covered(times, start))
         try:
             _check_date(start, len(known_rows), int(known_at.min()), spine.complete_until)
             folds.append(_plan_fold(model, known_rows, start, end))
@@ -93,7 +98,9 @@ def plan_folds(model: CanvasModel, spine: LabeledSpine, calendar: Calendar) -> F
         folds=[replace(fold, first_row=fold.first_row - first) for fold in folds],
         rows=(rows if model.spine.has_delay else rows.drop_columns(KNOWN_AT))[first:last],
         labeled_until=labeled_until,
-        immature_until=spine.complete_until if spine.immature else labeled_until,
+        immature_until=spine.complete_until
+        if spine.immature
+        else max(labeled_until, int(times[-1]) + 1),
     )
 
 
@@ -118,13 +125,16 @@ def _sort_rows(rows: pa.Table, time_column: str) -> pa.Table:
     return rows.take(pc.sort_indices(pa.table(keys), [(name, "ascending") for name in keys]))
 
 
-def _end_of_labeled_rows(model: CanvasModel, times: Ints, known_at: Ints) -> int:
+def _end_of_labeled_rows(model: CanvasModel, times: Ints, known_at: Ints, until: int) -> int:
     """Returns the time at which the first row is expected that has no label yet."""
     last = int(times[-1])
     if model.spine.label_known_at or not model.spine.has_delay:
         # Of the newest rows, only those with a quick outcome have a label.
-        recent_delays = (known_at - times)[len(times) // 2 :]
-        last = min(last, int(known_at.max()) - _usual_maximum(recent_delays))
+        delays = known_at - times
+        delay = _usual_maximum(delays[len(times) // 2 :])
+        if model.spine.label_known_at:  # the recent delays are themselves cut short
+            delay = max(delay, _usual_maximum(delays))
+        last = min(last, (until if model.spine.complete_until else int(known_at.max())) - delay)
     steps = np.diff(times)
     return last + max(_usual_maximum(steps[steps > 0][-_RECENT_TIMES:]), 1)
 

@@ -9,7 +9,7 @@ PeriodStatus = Literal["scored", "partial", "immature", "empty", "undefined", "u
 
 - ``scored``: all of its rows were scored.
 - ``partial``: only a part was scored, because the data ends or the other labels are not complete.
-- ``immature``: none of its labels are complete yet.
+- ``immature``: its labels are not complete yet, except perhaps for the quick outcomes.
 - ``empty``: it has no labeled rows.
 - ``undefined``: its rows were scored, but the metric is undefined, as AUC is for one class.
 - ``untrainable``: no model could be trained on the rows known at its start.

@@ -84,7 +84,7 @@ def _period_problems(
     """Yields the reasons that a period is not fully scored, the most serious first."""
     has_rows, is_cut = scored.rows.num_rows or scored.rejected, fold.end > plan.labeled_until
     if not has_rows and is_cut and max(fold.start, plan.labeled_until) < plan.immature_until:
-        yield "immature", "No label of this period is complete yet."
+        yield "immature", "The labels of this period are not complete yet."
     elif not has_rows:
         yield "empty", "This period has no labeled rows."
     if fold.problem:
@@ -195,7 +195,7 @@ def result_warnings(
     """Yields the reasons to read the summary with care."""
     if count := sum(not period.is_comparable for period in periods):
         yield f"The means omit {count} of {len(periods)} periods, which could not be scored."
-    counts = [fold.train_count for fold in plan.folds if not fold.problem]
+    counts = [each["train"]["rows"] for period in periods if (each := period.result["model"])]
     if counts[0] < MIN_HISTORY_FRACTION * counts[-1]:
         yield (
             f"The never-retrained model had only {counts[0] / counts[-1]:.0%} as many training "

@@ -37,13 +37,18 @@ class TuningOptions:
 
 @dataclass(frozen=True, slots=True)
 class BacktestOptions:
-    """The options of a backtest, with times and durations in µs, or months as in ``"1mo"``."""
+    """The options of a backtest, with times and durations in µs, or months as in ``"1mo"``.
+
+    A start or end that was given as a date is its midnight in UTC, until the model's zone is known.
+    """
 
     every: int | str
     start: int | None = None
     end: int | None = None
     label_delay: int | None = None
     predictions: bool = False
+    start_is_date: bool = False
+    end_is_date: bool = False
 
 
 @dataclass(frozen=True, slots=True)

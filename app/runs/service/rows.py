@@ -6,7 +6,7 @@ import tempfile
 from collections import ChainMap
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -31,6 +31,7 @@ from tondo.app.runs.service.served_training import (
 )
 from tondo.app.runs.service.spine_origins import spine_origins
 from tondo.app.user_code.service.storing import store_plan_functions
+from tondo.features.batch.queries import Ints, Mask
 from tondo.features.definitions.fingerprint import plan_covers
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
@@ -40,7 +41,13 @@ from tondo.training import comparison
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import TrainingFrame, read_split_columns
 from tondo.training.gallery import Gallery
-from tondo.training.labeled_spine import LabeledSpine, read_labeled_spine
+from tondo.training.labeled_spine import (
+    LabeledSpine,
+    read_labeled_spine,
+    read_times,
+    was_covered,
+    with_applied_sources,
+)
 from tondo.training.learnable_rows import check_rows, drop_rows_outside_splits
 from tondo.training.package import Package
 from tondo.training.progress import Progress, ProgressReporter
@@ -133,7 +140,16 @@ class RowSource:
                 join=self.create_join(),
                 scratch=scratch,
             )
-        return spine if as_of is None else spine.known_by(self.model.spine.latest_known(as_of))
+        if as_of is None:
+            return spine
+        spine = spine.known_by(self.model.spine.latest_known(as_of))
+        times = read_times(spine.rows, self.model.spine.time)
+        return replace(spine, rows=spine.rows.filter(self.was_covered(spine, times, as_of)))
+
+    def was_covered(self, spine: LabeledSpine, times: Ints, date: int) -> Mask:
+        """Marks the row times whose label windows had no holes in the events known at ``date``."""
+        model = with_applied_sources(self.model, self.platform.library().sources())
+        return was_covered(model, self.platform.lake(), spine.snapshots, times, date)
 
     def _check_tables(self) -> None:
         wait_for_erasures(self.platform.home)

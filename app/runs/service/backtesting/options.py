@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection
 from typing import Annotated
 
@@ -37,4 +38,10 @@ class Backtest(BaseModel):
             raise BadInput("the backtest must end after it starts", "Choose a --to after --from.")
         delay = None if self.label_delay is None else parse_duration_or_zero(self.label_delay)
         every = parse_months(self.every) or parse_duration(self.every)
-        return BacktestOptions(every, start, end, delay, self.predictions)
+        return BacktestOptions(
+            every, start, end, delay, self.predictions, _is_date(self.start), _is_date(self.end)
+        )
+
+
+def _is_date(text: str | None) -> bool:
+    return bool(re.fullmatch(r"\d{4}-\d{2}-\d{2}", text or ""))

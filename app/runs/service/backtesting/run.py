@@ -17,12 +17,14 @@ from tondo.app.runs.service import run_folder
 from tondo.app.runs.service.backtesting.files import PREDICTIONS_FILE, work_folder
 from tondo.app.runs.service.backtesting.rows import BacktestRowSource
 from tondo.app.runs.service.isolated_steps import IsolatedStepRunner
+from tondo.app.runs.service.request import BacktestOptions
 from tondo.app.runs.service.run import Run
 from tondo.app.runs.service.spine_origins import spine_origins
 from tondo.app.runs.service.trainers import create_trainer
 from tondo.app.user_code.service.storing import store_plan_functions
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import duration
+from tondo.features.language.zones import utc_time
 from tondo.training.backtest.dates import Calendar
 from tondo.training.backtest.engine import run_backtest
 from tondo.training.backtest.fitting import FoldFitter, FoldWorkers, sequential_workers
@@ -67,11 +69,9 @@ class BacktestRun(Run):
         join = reader.create_join()
         source = BacktestRowSource(self.platform, delayed_model, service, join, folder)
         spine = source.select_known_rows(reader.read_labeled_spine({service.name: service}))
-        zones = (model.spine.zone, *(label.zone for label in model.spine.window_labels().values()))
-        calendar = Calendar(
-            options.every, options.start, options.end, next(filter(None, zones), None)
+        plan = plan_folds(
+            model, spine, _calendar(model, options), partial(reader.was_covered, spine)
         )
-        plan = plan_folds(model, spine, calendar)
         for origin in spine_origins(model, plan.rows.column_names):  # the cache keeps these rows
             record_origin(self.folder, origin)
         self._report_progress(Progress(f"join {service.name}"))
@@ -140,3 +140,16 @@ class BacktestRun(Run):
             *hindsight_warnings(sources, spine.place, self.platform.lake(), first_date),
             *derived_table_warnings(self.platform, sources, {}),
         ]
+
+
+def _calendar(model: CanvasModel, options: BacktestOptions) -> Calendar:
+    labels = model.spine.window_labels().values()
+    zone = next(filter(None, (model.spine.zone, *(label.zone for label in labels))), None)
+    start, end = (
+        utc_time(time, zone) if zone and is_date and time is not None else time
+        for time, is_date in (
+            (options.start, options.start_is_date),
+            (options.end, options.end_is_date),
+        )
+    )
+    return Calendar(options.every, start, end, zone)

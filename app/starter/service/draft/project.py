@@ -168,7 +168,8 @@ def draft_project(
         events = choose_event_features(tables, main, event_options, time_choice, guidance)
         choices, generated_files = events.draft, generate_event_files(name, events)
         choice_notes = [*label_notes(events), *_feature_notes(choices), *data_notes(events)]
-        backtest_step = events.sample.backtest_step
+        months = events.label.months(events.sample.backtest_step)
+        backtest_step = f"{months}mo" if months else duration(events.sample.backtest_step)
     else:
         tables = [
             with_blanks_as_no(table, label, guidance, is_requested=blank_is_no)
@@ -179,7 +180,7 @@ def draft_project(
         choices = choose_features_and_split(tables, target, ahead, time_choice, guidance)
         generated_files = generate_files(name, choices, describe_prediction(choices.outcome))
         choice_notes = [*_label_column_notes(choices, has_answer=bool(answer))]
-        backtest_step = 0
+        backtest_step = ""
     _reject_scientific_keys(choices)
     _require_ascii_source_names(choices)
     prepared_tables = [t for t, _ in choices.sources().values() if t.name in choices.prepared]
@@ -230,7 +231,7 @@ def draft_project(
     commands = ["tondo deploy"]
     if backtest_step:
         family = f"{name}.{choices.outcome.column.name}"
-        commands.append(f"tondo backtest {family} --every {duration(backtest_step)}")
+        commands.append(f"tondo backtest {family} --every {backtest_step}")
     return DraftReport(lines, commands)
 
 
