@@ -266,6 +266,43 @@ def test_a_new_way_to_read_the_spine_is_not_replayed(tmp_path: Path) -> None:
     assert "Source/late changes times=" in " ".join(report["candidate"]["not_replayed"])
 
 
+def test_changed_training_data_is_not_silently_credited_to_the_project(tmp_path: Path) -> None:
+    shop = ReplayShop(tmp_path)
+    shop.run_day()
+    assert "training" not in " ".join(shop.replay(project=shop.project, train=True)["notes"])
+    shop.store.ingest("orders", orders(30, 31, seed=1))
+    report = shop.replay(project=shop.project, train=True)
+    assert report["comparison"]["changed"]
+    assert "The training data has changed" in " ".join(report["notes"])
+
+
+def test_an_error_gets_the_default_but_a_null_does_not(tmp_path: Path) -> None:
+    code = 'f.when(f.col("country") == "fr", "x", amount.cast(int).cast(str)).cast(int)'
+    shop = ReplayShop(
+        tmp_path,
+        ('{"amount": amount}', f'{{"amount": {code}}}'),
+        ('orders": 7', 'orders": 7, "basket:amount": 199'),
+    )
+    shop.run_day()
+    report = shop.replay(project=shop.changed((".cast(int)}", ".cast(int, strict=False)}")))
+    assert report["reproduction"]["reproduced"] == 40
+    (feature,) = report["comparison"]["features"]
+    assert feature["became_null"] == sum(row["country"] == "fr" for row in shop.served) > 0
+
+
+def test_keeping_events_that_a_stream_dropped_is_not_replayed(tmp_path: Path) -> None:
+    options = 'stream="orders", lateness=f.hours(2), event_id=("customer_id", "at")'
+    shop = ReplayShop(tmp_path, ("schema=columns)", f"schema=columns, {options})"))
+    shop.run_day()
+    for edit, option in [
+        (("hours(2)", "hours(6)"), "lateness="),
+        ((', event_id=("customer_id", "at")', ""), "event_id="),
+        (("hours(2)", "hours(1)"), ""),
+    ]:
+        omitted = shop.replay(project=shop.changed(edit))["candidate"]["not_replayed"]
+        assert [option in text for text in omitted] == [True] * bool(option)
+
+
 def test_a_field_that_requests_lacked_is_refused(shop: ReplayShop) -> None:
     edits = ("request={", 'request={"tax": float, '), (": amount}", ': amount + f.col("tax")}')
     with pytest.raises(BadInput, match="needs the request field 'tax'"):

@@ -49,3 +49,12 @@ def test_contributions_add_up_to_both_predictions(tmp_path: Path, options: str) 
             total = row[f"base_{side}"] + sum(f[f"contribution_{side}"] for f in row["features"])
             score = 1 / (1 + math.exp(-total)) if row[f"unit_{side}"] == "log-odds" else total
             assert score == pytest.approx(row[side], rel=1e-5)
+
+
+def test_sampled_contributions_have_the_same_base_on_both_sides(tmp_path: Path) -> None:
+    """Otherwise the noise of sampling would look like an effect of unchanged features."""
+    shop = ReplayShop(tmp_path, ("rounds=12", 'rounds=2, framework="torch"'))
+    shop.run_day()
+    rows = shop.replay(project=shop.changed(HALVED_AMOUNT), train=False)["comparison"]["largest"]
+    assert len(rows) == 10
+    assert [row["base_before"] for row in rows] == [row["base_after"] for row in rows]

@@ -94,6 +94,8 @@ def test_an_erasure_explains_the_features_of_other_entities(tmp_path: Path) -> N
     subject = Subject.from_keys(library.view("buying").entity, [[0]])
     erase(shop.platform, library, subject, ignore_progress)
     assert reasons(shop.replay()) == {"erased": sum(r["customer_id"] != 0 for r in shop.served)}
+    verdict = shop.replay(project=shop.changed(REWRITE))["verdict"]
+    assert "history" in [check["check"] for check in verdict["checks"] if not check["passed"]]
 
 
 def test_an_erasure_is_no_excuse_for_the_features_of_unrelated_entities(tmp_path: Path) -> None:

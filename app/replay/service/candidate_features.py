@@ -16,7 +16,7 @@ from tondo.app.replay.service.candidate import Candidate
 from tondo.app.replay.service.feature_changes import changed_outputs, minimal_plan, position_roles
 from tondo.app.replay.service.history_changes import with_joined_views
 from tondo.app.replay.service.parts import LogPart, ValueState, value_states
-from tondo.app.replay.service.reproduction import ALTERED_PREFIX, RECOMPUTED
+from tondo.app.replay.service.reproduction import ALTERED_PREFIX, ERROR_PREFIX, RECOMPUTED
 from tondo.app.replay.service.scoring import different_values
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.kernel import PointInTimeFeatures
@@ -128,6 +128,9 @@ class CandidateFeatures:
                 old_values = (recomputed if name in recomputed.column_names else log)[name]
                 is_equivalent = ~different_values(old_values, computed.columns[name])
                 is_stale = needs_default & old_values.is_valid().to_numpy()
+                if (errors := ERROR_PREFIX + name) in recomputed.column_names:
+                    # An error is stored as a null, but only an error gets the default.
+                    is_equivalent &= ~recomputed[errors].to_numpy()
                 if name in recomputed.column_names:
                     values = _replace(values, is_equivalent, log[name].filter(is_equivalent))
             needs_default = (needs_default & is_equivalent) | is_stale

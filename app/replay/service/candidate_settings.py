@@ -15,12 +15,14 @@ from tondo.training.splits import SPLIT_END_SETTINGS
 class CandidateSettings:
     """The model to train, and sentences about its settings.
 
-    Rows and labels that became known after ``known_until`` (UTC µs) must not be used.
+    Rows and labels that became known after ``known_until`` (UTC µs) must not be used. If
+    ``same_rows_as`` is set, the candidate should get the training rows of that version.
     """
 
     model: CanvasModel
     note: str
     known_until: int | None = None
+    same_rows_as: ModelVersion | None = None
 
 
 def choose_settings(
@@ -40,10 +42,10 @@ def choose_settings(
         model = model.with_settings({"refit": False, **recorded})
         note = f"It has the settings and periods of {version.name}."
     if "refit" in version.inputs:  # a refit has no period that would keep newer rows out
-        return CandidateSettings(model, note, version.inputs.get("learned_until"))
+        return CandidateSettings(model, note, version.inputs.get("learned_until"), version)
     if model.refits_all:
-        note += " Its refit also learns from all newer rows."
-    return CandidateSettings(model, note)
+        return CandidateSettings(model, f"{note} Its refit also learns from all newer rows.")
+    return CandidateSettings(model, note, same_rows_as=version)
 
 
 def _describe_differences(model: CanvasModel, version: ModelVersion) -> str:

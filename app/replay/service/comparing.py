@@ -97,6 +97,11 @@ class CandidateRun:
             )
         return self._comparison.result(), notes
 
+    @property
+    def rows_without_history(self) -> int:
+        """The number of rows that were skipped because their history has changed."""
+        return self._skipped_rows
+
     def _score(
         self, group: CandidateFeatures, package: Package, runtime: Runtime, index: int
     ) -> tuple[int, ComparedBatch]:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.data.service.online import flush_to_lake
+from tondo.app.data.service.online import flush_to_lake, land_stream
 from tondo.app.data.service.prediction_table import prediction_tables
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
@@ -65,6 +65,10 @@ class LoggedRequests:
     def _flush(self) -> None:
         if self._platform.cluster() is not None:
             flush_to_lake(self._platform, self._platform.library())
+            return
+        # A stopped platform may have served events that had not reached the lake yet.
+        for source in self._platform.library().sources():
+            land_stream(self._platform, source)
 
     def _split(self, folder: Path) -> Iterator[tuple[LogPart, pa.Table]]:
         numbers = itertools.count()

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import dataclass
 
+import numpy as np
 import pyarrow as pa
 
 from tondo.app.replay.policy.comparison.batch import Answers
@@ -35,5 +36,12 @@ class _PackageExplainer:
         package = self.package
         rows = pa.table({out.column: features.column(out.ref) for out in package.plan.outputs})
         with closing(package.open_runtime()) as runtime:
-            contributions = compute_contributions(package, runtime, package.prepare_table(rows))
-        return feature_names(package), contributions
+            # Sampling starts over with each call, so a row's two sides get the same samples.
+            matrices = np.split(package.prepare_table(rows), rows.num_rows)
+            results = [compute_contributions(package, runtime, matrix) for matrix in matrices]
+        return feature_names(package), Contributions(
+            np.concatenate([each.values for each in results]),
+            np.concatenate([each.base for each in results]),
+            results[0].unit,
+            max(each.error for each in results),
+        )

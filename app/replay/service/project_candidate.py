@@ -228,16 +228,15 @@ class ProjectComparison:
         settings = choose_settings(model, version, change)
         candidate = train_candidate(
             self._platform,
-            settings.model,
+            settings,
             file,
             self._library,
             self._spec.part,
             folder / "training",
             advance,
-            settings.known_until,
         )
         note = f"The candidate was trained for this replay, and is not registered. {settings.note}"
-        notes = [" ".join([*(f"{reason}." for reason in reasons), note])]
+        notes = [" ".join([*(f"{reason}." for reason in reasons), note]), *candidate.notes]
         return replace(candidate, name=self._name, notes=notes)
 
     def _underived_sources(self) -> Iterator[Source]:
@@ -272,6 +271,13 @@ class ProjectComparison:
                 options = [f"{name}=" for name in _LOAD_OPTIONS if old.get(name) != new.get(name)]
                 if options and not new.get("at"):
                     yield f"{address} changes {', '.join(options)}, which affects only future rows."
+                if options := _wider_admission(
+                    self._applied[address].definition, self._proposed[address].definition
+                ):
+                    yield (
+                        f"{address} changes {', '.join(options)}, but the events that its stream "
+                        "dropped as late or duplicate are not in the lake."
+                    )
         if (served.max_staleness, served.on_stale) != (
             self._plan.max_staleness,
             self._plan.on_stale,
@@ -312,6 +318,20 @@ _NOT_RETRAINED = (
     "The served models read the changed features without being retrained. A deployed version "
     "keeps the definitions that it was trained with; to replay a new one, add --train."
 )
+
+
+def _wider_admission(old: Any, new: Any) -> list[str]:
+    """Returns the changed options with which a source would keep events that its stream dropped."""
+    if old.stream is None:
+        return []
+    options = []
+    if old.lateness is not None and (new.lateness is None or new.lateness > old.lateness):
+        options.append("lateness=")
+    if old.id_columns and old.id_columns != new.id_columns:
+        options.append("event_id=")
+    elif old.id_columns and old.duplicates_within != new.duplicates_within:
+        options.append("duplicates_within=")
+    return options
 
 
 def _sources(plan: ServicePlan) -> set[Source]:

@@ -25,6 +25,7 @@ from tondo.app.replay.service.parts import (
 )
 from tondo.app.replay.service.reasons import Reason, ReasonCounts
 from tondo.app.replay.service.scoring import different_scores, different_values
+from tondo.features.batch.kernel import PointInTimeFeatures
 from tondo.features.batch.queries import Mask
 from tondo.features.definitions.plan import ServicePlan, select_outputs
 from tondo.features.online.function_use import plan_functions
@@ -41,6 +42,8 @@ RECOMPUTED = "recomputed"
 """Names a part's saved batch scores, and the recomputed outputs that differ from the log."""
 ALTERED_PREFIX = "__altered:"
 """With a table's name: a column of ``RECOMPUTED`` that marks the rows whose history has changed."""
+ERROR_PREFIX = "__error:"
+"""With an output's name: a column of ``RECOMPUTED`` that marks the rows for which it fails."""
 _HISTORY_REASONS = (
     Reason.ERASED,
     Reason.REPLACED,
@@ -85,7 +88,7 @@ def _check_parts(
 
     def check(runtime: Runtime, index: int) -> tuple[LogPart, ReasonCounts]:
         part_check = _PartCheck(parts[index], changes)
-        return parts[index], part_check.run(join.outputs(index).columns, runtime)
+        return parts[index], part_check.run(join.outputs(index), runtime)
 
     with mapper_for(plan) as run:
         join.compute(platform.lake(), changes.backfills, run)
@@ -110,14 +113,18 @@ class _PartCheck:
         )
         self._features = defaultdict[Reason, set[str]](set)
 
-    def run(self, outputs: dict[str, pa.Array], runtime: Runtime) -> ReasonCounts:
-        part, log, recomputed = self._part, self._log, {}
+    def run(self, features: PointInTimeFeatures, runtime: Runtime) -> ReasonCounts:
+        part, log, outputs = self._part, self._log, features.columns
+        recomputed = {ERROR_PREFIX + name: pa.array(mask) for name, mask in features.errors.items()}
         for output in part.package.plan.outputs:
             differs = different_values(log[output.column], outputs[output.column])
             if differs.any():
                 recomputed[output.column] = outputs[output.column]
             if differs.any() or value_states(log, output.column).any():
-                self._explain_values(select_outputs(part.package.plan, [output.column]), differs)
+                is_error = features.errors.get(output.column, np.zeros(part.rows, dtype=bool))
+                self._explain_values(
+                    select_outputs(part.package.plan, [output.column]), differs, is_error
+                )
         # Where all features match, scoring the logged ones is scoring the recomputed ones.
         scores = score_table(f"version {part.version}", part.package, runtime, log)
         self._explain_scores(scores, runtime)
@@ -130,11 +137,16 @@ class _PartCheck:
             is_counted |= self._masks[reason]
         return counts
 
-    def _explain_values(self, plan: ServicePlan, differs: Mask) -> None:
-        """Finds a reason for each difference in a plan's only output."""
+    def _explain_values(self, plan: ServicePlan, differs: Mask, is_error: Mask) -> None:
+        """Finds a reason for each difference in a plan's only output.
+
+        Where its recomputation ``is_error``, the default is what had to be served.
+        """
         (output,) = plan.outputs
         states = value_states(self._log, output.column)
-        differs = differs | (states > ValueState.ERROR)
+        differs = (differs | (states > ValueState.ERROR)) & ~(
+            is_error & (states == ValueState.DEFAULT)
+        )
         for view in plan.views:
             differs |= self._part.positions(view.role).versions == UNAVAILABLE
         causes = [(Reason.SUBSTITUTE, states != ValueState.COMPUTED), *self._causes(plan)]

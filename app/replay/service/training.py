@@ -9,6 +9,8 @@ from tondo.app.data.service.derived_state import check_derived_table
 from tondo.app.installation.audit_log.record import audit_attempt
 from tondo.app.installation.compose import Platform
 from tondo.app.replay.service.candidate import Candidate
+from tondo.app.replay.service.candidate_settings import CandidateSettings
+from tondo.app.replay.service.data_changes import describe_data_change
 from tondo.app.runs.service.compute_usage import new_standalone_usage_file, track_usage
 from tondo.app.runs.service.request import new_run_id
 from tondo.app.runs.service.served_training import build_served_frame, compatible_versions
@@ -39,18 +41,15 @@ from tondo.training.spine import read_spine, spine_table
 
 def train_candidate(
     platform: Platform,
-    model: CanvasModel,
+    settings: CandidateSettings,
     file: Path,
     library: Library,
     tower: str,
     folder: Path,
     advance: ProgressCallback,
-    known_until: int | None = None,
 ) -> Candidate:
-    """Trains the model in ``file`` in this process, and charges it to the project's quota.
-
-    Rows and labels that became known after ``known_until`` (UTC µs) are not used.
-    """
+    """Trains the model in ``file`` in this process, and charges it to the project's quota."""
+    model = replace(settings.model, baselines=())
     folder.mkdir()
     run_id, family = new_run_id(model.family), model.family
     with (
@@ -61,8 +60,7 @@ def train_candidate(
     ):
         check_local_gpu(model)
         advance("join the training rows", 0, 0)
-        model = replace(model, baselines=())
-        model, frame = _build_frame(platform, model, library, folder, known_until)
+        model, frame = _build_frame(platform, model, library, folder, settings.known_until)
         ports = RunPorts(
             MemoryGallery(platform.clock),
             platform.artifacts(),
@@ -80,7 +78,16 @@ def train_candidate(
             package, until = refit.package, knowledge_cutoff(model, [refit.dataset.train.table])
     if tower:
         package = load_package(package.path / tower, f"{package.digest}/{tower}")
-    return Candidate(family, package.plan, package, model=model, trained_until=until)
+    version = settings.same_rows_as
+    notes = [describe_data_change(platform, version, model, frame)] if version else []
+    return Candidate(
+        family,
+        package.plan,
+        package,
+        model=model,
+        trained_until=until,
+        notes=[*filter(None, notes)],
+    )
 
 
 def _build_frame(
