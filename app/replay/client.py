@@ -73,10 +73,12 @@ class ReplayMethods(OperationClient):
             out: Report files to write: ``.html``, ``.md`` or ``.json``.
             show_values: Include keys and feature values in Markdown.
         """
+        from tondo.app.client.arrow_tables import as_paths
         from tondo.app.replay.service.reports import write_report
         from tondo.app.reports.files import check_report_path
 
-        paths = [Path(out)] if isinstance(out, str | Path) else [*map(Path, out)]
+        if not (paths := as_paths(out)) and out not in ((), [], None):
+            raise Usage(f"out={out!r} is not a path", "Pass a file name, or a list of them.")
         for path in paths:
             check_report_path(path)
         request: dict[str, Any] = {
@@ -87,7 +89,7 @@ class ReplayMethods(OperationClient):
             "threshold": threshold,
             "top": top,
             "tolerance": tolerance,
-            "segments": [segments] if isinstance(segments, str) else list(segments),
+            "segments": [segments] if isinstance(segments, str) else segments,
             "within": format_duration_arg(within),
             "maxChanged": max_changed,
             "maxDecisions": max_decisions,

@@ -12,7 +12,7 @@ import tondo.features as f
 from tests.support.features.durations import LATE, NOW, view
 from tondo.training import CanvasModel, RollingSplit, Spine
 from tondo.training.package.columns import compile_table, matrix_columns
-from tondo.training.spine import _evaluate
+from tondo.training.spine import evaluate_column
 
 
 def test_columns_use_the_units_of_the_features() -> None:
@@ -27,7 +27,7 @@ def test_columns_use_the_units_of_the_features() -> None:
 def test_labels_and_conditions_of_a_spine() -> None:
     """Late by two days and by four."""
     rows = pa.table({"at": [NOW, NOW], "due": [NOW - timedelta(2), NOW - timedelta(4)]})
-    assert _evaluate(f.days(3) < LATE, rows).to_pylist() == [False, True]
+    assert evaluate_column(f.days(3) < LATE, rows).to_pylist() == [False, True]
 
 
 @pytest.mark.parametrize("week", [f.days(7), timedelta(7), np.timedelta64(1, "W")])
