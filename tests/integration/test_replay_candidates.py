@@ -94,7 +94,8 @@ def test_no_change_and_equivalent_rewrites_report_none(shop: ReplayShop, edits: 
 
 
 def test_retraining_an_unchanged_project_reports_none(shop: ReplayShop) -> None:
-    report = shop.replay(project=shop.project, train=True, until="1d")
+    report = shop.replay(project=shop.project, train=True)
+    assert "40 predictions were not compared" in " ".join(report["notes"])
     assert report["candidate"]["trained"]
     assert (report["comparison"]["rows"], report["comparison"]["changed"]) == (120, 0)
 
@@ -221,7 +222,11 @@ def test_a_changed_model_is_trained_on_the_periods_of_the_served_one(shop: Repla
     same_as_version_2 = ("rounds=12", "rounds=12, parameters={'max_depth': 2}")
     report = shop.replay(project=shop.changed(same_as_version_2))
     assert "max_depth default → 2" in " ".join(report["notes"])
-    assert_effect(shop, report, [{**row, "version": 2} for row in shop.served])
+    before = predict(shop, shop.served[:120])  # the last day was served by version 2
+    after = predict(shop, [{**row, "version": 2} for row in shop.served[:120]])
+    comparison = report["comparison"]
+    assert (comparison["rows"], comparison["changed"]) == (120, (before != after).sum())
+    assert comparison["sizes"]["max"] == pytest.approx(abs(after - before).max(), abs=1e-6)
 
 
 @pytest.mark.parametrize("delay", ["", ", label_delay=days(2)"])
@@ -270,6 +275,8 @@ def test_changed_training_data_is_not_silently_credited_to_the_project(tmp_path:
     shop = ReplayShop(tmp_path)
     shop.run_day()
     assert "training" not in " ".join(shop.replay(project=shop.project, train=True)["notes"])
+    lagging = shop.changed(("defaults=", "lag=f.days(5), defaults="))
+    assert "The training data has changed" not in " ".join(shop.replay(project=lagging)["notes"])
     shop.store.ingest("orders", orders(30, 31, seed=1))
     report = shop.replay(project=shop.project, train=True)
     assert report["comparison"]["changed"]
@@ -301,6 +308,12 @@ def test_keeping_events_that_a_stream_dropped_is_not_replayed(tmp_path: Path) ->
     ]:
         omitted = shop.replay(project=shop.changed(edit))["candidate"]["not_replayed"]
         assert [option in text for text in omitted] == [True] * bool(option)
+
+
+def test_a_change_that_an_outage_hides_does_not_pass(shop: ReplayShop) -> None:
+    report = shop.replay(project=shop.changed(("f.sum(amount)", "f.sum(-amount)")), until="3d")
+    assert (report["comparison"]["rows"], report["comparison"]["changed"]) == (40, 0)
+    assert "while the store failed" in str(report["verdict"]["checks"])
 
 
 def test_a_field_that_requests_lacked_is_refused(shop: ReplayShop) -> None:

@@ -25,6 +25,8 @@ class Candidate:
         model: The definition that ``package`` was trained from for this replay.
         trained_until: The time (UTC µs) before which the model may have learned outcomes.
         not_replayed: The changes that the candidate does not represent.
+        replaces: The version that ``package`` was retrained from. Others' predictions differ from
+            it for other reasons, so they are not compared unless it made none.
     """
 
     name: str
@@ -35,6 +37,7 @@ class Candidate:
     trained_until: int | None = None
     not_replayed: Sequence[str] = ()
     notes: Sequence[str] = ()
+    replaces: int | None = None
 
 
 def version_candidate(

@@ -16,7 +16,12 @@ from tondo.app.replay.service.candidate import Candidate
 from tondo.app.replay.service.feature_changes import changed_outputs, minimal_plan, position_roles
 from tondo.app.replay.service.history_changes import with_joined_views
 from tondo.app.replay.service.parts import LogPart, ValueState, value_states
-from tondo.app.replay.service.reproduction import ALTERED_PREFIX, ERROR_PREFIX, RECOMPUTED
+from tondo.app.replay.service.reproduction import (
+    ALTERED_PREFIX,
+    ERROR_PREFIX,
+    RECOMPUTED,
+    SUBSTITUTED_PREFIX,
+)
 from tondo.app.replay.service.scoring import different_values
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.kernel import PointInTimeFeatures
@@ -98,6 +103,15 @@ class CandidateFeatures:
         for view in chain.from_iterable(map(with_joined_views, self.plan.views)):
             mask |= to_micros_array(part.log()["at"]) < expired_before(view, now)
             if (name := ALTERED_PREFIX + view.view.source.table) in recomputed.column_names:
+                mask |= recomputed[name].to_numpy()
+        return mask
+
+    def lacked_store(self, index: int) -> Mask:
+        """Marks the rows that cannot show the change, because the store failed for its tables."""
+        part = self.parts[index]
+        recomputed, mask = part.load(RECOMPUTED), np.zeros(part.rows, dtype=bool)
+        for view in self.plan.views:
+            if (name := SUBSTITUTED_PREFIX + view.view.source.table) in recomputed.column_names:
                 mask |= recomputed[name].to_numpy()
         return mask
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
@@ -15,7 +15,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.replay.policy.comparison.accumulator import Comparison
 from tondo.app.replay.policy.comparison.batch import ComparedBatch, ComparisonSettings
 from tondo.app.replay.policy.comparison.segments import check_segment
-from tondo.app.replay.results.comparison import ReplayComparison
+from tondo.app.replay.results.comparison import ReplayCheck, ReplayComparison
 from tondo.app.replay.service.candidate import Candidate
 from tondo.app.replay.service.candidate_features import CandidateFeatures
 from tondo.app.replay.service.feature_changes import model_inputs
@@ -24,6 +24,7 @@ from tondo.app.replay.service.package_answers import package_answers
 from tondo.app.replay.service.parts import LogPart, mapper_for
 from tondo.app.replay.service.reproduction import RECOMPUTED
 from tondo.app.replay.service.scoring import different_scores, different_values
+from tondo.app.reports.numbers import format_share
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.queries import Mask, to_contiguous
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN
@@ -32,6 +33,8 @@ from tondo.training.package import Package, Runtime
 from tondo.training.package.answer import PREDICTION
 from tondo.training.package.arrays import Floats
 from tondo.training.package.scoring import score_table
+
+_MAX_WITHOUT_HISTORY, _MAX_WITHOUT_STORE = 0.1, 0.5
 
 
 class CandidateRun:
@@ -47,6 +50,8 @@ class CandidateRun:
     ) -> None:
         self._platform, self._candidate, self._outcomes = platform, candidate, outcomes
         self._now, self._skipped_rows, self._older_rows = platform.clock.now(), 0, 0
+        self._rows_without_store = 0
+        self._versions = {part.version for group in groups for part in group.parts}
         keys, columns = set[str](), {o.ref for group in groups for o in group.outputs.values()}
         for package in {part.package for group in groups for part in group.parts}:
             settings.check(package.manifest.answer, (candidate.package or package).manifest.answer)
@@ -62,7 +67,7 @@ class CandidateRun:
     ) -> None:
         """Compares a group whose parts have been reproduced."""
         parts = group.parts
-        if not group.is_comparable:
+        if not group.is_comparable or not any(map(self._is_relevant, parts)):
             self._older_rows += sum(part.rows for part in parts)
             return
         labels = self._outcomes.read(parts)
@@ -76,11 +81,21 @@ class CandidateRun:
                 with closing(package.open_runtime()) as runtime:
                     for index, batch in run(partial(self._score, group, package, runtime), indexes):
                         outcomes = next(labels)
+                        if not self._is_relevant(parts[index]):
+                            self._older_rows += parts[index].rows
+                            continue
                         labeled = replace(batch, outcomes=outcomes.labels) if outcomes else batch
                         is_skipped = group.lacks_history(index, self._now)
                         self._skipped_rows += int(is_skipped.sum())
+                        self._rows_without_store += int(
+                            (group.lacked_store(index) & ~is_skipped).sum()
+                        )
                         self._comparison.add(_without_rows(labeled, is_skipped))
                         on_part(parts[index])
+
+    def _is_relevant(self, part: LogPart) -> bool:
+        replaces = self._candidate.replaces
+        return replaces not in self._versions or part.version == replaces
 
     def result(self) -> tuple[ReplayComparison, list[str]]:
         """Returns the comparison, and notes on the rows and outcomes that it lacks."""
@@ -92,15 +107,34 @@ class CandidateRun:
             )
         if self._older_rows:
             notes.append(
-                f"{self._older_rows:,} predictions were not compared, because their versions do "
-                "not read the changed features. To include them, add --train."
+                f"{self._older_rows:,} predictions were not compared, because they came from other "
+                "versions than the one that the project changes."
+            )
+        if (replaces := self._candidate.replaces) is not None and replaces not in self._versions:
+            notes.append(
+                f"Version {replaces} made none of these predictions, so the changes include its "
+                "difference from the versions that did."
+            )
+        if self._rows_without_store:
+            notes.append(
+                f"In {self._rows_without_store:,} predictions, the changed features could not be "
+                "tested, because the store had failed or was too stale."
             )
         return self._comparison.result(), notes
 
-    @property
-    def rows_without_history(self) -> int:
-        """The number of rows that were skipped because their history has changed."""
-        return self._skipped_rows
+    def failures(self, rows: int) -> Iterator[ReplayCheck]:
+        """Yields a failed check if too few of the period's ``rows`` could show the change."""
+        rows -= self._older_rows
+        for count, limit, problem in (
+            (self._skipped_rows, _MAX_WITHOUT_HISTORY, "lack the history to be compared"),
+            (self._rows_without_store, _MAX_WITHOUT_STORE, "were made while the store failed"),
+        ):
+            if count > limit * rows:
+                text = (
+                    f"{format_share(count, rows)} of the predictions {problem}, so the rest may "
+                    "not be typical. Choose another period with --since and --until."
+                )
+                yield {"check": "history", "passed": False, "text": text}
 
     def _score(
         self, group: CandidateFeatures, package: Package, runtime: Runtime, index: int

@@ -29,6 +29,8 @@ def describe_data_change(
     old_plan = load_version(platform, version.family, version.version)[1].plan
     changed = changed_outputs(old_plan, frame.plan)
     features = [output.column for output in frame.plan.outputs if output.column not in changed]
+    if old_plan.lag != frame.plan.lag:  # which moves every window
+        features = []
     columns = [*dict.fromkeys([model.spine.time, *model.split.columns, LABEL, *features])]
     try:
         training_set = load_training_set(platform.home.training_sets / version.lineage.training_set)

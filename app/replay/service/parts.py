@@ -17,6 +17,7 @@ import pyarrow.compute as pc
 
 from tondo.app.replay.service.log_json import parse_positions, parse_spine
 from tondo.app.replay.service.log_scan import SUBSTITUTE_LEVEL
+from tondo.features.algebra.view import to_micros_array
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.exchange import open_partition, write_parts
 from tondo.features.offline.join import MAX_THREADS
@@ -126,7 +127,10 @@ def write_part(part: LogPart, rows: pa.Table) -> LogPart:
     for view in plan.views:
         # A role has no position if the store failed, or if its key was null.
         positions = positions_by_role[view.role]
-        is_outage = has_failure & (positions.versions == AT_REQUEST_TIME)
+        # It also fails a request that names a time before the view's cut.
+        is_too_early = to_micros_array(rows["at"]) < positions.cuts
+        is_outage = (positions.versions == AT_REQUEST_TIME) & has_failure
+        is_outage |= is_too_early & _has_only_errors(log, plan, view.role)
         for name in plan.key_columns.keys() & view.key_columns:
             is_outage &= spine[name].is_valid().to_numpy()
         positions.versions[is_outage] = UNAVAILABLE
@@ -135,6 +139,15 @@ def write_part(part: LogPart, rows: pa.Table) -> LogPart:
     write_parts(part.path, [spine])
     part.save("log", log)
     return part
+
+
+def _has_only_errors(log: pa.Table, plan: ServicePlan, role: str) -> npt.NDArray[np.bool_]:
+    """Marks the rows in which none of a role's outputs was computed."""
+    columns = [output.column for output in plan.outputs if output.ref.startswith(f"{role}:")]
+    mask = np.full(log.num_rows, bool(columns))
+    for column in columns:
+        mask &= value_states(log, column) != ValueState.COMPUTED
+    return mask
 
 
 def _parse_states(rows: pa.Table, plan: ServicePlan) -> Iterator[tuple[str, npt.NDArray[np.int8]]]:

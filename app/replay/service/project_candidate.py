@@ -237,7 +237,12 @@ class ProjectComparison:
         )
         note = f"The candidate was trained for this replay, and is not registered. {settings.note}"
         notes = [" ".join([*(f"{reason}." for reason in reasons), note]), *candidate.notes]
-        return replace(candidate, name=self._name, notes=notes)
+        return replace(
+            candidate,
+            name=self._name,
+            notes=notes,
+            replaces=version.version if version.family == self._traffic.spec.family else None,
+        )
 
     def _underived_sources(self) -> Iterator[Source]:
         """Yields the derived sources, used or changed, whose tables lack the project's rows."""

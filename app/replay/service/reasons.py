@@ -22,7 +22,10 @@ class Reason(Enum):
     )
     MISSING_VERSION = "The version's package was pruned or lost. See: tondo models rebuild"
     UNAVAILABLE = "The features can no longer be computed."
-    SUBSTITUTE = "The store failed or was too stale, so defaults, snapshots or errors were served."
+    SUBSTITUTE = (
+        "The store failed, was too stale, or was ahead of the request's time, so defaults, "
+        "snapshots or errors were served."
+    )
     ERASED = "Rows of other entities have since been erased from a table that the features read."
     REPLACED = "Rows of a table were replaced after the view was materialized."
     EXPIRED = "The windows reach further back than keep= of their source."

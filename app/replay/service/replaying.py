@@ -23,12 +23,10 @@ from tondo.app.replay.service.parts import LogPart, group_by_plan
 from tondo.app.replay.service.reasons import Reason, ReasonCounts
 from tondo.app.replay.service.reproduction import reproduce
 from tondo.app.replay.service.traffic import Traffic
-from tondo.app.reports.numbers import format_share
 from tondo.app.terminal.output import format_count
 from tondo.app.times import format_time
 from tondo.features.system.progress import ProgressCallback
 
-_MAX_SKIPPED_FRACTION = 0.1
 CandidateFactory = Callable[[Path], Candidate | None]
 """Loads or trains the candidate, given a folder that lasts as long as the replay."""
 
@@ -84,7 +82,7 @@ def run_replay(
         )
     reproduction = counts.result(requests.rows)
     failures = [*_candidate_failures(candidate, features)] if candidate else []
-    failures += _history_failures(run.rows_without_history if run else 0, requests.rows)
+    failures += run.failures(requests.rows) if run else ()
     return {
         "deployment": traffic.resource.name,
         "family": family,
@@ -130,15 +128,6 @@ def _candidate_failures(
             "tondo features join shows the errors."
         )
         yield {"check": "errors", "passed": False, "text": text}
-
-
-def _history_failures(skipped_rows: int, rows: int) -> Iterator[ReplayCheck]:
-    if skipped_rows > _MAX_SKIPPED_FRACTION * rows:
-        text = (
-            f"{format_share(skipped_rows, rows)} of the predictions could not be compared, so the "
-            "rest may not be typical. Choose a later --since."
-        )
-        yield {"check": "history", "passed": False, "text": text}
 
 
 def _track_parts(

@@ -42,6 +42,8 @@ RECOMPUTED = "recomputed"
 """Names a part's saved batch scores, and the recomputed outputs that differ from the log."""
 ALTERED_PREFIX = "__altered:"
 """With a table's name: a column of ``RECOMPUTED`` that marks the rows whose history has changed."""
+SUBSTITUTED_PREFIX = "__substituted:"
+"""Likewise for the rows in which the store had no usable values from that table."""
 ERROR_PREFIX = "__error:"
 """With an output's name: a column of ``RECOMPUTED`` that marks the rows for which it fails."""
 _HISTORY_REASONS = (
@@ -155,6 +157,8 @@ class _PartCheck:
                 self._masks[reason] |= rows
                 self._features[reason].add(output.ref)
                 differs = differs & ~rows
+                for view in plan.views if reason is Reason.SUBSTITUTE else ():
+                    self._altered[SUBSTITUTED_PREFIX + view.view.source.table] |= rows
                 for view in plan.views if reason in _HISTORY_REASONS else ():
                     self._altered[ALTERED_PREFIX + view.view.source.table] |= rows
 
