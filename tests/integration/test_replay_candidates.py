@@ -171,6 +171,8 @@ def test_new_features_and_sources_are_trained_without_a_trace(shop: ReplayShop) 
         (("rounds=12", "rounds=5"), "was trained: rounds"),
         (('"spent": f.sum(amount)', '"spent": f.count()'), "type of buying:spent"),
         (("defaults=", "max_staleness=f.hours(1), defaults="), "max_staleness"),
+        (("model: returns", "model: other"), "no longer serve the name returns"),
+        (("{name: returns}", "{name: renamed}"), "in place of Deployment/returns"),
         (("defaults=", 'clock="replay", defaults='), "clock"),
         (("version: 1", "version: 1, fallback: {constant: 0.1}"), "fallback"),
         (("schema=columns)", 'schema=columns, times="Europe/Paris")'), "times="),
@@ -314,6 +316,13 @@ def test_a_change_that_an_outage_hides_does_not_pass(shop: ReplayShop) -> None:
     report = shop.replay(project=shop.changed(("f.sum(amount)", "f.sum(-amount)")), until="3d")
     assert (report["comparison"]["rows"], report["comparison"]["changed"]) == (40, 0)
     assert "while the store failed" in str(report["verdict"]["checks"])
+
+
+def test_a_candidates_filter_does_not_choose_its_outcomes(shop: ReplayShop) -> None:
+    narrow = ('label="returned")', 'label="returned", where=col("amount") > 100)')
+    report = shop.replay(project=shop.changed(narrow))
+    outcomes = report["comparison"]["outcomes"]
+    assert outcomes["rows"] + outcomes["trained_on"] == report["comparison"]["rows"] == 120
 
 
 def test_a_field_that_requests_lacked_is_refused(shop: ReplayShop) -> None:

@@ -23,6 +23,7 @@ class CandidateSettings:
     note: str
     known_until: int | None = None
     same_rows_as: ModelVersion | None = None
+    may_change_filter: bool = False
 
 
 def choose_settings(
@@ -34,7 +35,9 @@ def choose_settings(
         return CandidateSettings(model, "Its changes include the effect of its training data.")
     if not change.keeps_rows:
         note = "Its changes include the effect of any newer training data."
-        return CandidateSettings(model, note + _describe_differences(model, version))
+        return CandidateSettings(
+            model, note + _describe_differences(model, version), may_change_filter=True
+        )
     if change.text:
         model = model.with_settings({n: recorded[n] for n in SPLIT_END_SETTINGS if n in recorded})
         note = f"It has the periods of {version.name}.{_describe_differences(model, version)}"

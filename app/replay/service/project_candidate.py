@@ -290,6 +290,13 @@ class ProjectComparison:
             yield "max_staleness or on_stale has changed, but the log lacks the age of values."
         if served.clock != self._plan.clock:
             yield "The service's clock has changed, which decides whether requests must have `at`."
+        name, owner = self._traffic.spec.served_name, self._traffic.resource
+        if self._spec.served_name != name:
+            yield f"The deployment would no longer serve the name {name}, which the requests used."
+        for address, resource in self._proposed.items():
+            is_new = resource.kind == "Deployment" and address not in self._applied
+            if is_new and DeploymentSpec.model_validate(resource.spec).served_name == name:
+                yield f"{address} would serve {name} in place of {owner.address}."
         if self._spec.fallback != self._traffic.spec.fallback:
             yield "The deployment's fallback has changed, but the log lacks failed requests."
 

@@ -78,6 +78,8 @@ def train_candidate(
             package, until = refit.package, knowledge_cutoff(model, [refit.dataset.train.table])
     if tower:
         package = load_package(package.path / tower, f"{package.digest}/{tower}")
+    if settings.may_change_filter:  # a candidate must not choose the outcomes that judge it
+        model = replace(model, spine=replace(model.spine, where=None))
     version = settings.same_rows_as
     notes = [describe_data_change(platform, version, model, frame)] if version else []
     return Candidate(

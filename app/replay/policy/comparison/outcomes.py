@@ -26,6 +26,7 @@ from tondo.features.offline.buckets import assign_buckets
 from tondo.training.kinds import OUTPUT_KINDS
 from tondo.training.package.arrays import Floats, Ints
 
+_UNKNOWN_CLASS = "\0"
 _UNMEASURABLE_KINDS = ("retrieval", "embedding")
 
 
@@ -141,12 +142,15 @@ class OutcomeCounter:
     def _add_f1(
         self, names: Sequence[str], label: Floats, choices: Sequence[Ints], groups: Sequence[Ints]
     ) -> None:
+        # Labels that neither side knows count as one more class, whose F1 is 0.
+        label, names = np.where(label < 0, len(names), label), [*names, _UNKNOWN_CLASS]
+
         def count(classes: Ints, weights: Floats | None) -> Floats:
             cells = [classes * GROUPS + codes for codes in groups]
             sums = sum_by_group(cells, weights, len(names) * GROUPS)
             return sums.reshape(len(groups), len(names), GROUPS)
 
-        actual = count(np.maximum(label, 0).astype(np.int64), (label >= 0).astype(float))
+        actual = count(label.astype(np.int64), None)
         for side, choice in enumerate(choices):
             terms = count(choice, (choice == label) * 2.0), actual + count(choice, None)
             for name, sums in zip(names, np.stack(terms, axis=-1).swapaxes(0, 1), strict=True):
