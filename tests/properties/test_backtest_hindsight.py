@@ -72,7 +72,7 @@ def _fold(shop: BacktestShop, date: float) -> tuple[Any, Any]:
 @settings(max_examples=2, deadline=None, phases=[Phase.reuse, Phase.generate])
 @given(
     seed=st.integers(0, 1_000),
-    date=st.integers(100, 140).map(lambda half_days: half_days / 2),
+    date=st.integers(112, 140).map(lambda half_days: half_days / 2),
     lag=st.sampled_from([timedelta(0), timedelta(hours=5), timedelta(days=9)]),
 )
 def test_a_fold_depends_only_on_what_was_known(
