@@ -23,9 +23,7 @@ def test_streamed_requests_are_reproduced_and_compared(
     with platform.client() as client:
 
         def push_and_predict() -> bool:
-            client.post(
-                EVENTS_PATH, json={"events": [order("replayed", len(counts))]}
-            ).raise_for_status()
+            client.post(EVENTS_PATH, json=[order("replayed", len(counts))]).raise_for_status()
             response = client.post(f"/v1/models/{FAMILY}/predict?explain=1", json=body)
             features = response.raise_for_status().json()["provenance"][0]
             counts.append(features["buying__orders_30d"]["value"])
