@@ -19,11 +19,14 @@ def test_streamed_requests_are_reproduced_and_compared(
     platform: Installation, bodies: Sequence[Body], tmp_path: Path
 ) -> None:
     since, counts = datetime.now(UTC), list[int]()
-    body = {**bodies[0], "entities": {"customer_id": "replayed"}}
     with platform.client() as client:
 
         def push_and_predict() -> bool:
-            client.post(EVENTS_PATH, json=[order("replayed", len(counts))]).raise_for_status()
+            # Replicas cache a customer for a minute, so each request is for a new one.
+            customers = [f"replayed{len(counts) + ahead}" for ahead in range(100)]
+            events = [order(customer, len(counts)) for customer in customers]
+            client.post(EVENTS_PATH, json=events).raise_for_status()
+            body = {**bodies[0], "entities": {"customer_id": customers[0]}}
             response = client.post(f"/v1/models/{FAMILY}/predict?explain=1", json=body)
             features = response.raise_for_status().json()["provenance"][0]
             counts.append(features["buying__orders_30d"]["value"])
