@@ -82,6 +82,8 @@ def _escape_word(text: str) -> str:
     Backslashes would not do: hosts still turn @names, #numbers and URLs into mentions and links.
     """
     opening, word, closing = _WORD_PATTERN.findall(text)[0]
+    while closing.startswith(")") and word.count("(") > word.count(")"):  # as in count()
+        word, closing = f"{word})", closing[1:]
     if _PLAIN_PATTERN.fullmatch(word):
         return text.replace("<", "&lt;").replace(">", "&gt;")
     fence = "`" * (1 + max(map(len, re.findall("`+", word)), default=0))

@@ -325,6 +325,13 @@ def test_a_candidates_filter_does_not_choose_its_outcomes(shop: ReplayShop) -> N
     assert outcomes["rows"] + outcomes["trained_on"] == report["comparison"]["rows"] == 120
 
 
+def test_a_changed_label_cannot_skip_the_outcome_check(shop: ReplayShop) -> None:
+    project = shop.changed(('label="returned"', 'label=col("amount") > 100'))
+    verdict = shop.replay(project=project)["verdict"]
+    assert [each["check"] for each in verdict["checks"] if not each["passed"]] == ["outcomes"]
+    assert shop.replay(project=project, allow_worse=True)["verdict"]["passed"]
+
+
 def test_a_field_that_requests_lacked_is_refused(shop: ReplayShop) -> None:
     edits = ("request={", 'request={"tax": float, '), (": amount}", ': amount + f.col("tax")}')
     with pytest.raises(BadInput, match="needs the request field 'tax'"):

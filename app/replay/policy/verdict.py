@@ -83,6 +83,27 @@ def judge(
     return {"passed": passed, "exit_code": 0 if passed else 1, "checks": checks}
 
 
+def check_unjudged(
+    comparison: ReplayComparison, limits: Limits, has_other_label: bool
+) -> Iterator[ReplayCheck]:
+    """Yields a check if predictions change, but no outcome shows whether they get better.
+
+    It fails if the labels differ, since rewording a label would otherwise skip the outcome check.
+    """
+    if not comparison["changed"] or comparison["outcomes"]["metrics"]:
+        return
+    if not has_other_label:
+        yield _check("outcomes", True, "No outcome is usable, so quality was not checked.")
+        return
+    text = "The label has changed, so quality cannot be checked"
+    advice = (
+        ", which --allow-worse accepts."
+        if limits.allow_worse
+        else ". Accept this with --allow-worse."
+    )
+    yield _check("outcomes", limits.allow_worse, text + advice)
+
+
 def _check(name: str, passed: bool, text: str) -> ReplayCheck:
     return {"check": name, "passed": passed, "text": text}
 

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import Any
 
 from tondo.app.replay.service.model_summary import ModelChange
+from tondo.features.durations import duration
 from tondo.training.canvas import CanvasModel
 from tondo.training.gallery import ModelVersion
 from tondo.training.import_leakage import IMPORTED_KEY
@@ -55,8 +58,14 @@ def _describe_differences(model: CanvasModel, version: ModelVersion) -> str:
     """Lists the differing settings, which include those that came from --set or tuning."""
     old, new = version.lineage.parameters, model.settings()
     differences = [
-        f"{name} {old.get(name, 'default')} → {new.get(name, 'default')}"
+        f"{name} {_format_setting(name, old)} → {_format_setting(name, new)}"
         for name in {**old, **new}
         if name not in SPLIT_END_SETTINGS and str(old.get(name)) != str(new.get(name))
     ]
     return f" Its settings are those of its file: {', '.join(differences)}." if differences else ""
+
+
+def _format_setting(name: str, settings: Mapping[str, Any]) -> str:
+    if name not in settings:
+        return "default"
+    return duration(int(settings[name])) if name == "half_life" else str(settings[name])

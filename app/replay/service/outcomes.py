@@ -31,7 +31,10 @@ _OUTCOME_ERRORS = (BadInput, Conflict, DefinitionError, NotFound)
 
 
 class ReplayOutcomeReader:
-    """Reads the outcomes of the requests for which both sides predict the model's label."""
+    """Reads the outcomes of the requests for which both sides predict the model's label.
+
+    ``has_other_label`` becomes true once outcomes are omitted because the labels differ.
+    """
 
     def __init__(
         self, platform: Platform, family: str, candidate: Candidate, within: int | None
@@ -39,6 +42,7 @@ class ReplayOutcomeReader:
         self._platform, self._candidate, self._within = platform, candidate, within
         self._counts, self._notes = Counter[str](), list[str]()
         self._model: CanvasModel | None = None
+        self.has_other_label = False
         try:
             model = candidate.model or load_live_model(platform, family)
         except _OUTCOME_ERRORS as error:
@@ -51,6 +55,7 @@ class ReplayOutcomeReader:
             )
         ):
             self._notes.append(f"Outcomes were not compared: since {version.name}, {problem}.")
+            self.has_other_label = True
         else:
             self._model = replace(model, family=family)
 
@@ -80,6 +85,7 @@ class ReplayOutcomeReader:
                 for part, outcomes in zip(parts, results, strict=True):
                     if problem := mismatch(part.version):
                         self._notes.append(f"Version {part.version} has no outcomes: {problem}.")
+                        self.has_other_label = True
                         yield None
                     else:
                         self._counts += outcomes.counts

@@ -10,7 +10,7 @@ from pathlib import Path
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.erasable_folders import erasable_folder
 from tondo.app.replay.policy.comparison.batch import ComparisonSettings
-from tondo.app.replay.policy.verdict import Limits, judge
+from tondo.app.replay.policy.verdict import Limits, check_unjudged, judge
 from tondo.app.replay.results.comparison import ReplayCheck, ReplayComparison, ReplayVerdict
 from tondo.app.replay.results.replay import ReplayCandidate, ReplayReport, ReplayReproduction
 from tondo.app.replay.service.candidate import Candidate
@@ -55,7 +55,7 @@ def run_replay(
         requests = LoggedRequests(platform, traffic, period)
         requests.read(folder, advance)
         candidate, groups = create_candidate(folder), group_by_plan(requests.parts)
-        features, run = list[CandidateFeatures](), None
+        features, run, outcomes = list[CandidateFeatures](), None, None
         if candidate is not None:
             features = [
                 CandidateFeatures(candidate, parts, folder / f"candidate-{index}")
@@ -81,8 +81,10 @@ def run_replay(
             f"{skipped_rows:,} predictions by fallbacks or missing versions were not compared."
         )
     reproduction = counts.result(requests.rows)
-    failures = [*_candidate_failures(candidate, features)] if candidate else []
-    failures += run.failures(requests.rows) if run else ()
+    checks = [*_candidate_failures(candidate, features)] if candidate else []
+    checks += run.failures(requests.rows) if run else ()
+    if comparison and outcomes:
+        checks += check_unjudged(comparison, options.limits, outcomes.has_other_label)
     return {
         "deployment": traffic.resource.name,
         "family": family,
@@ -93,7 +95,7 @@ def run_replay(
         "candidate": _describe(candidate, features) if candidate else None,
         "comparison": comparison,
         "notes": [*(candidate.notes if candidate else ()), *notes, *traffic.notes()],
-        "verdict": _judge(reproduction, comparison, options.limits, failures),
+        "verdict": _judge(reproduction, comparison, options.limits, checks),
     }
 
 
@@ -101,7 +103,7 @@ def _judge(
     reproduction: ReplayReproduction,
     comparison: ReplayComparison | None,
     limits: Limits,
-    failures: Sequence[ReplayCheck],
+    other_checks: Sequence[ReplayCheck],
 ) -> ReplayVerdict:
     verdict = judge(
         comparison,
@@ -110,9 +112,9 @@ def _judge(
         reproduced=reproduction["reproduced"],
         unexplained=reproduction["unexplained"],
     )
-    if not failures:
-        return verdict
-    return {"passed": False, "exit_code": 1, "checks": [*verdict["checks"], *failures]}
+    checks = [*verdict["checks"], *other_checks]
+    passed = all(check["passed"] for check in checks)
+    return {"passed": passed, "exit_code": 0 if passed else 1, "checks": checks}
 
 
 def _candidate_failures(
