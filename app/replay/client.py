@@ -99,12 +99,15 @@ class ReplayMethods(OperationClient):
         warnings: list[str] = []
         if project is not None:
             from tondo.app.replay.service.model_summary import summarize_models
+            from tondo.app.replay.service.project_data import summarize_data
 
             if (project := Path(project).expanduser()).is_file():
                 raise Usage(f"{project} is a file", "Pass the folder of the whole project.")
             resources, _, warnings = self._load([project])
             request["definitions"] = as_documents(resources)
             request["models"] = [model.model_dump() for model in summarize_models(project)]
+            sources = (resource.name for resource in resources if resource.kind == "Source")
+            request["data"] = [file.model_dump() for file in summarize_data(project, sources)]
         report = self._run_long_operation(
             operations.replay,
             f"replay {deployment}",

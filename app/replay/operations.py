@@ -16,6 +16,7 @@ from tondo.app.operations.permissions import require_visible
 from tondo.app.operations.requests import DefinitionsField
 from tondo.app.replay.results.replay import ReplayReport
 from tondo.app.replay.service.model_summary import ModelFileSummary
+from tondo.app.replay.service.project_data import DataFileSummary
 from tondo.app.times import parse_duration
 from tondo.features.system.progress import ProgressCallback
 
@@ -35,8 +36,8 @@ _COMPARISON_FIELDS = (
 class Replay(BaseModel):
     """A request to replay a period. The fields match the options of ``tondo replay``.
 
-    A project is sent as its resources in ``definitions``, its ``models``, and its ``code``, which
-    is unpacked only to train a candidate.
+    A project is sent as its resources in ``definitions``, digests of its ``models`` and
+    ``data``, and its ``code``, which is unpacked only to train a candidate.
     """
 
     model_config = ConfigDict(extra="forbid")
@@ -46,6 +47,7 @@ class Replay(BaseModel):
     version: int | str | None = None
     definitions: DefinitionsField = []
     models: list[ModelFileSummary] = []
+    data: list[DataFileSummary] = []
     code: str = file_field("", description="The id of an uploaded project archive.")
     train: bool | None = None
     threshold: float | None = None
@@ -97,7 +99,9 @@ def replay(
         reference = parse_version_reference(request.version)
         version = version_candidate(platform, traffic.spec.family, reference, traffic.spec.part)
     elif request.definitions:
-        change = ProjectChange(request.definitions, request.models, request.code, request.train)
+        change = ProjectChange(
+            request.definitions, request.models, request.code, request.train, request.data
+        )
         project = ProjectComparison(platform, who, traffic, change)
 
     def create_candidate(folder: Path) -> Candidate | None:

@@ -378,6 +378,11 @@ def compute_load_digest(rows: TypedRows, source: Source) -> str:
     partition_values = {n: v for n, v in rows.file.folders.items() if n in source.columns}
     if not partition_values.keys() - rows.names.keys():
         return digest
+    return partitioned_digest(digest, partition_values)
+
+
+def partitioned_digest(digest: str, partition_values: Mapping[str, str | None]) -> str:
+    """Combines a file's digest with the values that the names of its folders give its rows."""
     text = f"{digest} {sorted(partition_values.items())}"
     return f"sha256:{hashlib.sha256(text.encode()).hexdigest()}"
 

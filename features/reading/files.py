@@ -24,6 +24,7 @@ from tondo.features.reading.table_formats import (
     is_iceberg_metadata,
 )
 from tondo.features.values.frozen import FrozenMap
+from tondo.features.values.naming import short_name
 
 FILE_KIND_BY_SUFFIX = {
     ".parquet": "parquet",
@@ -93,6 +94,12 @@ def list_data_files(paths: Iterable[str | Path]) -> list[DataFile]:
     folders = (folder for file in absolute_paths for folder in file.parents)
     check_files_are_current(LocalFileSystem(), absolute_paths, folders)
     return [data_file(file) for file in files]
+
+
+def source_paths(project: Path, source: str) -> list[Path]:
+    """Returns a source's files in a project: ``data/SOURCE.*`` and the folder ``data/SOURCE``."""
+    folder, stem = project / "data", short_name(source)
+    return sorted([*folder.glob(f"{stem}.*"), *folder.glob(stem)])
 
 
 def data_file(path: str | Path) -> DataFile:

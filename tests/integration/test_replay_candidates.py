@@ -332,6 +332,18 @@ def test_a_changed_label_cannot_skip_the_outcome_check(shop: ReplayShop) -> None
     assert shop.replay(project=project, allow_worse=True)["verdict"]["passed"]
 
 
+def test_a_data_file_that_was_not_loaded_is_not_replayed(tmp_path: Path) -> None:
+    shop = ReplayShop(tmp_path)
+    shop.run_day()
+    folder = shop.project / "data" / "orders" / "country=de"
+    folder.mkdir(parents=True)
+    pq.write_table(orders(10, 11, seed=1).drop_columns("country"), folder / "late.parquet")
+    (omitted,) = shop.replay(project=shop.project)["candidate"]["not_replayed"]
+    assert "late.parquet" in omitted
+    shop.store.ingest("orders", folder.parent)
+    assert shop.replay(project=shop.project)["candidate"]["not_replayed"] == []
+
+
 def test_a_field_that_requests_lacked_is_refused(shop: ReplayShop) -> None:
     edits = ("request={", 'request={"tax": float, '), (": amount}", ': amount + f.col("tax")}')
     with pytest.raises(BadInput, match="needs the request field 'tax'"):

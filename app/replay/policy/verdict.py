@@ -104,6 +104,13 @@ def check_unjudged(
     yield _check("outcomes", limits.allow_worse, text + advice)
 
 
+def check_possible_leak(comparison: ReplayComparison) -> Iterator[ReplayCheck]:
+    """Qualifies the verdict on a candidate whose training rows are not bounded in time."""
+    if comparison["changed"] and comparison["outcomes"]["metrics"]:
+        text = "The candidate may have been trained on these outcomes, and look better than it is."
+        yield _check("leak", True, text)
+
+
 def _check(name: str, passed: bool, text: str) -> ReplayCheck:
     return {"check": name, "passed": passed, "text": text}
 

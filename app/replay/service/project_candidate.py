@@ -20,6 +20,7 @@ from tondo.app.replay.service.candidate_settings import choose_settings
 from tondo.app.replay.service.feature_changes import changed_outputs, model_inputs
 from tondo.app.replay.service.history_changes import with_joined_views
 from tondo.app.replay.service.model_summary import ModelChange, ModelFileSummary, find_model_change
+from tondo.app.replay.service.project_data import DataFileSummary, describe_unloaded
 from tondo.app.replay.service.scoring import load_version
 from tondo.app.replay.service.traffic import Traffic
 from tondo.app.runs.service.code_uploads import unpack_project
@@ -33,6 +34,7 @@ from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.state import require_derived
 from tondo.features.system.progress import ProgressCallback
+from tondo.features.values.naming import short_name
 from tondo.serving.errors import Forbidden
 from tondo.training.gallery import ModelVersion
 from tondo.training.import_leakage import IMPORTED_KEY
@@ -63,6 +65,7 @@ class ProjectChange:
     models: Sequence[ModelFileSummary]
     code: str
     train: bool | None
+    data: Sequence[DataFileSummary] = ()
 
 
 class ProjectComparison:
@@ -266,9 +269,15 @@ class ProjectComparison:
             )
         tables = self._training_tables(version)
         training_sources = (each for each in self._library.sources() if each.table in tables)
-        for address in sorted(
-            {f"Source/{s.name}" for s in (*_sources(self._plan), *training_sources)}
-        ):
+        sources = {f"Source/{s.name}": s for s in (*_sources(self._plan), *training_sources)}
+        for address, source in sorted(sources.items()):
+            files = [
+                f for f in self._change.data if short_name(f.source) == short_name(source.name)
+            ]
+            if address in self._proposed and (
+                unloaded := describe_unloaded(self._platform.lake(), source, files)
+            ):
+                yield unloaded
             if address in self._applied and address in self._proposed:
                 old, new = (
                     to_data(each[address].definition) for each in (self._applied, self._proposed)

@@ -10,7 +10,7 @@ from pathlib import Path
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.erasable_folders import erasable_folder
 from tondo.app.replay.policy.comparison.batch import ComparisonSettings
-from tondo.app.replay.policy.verdict import Limits, check_unjudged, judge
+from tondo.app.replay.policy.verdict import Limits, check_possible_leak, check_unjudged, judge
 from tondo.app.replay.results.comparison import ReplayCheck, ReplayComparison, ReplayVerdict
 from tondo.app.replay.results.replay import ReplayCandidate, ReplayReport, ReplayReproduction
 from tondo.app.replay.service.candidate import Candidate
@@ -85,6 +85,8 @@ def run_replay(
     checks += run.failures(requests.rows) if run else ()
     if comparison and outcomes:
         checks += check_unjudged(comparison, options.limits, outcomes.has_other_label)
+    if comparison and candidate and candidate.package and candidate.trained_until is None:
+        checks += check_possible_leak(comparison)
     return {
         "deployment": traffic.resource.name,
         "family": family,

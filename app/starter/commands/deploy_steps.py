@@ -19,7 +19,7 @@ from tondo.app.data.service.load_remarks import rejection_warnings, skipped_colu
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.resources.service.waiting import wait_for_condition
 from tondo.app.starter.results import ChampionScore, DeployedProject
-from tondo.features.values.naming import short_name
+from tondo.features.reading.files import source_paths
 from tondo.features.values.number_text import format_score
 
 _STEADY_TIMEOUT_S = 120.0
@@ -114,8 +114,7 @@ def _ingest(
     installation: Store | Remote, project: Path, source: str, transcript: _Transcript
 ) -> IngestResult | None:
     """Ingests new data from ``data/SOURCE.*`` and ``data/SOURCE/``, if any files exist."""
-    data_folder, file_stem = project / "data", short_name(source)
-    files = sorted([*data_folder.glob(f"{file_stem}.*"), *data_folder.glob(file_stem)])
+    files = source_paths(project, source)
     if not files:
         return None
     result = installation.ingest(source, files, sync=True)

@@ -64,7 +64,9 @@ def _summary(comparison: ReplayComparison | None) -> list[str]:
     if sizes := comparison["sizes"]:
         mean, largest = format_number(sizes["mean"]), format_number(sizes["max"])
         direction = "" if sizes["up"] is None else f" ({sizes['up']:,} up, {sizes['down']:,} down)"
-        lines.append(f"Changes average {mean} and reach {largest}{direction}.")
+        lines.append(
+            f"Among the changed predictions, changes average {mean} and reach {largest}{direction}."
+        )
     if comparison["changed"] or comparison["outcomes"]["result"] in ("better", "worse"):
         lines.append(sentences.describe_outcomes(comparison["outcomes"]))
     return lines
