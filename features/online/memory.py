@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import itertools
 import threading
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
 from tondo.features.online import catalog
-from tondo.features.online.catalog import Entries, TailFile
+from tondo.features.online.catalog import Entries, TailFile, VersionEntry
+from tondo.features.online.scanning import ScannableStore
 from tondo.features.online.store import (
     Cell,
     EntityCells,
@@ -20,7 +21,7 @@ from tondo.features.online.store import (
 from tondo.features.online.tail_layers import TailUpdate
 
 
-class MemoryStore(OnlineStore):
+class MemoryStore(OnlineStore, ScannableStore):
     """A non-persistent, in-process OnlineStore."""
 
     def __init__(self) -> None:
@@ -88,6 +89,18 @@ class MemoryStore(OnlineStore):
     def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
         with self._lock:
             return [self._find_cells(view, key, at) for view, key in entities]
+
+    def entry(self, version: Version) -> VersionEntry:
+        return catalog.get_entry(self._entries.get(version.view, ()), version)
+
+    def scan_layer(self, version: Version, layer: TailFile) -> Iterator[Cell]:
+        with self._lock:
+            return iter([*self._cells_by_part.get(layer.name, {}).items()])
+
+    def scan_head_keys(self, version: Version) -> Iterator[bytes]:
+        with self._lock:
+            heads = (self._cells_by_part.get(name, {}) for name in self.entry(version).heads)
+            return iter([key for cells in heads for key in cells])
 
     def views(self) -> tuple[str, ...]:
         with self._lock:

@@ -128,6 +128,10 @@ class FallbackPolicy:
             substitutes.append(substitute)
         return substitutes
 
+    def stored_outputs(self) -> list[bool]:
+        """Returns, for each output, whether it depends on the online store."""
+        return [bool(view_mask) for _, view_mask in self._outputs]
+
     def _has_missed_window(self, index: int, idle_times: Mapping[int, int]) -> bool:
         """Whether an output's source has had no updates for longer than the output's window."""
         return any(idle_times.get(j, 0) > span for j, span in self._window_spans[index].items())

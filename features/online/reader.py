@@ -126,6 +126,11 @@ class FeatureReader:
             self._mask = mask
             self._cache.clear()
 
+    def clear_cache(self) -> None:
+        """Forgets all cached cells, including those that are kept for outages."""
+        self._mask = dict(self._mask)  # reads that are under way notice this, and start again
+        self._cache.clear()
+
     def read(self, rows: Sequence[Row], q: Sequence[int]) -> Sequence[Served]:
         """Reads each row's features as of its query time (UTC µs), tolerating store failures."""
         if self.functions:

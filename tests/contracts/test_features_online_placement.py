@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.support.features.copy_contract import CopyContract
 from tests.support.features.online_promises import OnlineStorePromises
 from tests.support.features.placement import BatchMoves, FaultyStore, StreamMoves, open_store
 from tests.support.features.refresh_contract import RefreshContract
@@ -32,7 +33,7 @@ class MovedStore(PlacedStore):
         return super()._store_for(version)
 
 
-class TestPlacedStore(OnlineStorePromises, RefreshContract):
+class TestPlacedStore(OnlineStorePromises, RefreshContract, CopyContract):
     @pytest.fixture(params=["single", "moved"])
     def store(self, request):
         if request.param == "single":

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.features.copy_contract import CopyContract
 from tests.support.features.online_promises import OnlineStorePromises
 from tests.support.features.refresh_contract import RefreshContract
 from tondo.features.online.lmdb import LmdbStore
@@ -24,5 +25,5 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> OnlineStore:
     return made[request.param]()
 
 
-class TestEmbeddedStores(OnlineStorePromises, RefreshContract):
+class TestEmbeddedStores(OnlineStorePromises, RefreshContract, CopyContract):
     """The store in memory and the one in LMDB files."""

@@ -13,6 +13,7 @@ import pytest
 from hypothesis import given, settings
 
 from tests.servers.cassandra import DATA_CENTRE, CassandraNode
+from tests.support.features.copy_contract import CopyContract
 from tests.support.features.online_commands import bring_and_get, installation, online_finding
 from tests.support.features.online_load import keeps_what_it_acknowledged, never_goes_back
 from tests.support.features.online_promises import (
@@ -71,7 +72,7 @@ def store(database: Database) -> OnlineStore:
     return CassandraStore(emptied(database), clock=SystemClock())
 
 
-class TestCassandra(OnlineStorePromises, RefreshContract):
+class TestCassandra(OnlineStorePromises, RefreshContract, CopyContract):
     """The promises of every store."""
 
     @pytest.mark.release

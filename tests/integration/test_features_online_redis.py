@@ -19,6 +19,7 @@ from hypothesis import strategies as st
 
 from tests.servers.redis import GuardedRedis, RedisServer, redis_server
 from tests.support.app.installation import assert_eventually
+from tests.support.features.copy_contract import CopyContract
 from tests.support.features.online_commands import (
     bring_and_get,
     installation,
@@ -89,7 +90,7 @@ def store(server: RedisServer) -> OnlineStore:
     return opened(server, next(_prefixes))
 
 
-class TestRedis(OnlineStorePromises, RefreshContract, RedisPartsContract):
+class TestRedis(OnlineStorePromises, RefreshContract, CopyContract, RedisPartsContract):
     """The promises of every store."""
 
 

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 import orjson
 
 from tondo.features.errors import BadInput
+from tondo.features.online.scanning import hashed_key_error
 from tondo.features.online.sealing import (
     HEAD_BYTES,
     pack_head,
@@ -86,6 +87,13 @@ def partition_key(key: bytes) -> bytes:
     if len(key) <= _MAX_KEY_BYTES:
         return b"k" + key
     return b"h" + hashlib.sha256(key).digest()
+
+
+def entity_key(view: str, stored_key: bytes) -> bytes:
+    """Reverses ``partition_key``. Raises BadInput for a key that was hashed."""
+    if not stored_key.startswith(b"k"):
+        raise hashed_key_error(view, _MAX_KEY_BYTES)
+    return stored_key[1:]
 
 
 def pack_position(position: StoredPosition) -> bytes:

@@ -84,7 +84,7 @@ class PartStore:
         count, acked_by = 0, frozenset(self._database.data_centres.all)
         # The highest write timestamp wins, so each layer gets a lower one than the next.
         for timestamp, layer in enumerate(merged_layers, tail.since - len(merged_layers)):
-            for chunk in chunk_cells(self._scan_layer(view, layer)):
+            for chunk in chunk_cells(self.scan((view, layer.written_by, layer.name))):
                 count += len(chunk)
                 self._add_to_manifest(tail.name, list(chunk))
                 acked_by &= self._write_cells(view, tail, chunk, timestamp)
@@ -144,18 +144,33 @@ class PartStore:
             results = self._database.at(data_centre, _READ_CELLS_OF_MANY, queries)
         return {(keys[entity], part): cell for rows in results for entity, part, cell in rows}
 
-    def _scan_layer(self, view: str, layer: TailFile) -> Iterator[tuple[bytes, bytes]]:
-        """Yields each partition key and stored cell of an inherited layer once."""
+    def scan(self, part: PartKey, data_center: str = "") -> Iterator[tuple[bytes, bytes]]:
+        """Yields each partition key and stored cell of a part once.
+
+        Without ``data_center``, each query goes to the first one that responds.
+        """
+        for entities in self.scan_manifest(part[2], data_center):
+            results = self._query(data_center, _READ_CELL, [(each, *part) for each in entities])
+            for entity, rows in zip(entities, results, strict=True):
+                yield from ((entity, cell) for (cell,) in rows)
+
+    def scan_manifest(self, name: str, data_center: str = "") -> Iterator[list[bytes]]:
+        """Yields the distinct partition keys of a part, in chunks."""
         # A merged layer's manifest repeats keys. Copying the repeats would make it grow forever.
         seen_entities: set[bytes] = set()
         for bucket in range(_MANIFEST_BUCKETS):
-            for (chunk,) in self._database.rows(_READ_MANIFEST, (layer.name, bucket)):
+            (rows,) = self._query(data_center, _READ_MANIFEST, [(name, bucket)])
+            for (chunk,) in rows:
                 entities = [entity for entity in chunk if entity not in seen_entities]
                 seen_entities.update(entities)
-                queries = [(entity, view, layer.written_by, layer.name) for entity in entities]
-                results = self._database.execute_many(_READ_CELL, queries)
-                for entity, rows in zip(entities, results, strict=True):
-                    yield from ((entity, cell) for (cell,) in rows)
+                yield entities
+
+    def _query(
+        self, data_center: str, statement: Statement, values: Sequence[Row]
+    ) -> list[list[Row]]:
+        if data_center:
+            return self._database.at(data_center, statement, values)
+        return self._database.execute_many(statement, values)
 
     def remove(self, view: str, part: VersionPart, timestamp: int) -> None:
         """Deletes a part's cells and then its manifest. Safe to retry if interrupted."""

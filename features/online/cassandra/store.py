@@ -10,11 +10,12 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online import catalog
 from tondo.features.online.cassandra.cells import (
+    entity_key,
     new_head_name,
     new_tail_name,
     removal_timestamp,
@@ -26,7 +27,8 @@ from tondo.features.online.cassandra.ledgers import Ledgers
 from tondo.features.online.cassandra.part_writer import CassandraPartWriter
 from tondo.features.online.cassandra.parts import PartKey, PartStore, require_complete_copy
 from tondo.features.online.cassandra.positions import Positions
-from tondo.features.online.catalog import VersionEntry
+from tondo.features.online.catalog import TailFile, VersionEntry
+from tondo.features.online.scanning import ScannableStore
 from tondo.features.online.sealing import unseal_cell
 from tondo.features.online.store import (
     Cell,
@@ -52,7 +54,7 @@ _MAX_TIME = (1 << 63) - 1
 _MAX_ATTEMPTS = 3
 
 
-class CassandraStore(OnlineStore):
+class CassandraStore(OnlineStore, ScannableStore):
     """An OnlineStore backed by a shared Cassandra cluster.
 
     A process sees its own writes immediately, and other processes' writes within ``life_s``
@@ -200,6 +202,30 @@ class CassandraStore(OnlineStore):
             "Cassandra read timed out after several minutes",
             "Check whether this machine was suspended.",
         )
+
+    def entry(self, version: Version) -> VersionEntry:
+        """Returns a version's entry. Raises Unavailable if the local data center lacks cells."""
+        ledger, home = self._ledgers.now(version.view), self._database.data_centres.home
+        entry = catalog.get_entry(ledger.entries, version)
+        if any((home, name) in ledger.lacking for name in catalog.part_names(entry)):
+            raise IncompleteCopy(home, version.view)
+        return entry
+
+    def scan_layer(self, version: Version, layer: TailFile) -> Iterator[Cell]:
+        view, home = version.view, self._database.data_centres.home
+        part = view, layer.written_by or version.number, layer.name
+        for stored_key, raw in self._parts.scan(part, home):
+            key = entity_key(view, stored_key)
+            yield key, unseal_cell(key, raw, f"a cell of view {view}")
+
+    def scan_head_keys(self, version: Version) -> Iterator[bytes]:
+        for name in filter(None, self.entry(version).heads):
+            for entities in self._parts.scan_manifest(name, self._database.data_centres.home):
+                yield from (entity_key(version.view, each) for each in entities)
+
+    def head_positions(self, version: Version) -> tuple[Head, ...]:
+        home = self._database.data_centres.home
+        return tuple(self._head_positions(self.entry(version), home, strict=True))
 
     def views(self) -> tuple[str, ...]:
         views = self._ledgers.views()

@@ -4,22 +4,26 @@ from __future__ import annotations
 
 import hashlib
 import operator
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import islice
 from typing import Any
 from zlib import crc32
 
+from tondo.features.online.scanning import hashed_key_error
 from tondo.features.online.sealing import (
     CRC32_RESIDUE,
     damaged_data_error,
     pack_head,
     seal_cell,
     unpack_head,
+    unseal_cell,
 )
-from tondo.features.online.store import EntityCells, Head, Version
+from tondo.features.online.store import Cell, EntityCells, Head, Version
 
 _MAX_KEY_BYTES = 511  # LMDB's limit
 _POSITION_KEY = bytes(_MAX_KEY_BYTES)  # the key of a head's position; no cell has it
+_SCAN_CELLS = 1_000
 
 KeyLookup = Callable[[bytes], Any]
 """Looks up a stored key in one file, in one transaction; returns bytes or None."""
@@ -107,6 +111,28 @@ def find_cells(snapshot: ReadSnapshot, key: bytes) -> EntityCells:
             raw = raw[:-4]
         cells.append(raw)
     return EntityCells(version, cell, tuple(cells), positions)
+
+
+def scan_cells(environment: Any, view: str) -> Iterator[Cell]:
+    """Yields the cells of a tail layer or head. Raises BadInput for a key that was hashed.
+
+    Each batch has its own transaction, because a head's file grows while one is open.
+    """
+    next_key = b"\0"
+    while True:
+        with environment.begin() as txn:
+            cursor = txn.cursor()
+            rows = list(islice(cursor, _SCAN_CELLS)) if cursor.set_range(next_key) else []
+        is_last = len(rows) < _SCAN_CELLS
+        if not is_last:
+            next_key, _ = rows.pop()
+        for key, raw in rows:
+            if len(key) < _MAX_KEY_BYTES:
+                yield key, unseal_cell(key, raw, f"a cell of view {view}")
+            elif key != _POSITION_KEY:
+                raise hashed_key_error(view, _MAX_KEY_BYTES - 1)
+        if is_last:
+            return
 
 
 def to_lmdb_key(key: bytes) -> bytes:

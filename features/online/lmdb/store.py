@@ -33,9 +33,11 @@ from tondo.features.online.lmdb.cells import (
     ReadSnapshot,
     VersionFiles,
     find_cells,
+    scan_cells,
     to_lmdb_key,
     write_to_head,
 )
+from tondo.features.online.scanning import ScannableStore
 from tondo.features.online.sealing import damaged_data_error, seal_cell
 from tondo.features.online.store import (
     Cell,
@@ -97,7 +99,7 @@ class _CatalogState:
         return entries or ()
 
 
-class LmdbStore(OnlineStore):
+class LmdbStore(OnlineStore, ScannableStore):
     """An embedded OnlineStore shared by the processes on one node.
 
     Each head has a single writer process. Writes are durable when the call returns. Raises
@@ -189,6 +191,20 @@ class LmdbStore(OnlineStore):
                     raise files.translate_error("a version's file", error) from error
             except (lmdb.Error, OSError) as error:
                 raise files.translate_error("the online store", error) from error
+
+    def entry(self, version: Version) -> VersionEntry:
+        with files.translate_errors(f"the version list of view {version.view}"):
+            return catalog.get_entry(self._current_state().entries_for(version.view), version)
+
+    def scan_layer(self, version: Version, layer: TailFile) -> Iterator[Cell]:
+        with files.translate_errors(f"the tail of view {version.view}"):
+            self._check_tail(layer)  # a damaged page could hide cells from a cursor
+            yield from scan_cells(self._open_tail(layer), version.view)
+
+    def scan_head_keys(self, version: Version) -> Iterator[bytes]:
+        with files.translate_errors(f"the head of view {version.view}"):
+            for name in filter(None, self.entry(version).heads):
+                yield from (key for key, _ in scan_cells(self._open_head(name), version.view))
 
     def open_all(self) -> None:
         """Opens the files of all published versions, so that reads work after they are deleted.

@@ -20,10 +20,12 @@ from contextlib import contextmanager
 from typing import NamedTuple, cast
 
 from tondo.features.errors import Conflict, DamagedData, Unavailable
+from tondo.features.online.catalog import TailFile, VersionEntry
 from tondo.features.online.placement import markers
 from tondo.features.online.placement.locator import Location, Placement, unconfigured_store_error
 from tondo.features.online.placement.markers import Destination
 from tondo.features.online.placement.reads import PlacedReads
+from tondo.features.online.scanning import ScannableStore
 from tondo.features.online.store import (
     Cell,
     EntityCells,
@@ -45,7 +47,7 @@ class LoadPlan(NamedTuple):
     full_load_reason: str = ""
 
 
-class PlacedStore(OnlineStore):
+class PlacedStore(OnlineStore, ScannableStore):
     """Routes each view to one of ``stores``. Only one process may load a view at a time.
 
     ``reads`` is a reader that returns partial results while a store is down.
@@ -121,6 +123,18 @@ class PlacedStore(OnlineStore):
             raise error
         return cast("list[EntityCells]", results)
 
+    def entry(self, version: Version) -> VersionEntry:
+        return self._scannable(version).entry(version)
+
+    def scan_layer(self, version: Version, layer: TailFile) -> Iterator[Cell]:
+        return self._scannable(version).scan_layer(version, layer)
+
+    def scan_head_keys(self, version: Version) -> Iterator[bytes]:
+        return self._scannable(version).scan_head_keys(version)
+
+    def head_positions(self, version: Version) -> tuple[Head, ...]:
+        return self._scannable(version).head_positions(version)
+
     def write_tail(self, version: Version, cells: Iterable[Cell]) -> int:
         return self._store_for(version).write_tail(version, cells)
 
@@ -191,6 +205,9 @@ class PlacedStore(OnlineStore):
 
     def _store_for(self, version: Version) -> OnlineStore:
         return self._store(version.view, self._route(version))
+
+    def _scannable(self, version: Version) -> ScannableStore:
+        return cast(ScannableStore, self._store_for(version))
 
     def _store(self, view: str, name: str) -> OnlineStore:
         if name not in self.stores:

@@ -37,6 +37,7 @@ from tondo.features.online.redis.versions import (
     StoredVersions,
     VersionCatalog,
 )
+from tondo.features.online.scanning import ScannableStore
 from tondo.features.online.sealing import damaged_data_error, unseal_cell
 from tondo.features.online.store import (
     Cell,
@@ -57,7 +58,7 @@ _ERASE_BATCH_KEYS = 500
 """The keys per script call, during which Redis serves no reads."""
 
 
-class SingleServerStore(OnlineStore):
+class SingleServerStore(OnlineStore, ScannableStore):
     """An OnlineStore whose data is all on one Redis primary.
 
     ``written_offsets`` records this process's head writes, and outlives a failover if it is shared.
@@ -125,6 +126,26 @@ class SingleServerStore(OnlineStore):
                 key = name.removeprefix(CELL_FIELD_PREFIX)
                 yield key, unseal_cell(key, raw, description)
         self._check_layer(view, layer)
+
+    def entry(self, version: Version) -> VersionEntry:
+        with translate_errors(f"the version list of view {version.view}"):
+            return catalog.get_entry(self._versions.now(version.view).entries, version)
+
+    def scan_layer(self, version: Version, layer: TailFile) -> Iterator[Cell]:
+        with translate_errors(f"the tail of view {version.view}"):
+            yield from self._scan_layer(version.view, layer)
+
+    def scan_head_keys(self, version: Version) -> Iterator[bytes]:
+        with translate_errors(f"the head of view {version.view}"):
+            for head in filter(None, self.entry(version).heads):
+                # Overlays come first, because their cells move into the piece below them.
+                for piece in versions.split_layers(head):
+                    fields = self._client.hscan_iter(
+                        self._versions.piece_key(piece), count=_SCAN_BATCH_SIZE
+                    )
+                    for name, _ in fields:
+                        if name.startswith(CELL_FIELD_PREFIX):
+                            yield name.removeprefix(CELL_FIELD_PREFIX)
 
     def _write_layer(self, update: TailUpdate) -> int:
         version = update.version

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
 import redis
 
+from tondo.features.online.catalog import TailFile, VersionEntry
 from tondo.features.online.redis.cluster.nodes import is_cluster
 from tondo.features.online.redis.cluster.store import ClusterStore
 from tondo.features.online.redis.connection import (
@@ -19,6 +20,7 @@ from tondo.features.online.redis.replication import NoReplication, Replication
 from tondo.features.online.redis.sentinel import SentinelReplication, Sentinels
 from tondo.features.online.redis.single_server import SingleServerStore
 from tondo.features.online.redis.versions import BATCH_LIMITS, BatchLimits
+from tondo.features.online.scanning import ScannableStore
 from tondo.features.online.store import (
     Cell,
     EntityCells,
@@ -31,7 +33,7 @@ from tondo.features.online.store import (
 from tondo.features.online.tail_parts import PartWriter, SupportsTailParts, TailPart
 
 
-class RedisStore(OnlineStore, SupportsTailParts):
+class RedisStore(OnlineStore, ScannableStore, SupportsTailParts):
     """An OnlineStore backed by a Redis server, a primary behind Sentinel, or a Redis Cluster.
 
     ``client`` is a URL (see ``RedisOptions``) or the result of ``connect``. Any other redis-py
@@ -64,6 +66,18 @@ class RedisStore(OnlineStore, SupportsTailParts):
 
     def views(self) -> tuple[str, ...]:
         return self._backend().views()
+
+    def entry(self, version: Version) -> VersionEntry:
+        return self._backend().entry(version)
+
+    def scan_layer(self, version: Version, layer: TailFile) -> Iterator[Cell]:
+        return self._backend().scan_layer(version, layer)
+
+    def scan_head_keys(self, version: Version) -> Iterator[bytes]:
+        return self._backend().scan_head_keys(version)
+
+    def head_positions(self, version: Version) -> tuple[Head, ...]:
+        return self._backend().head_positions(version)
 
     def write_tail(self, version: Version, cells: Iterable[Cell]) -> int:
         return self._backend().write_tail(version, cells)

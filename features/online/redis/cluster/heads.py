@@ -16,9 +16,15 @@ from tondo.features.online.redis.cluster import scripts
 from tondo.features.online.redis.cluster.nodes import ClusterNodes
 from tondo.features.online.redis.cluster.records import VIEW_PREFIX, ViewRecords
 from tondo.features.online.redis.cluster.shards import SHARDS, split_by_shard
-from tondo.features.online.redis.scripts import MARKER_FIELD, STATUS_DATA_LOST
+from tondo.features.online.redis.scripts import CELL_FIELD_PREFIX, MARKER_FIELD, STATUS_DATA_LOST
 from tondo.features.online.redis.versions import HEAD, UNFINISHED_TTL_S, BatchLimits
-from tondo.features.online.sealing import damaged_data_error, pack_head, seal_cell
+from tondo.features.online.sealing import (
+    damaged_data_error,
+    pack_head,
+    seal_cell,
+    unpack_head,
+    unseal_cell,
+)
 from tondo.features.online.store import Cell, Head, Version
 
 _log = logging.getLogger("tondo.redis")
@@ -63,6 +69,24 @@ class ShardedHeads:
         offsets = self._nodes.broadcast(b"HGET", name, scripts.OFFSET_FIELD)
         if any(offset is None or int(offset) < min_offset for offset in offsets):
             raise damaged_data_error(f"a head of view {view}")
+
+    def lowest_position(self, view: str, name: str) -> Head:
+        """Returns the position of the shard that is furthest behind. Raises DamagedData."""
+        self.verify(view, name)
+        positions = (
+            unpack_head(unseal_cell(MARKER_FIELD, marker or b"", f"a head of view {view}"))
+            for marker in self._nodes.broadcast(b"HGET", name, MARKER_FIELD)
+        )
+        return min(positions, key=lambda head: (head.offset, head.through))
+
+    def scan_keys(self, view: str, name: str) -> Iterator[bytes]:
+        """Yields the keys in a head. Each shard is read at once, since it may be moving."""
+        for shard in SHARDS:
+            (fields,) = self._nodes.run([self._nodes.command(b"HKEYS", shard, name)])
+            for field in fields:
+                if field.startswith(CELL_FIELD_PREFIX):
+                    yield field.removeprefix(CELL_FIELD_PREFIX)
+        self.verify(view, name)
 
     def _open(self, version: Version, partition: int) -> tuple[str, int]:
         """Returns a head's name and the offset that it must have, creating it if necessary."""

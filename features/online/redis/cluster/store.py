@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import secrets
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 
 import redis
@@ -22,6 +22,7 @@ from tondo.features.online.redis.connection import RedisOptions, translate_error
 from tondo.features.online.redis.erasure import UNREACHABLE_COPIES
 from tondo.features.online.redis.parts import check_cell_count
 from tondo.features.online.redis.versions import TAIL, BatchLimits
+from tondo.features.online.scanning import ScannableStore
 from tondo.features.online.store import (
     Cell,
     EntityCells,
@@ -35,7 +36,7 @@ from tondo.features.online.tail_layers import TailUpdate
 from tondo.features.online.tail_parts import PartWriter, TailPart
 
 
-class ClusterStore(OnlineStore):
+class ClusterStore(OnlineStore, ScannableStore):
     """An OnlineStore that is sharded by entity.
 
     A read returns one version of each view. During a head write, entities in different shards may
@@ -60,6 +61,29 @@ class ClusterStore(OnlineStore):
         with translate_errors("the online store's view list"):
             records = self._records.load_all()
         return tuple(view for view in sorted(records) if records[view].entries)
+
+    def entry(self, version: Version) -> VersionEntry:
+        with translate_errors(f"the version list of view {version.view}"):
+            return catalog.get_entry(self._records.load(version.view).entries, version)
+
+    def scan_layer(self, version: Version, layer: TailFile) -> Iterator[Cell]:
+        view = version.view
+        with translate_errors(f"the tail of view {view}"):
+            yield from self._layer(view, self._records.load(view), layer).scan()
+
+    def scan_head_keys(self, version: Version) -> Iterator[bytes]:
+        with translate_errors(f"the head of view {version.view}"):
+            for name in filter(None, self.entry(version).heads):
+                yield from self._heads.scan_keys(version.view, name)
+
+    def head_positions(self, version: Version) -> tuple[Head, ...]:
+        with translate_errors(f"the head of view {version.view}"):
+            return tuple(
+                self._heads.lowest_position(version.view, name)
+                if name
+                else Head(0, None, version.cut)
+                for name in self.entry(version).heads
+            )
 
     def write_tail(self, version: Version, cells: Iterable[Cell]) -> int:
         batches = self._limits.encode_batches(cells)

@@ -1,0 +1,1 @@
+"""Copies of online views, for model files and followers."""

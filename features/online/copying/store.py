@@ -1,0 +1,256 @@
+"""A copy of online views in one SQLite file, which is the same on every kind of machine."""
+
+from __future__ import annotations
+
+import sqlite3
+import threading
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+import msgpack
+import orjson
+
+from tondo.features.errors import BadInput, DamagedData, Unavailable
+from tondo.features.online.copying.changes import HEADS, STATE, CopyState, Frame, continues
+from tondo.features.online.copying.selection import KeyParts, Selection, partial_key
+from tondo.features.online.sealing import seal_cell, unseal_cell
+from tondo.features.online.store import EntityCells, EntityKey, Head, OnlineReads, Version
+from tondo.features.values.keys import decode_key
+
+_FORMAT = 1
+_SCHEMA = f"""
+PRAGMA page_size = 16384;
+PRAGMA journal_mode = WAL;
+BEGIN;
+CREATE TABLE views (view TEXT PRIMARY KEY, record BLOB NOT NULL);
+CREATE TABLE parts (id INTEGER PRIMARY KEY AUTOINCREMENT, view TEXT, name TEXT);
+CREATE TABLE cells (part INTEGER, key BLOB, cell BLOB, PRIMARY KEY (part, key)) WITHOUT ROWID;
+PRAGMA user_version = {_FORMAT};
+COMMIT;
+"""
+_SELECT_CELL = "SELECT cell FROM cells WHERE part = ? AND key = ?"
+_WRITE_CELL = "INSERT OR REPLACE INTO cells VALUES (?, ?, ?)"
+_LOCK_TIMEOUT_S = 30
+
+
+@dataclass(frozen=True, slots=True)
+class _CopiedView:
+    """A view's state, with the ids of its parts. Each selection is a part that has only keys."""
+
+    state: CopyState
+    layers: Sequence[int]
+    heads: int
+    selections: Mapping[KeyParts, int]
+
+    def encode(self) -> bytes:
+        return orjson.dumps(
+            [self.state.data(), self.layers, self.heads, [*self.selections.items()]]
+        )
+
+    @classmethod
+    def decode(cls, record: bytes) -> _CopiedView:
+        state, layers, heads, selections = orjson.loads(record)
+        selected = {tuple(parts): part_id for parts, part_id in selections}
+        return cls(CopyState.from_data(state), layers, heads, selected)
+
+
+class FeatureCopy(OnlineReads):
+    """Serves the current version of each copied view. One thread may update it while others read.
+
+    Reading an entity that a selection left out raises BadInput, because it would otherwise look
+    like an entity without events. A file that ``is_frozen`` is never written or locked.
+    """
+
+    def __init__(self, path: Path, *, is_frozen: bool = False) -> None:
+        self._path, self._read_lock = path.absolute(), threading.Lock()
+        self._decoded: dict[str, tuple[bytes, _CopiedView]] = {}
+        with self._translate_errors():
+            self._writer = self._connect("?immutable=1" if is_frozen else "")
+            (file_format,) = self._writer.execute("PRAGMA user_version").fetchone()
+            if file_format > _FORMAT:
+                raise BadInput(f"{path} was written by a newer release", "Upgrade Tondo.")
+            if not (file_format or is_frozen):
+                self._writer.executescript(_SCHEMA)
+            self._reader = self._writer if is_frozen else self._connect("")
+
+    def versions(self, view: str) -> tuple[Version, ...]:
+        state = self.state(view)
+        return () if state is None else (state.version,)
+
+    def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
+        with self._snapshot():
+            views = {view: self._find_view(self._reader, view) for view, _ in entities}
+            return [self._read_entity(views[view], key) for view, key in entities]
+
+    def state(self, view: str) -> CopyState | None:
+        """Returns what the copy has of a view, or None if it has nothing."""
+        with self._snapshot():
+            copied_view = self._find_view(self._reader, view)
+        return copied_view.state if copied_view else None
+
+    def apply(self, frames: Iterable[Frame], selection: Selection | None = None) -> CopyState:
+        """Applies one view's frames atomically. Nothing changes if iterating over them raises."""
+        frames = iter(frames)
+        kind, data = next(frames)
+        assert kind == STATE, "the first frame must be the state"
+        state = CopyState.from_data(data)
+        view = state.version.view
+        with self._transaction() as db:
+            old = self._find_view(db, view)
+            keeps_heads = old is not None and continues(old.state, state)
+            ids = self._keep_parts(
+                view, (*state.layers, state.heads) if keeps_heads else state.layers
+            )
+            for name in (*state.layers, state.heads):
+                ids[name] = ids.get(name) or self._add_part(view, name)
+            for kind, name, rows in frames:
+                if kind == HEADS:
+                    rows = [(key, msgpack.packb(rest)) for key, *rest in rows]
+                db.executemany(_WRITE_CELL, [(ids[name], k, seal_cell(k, c)) for k, c in rows])
+            selections = {}
+            for parts, keys in selection.values.items() if selection else ():
+                part_id = selections[parts] = self._add_part(view, f"selection {parts}")
+                db.executemany(_WRITE_CELL, ((part_id, key, b"") for key in sorted(keys)))
+            layers = [ids[name] for name in state.layers]
+            record = _CopiedView(state, layers, ids[state.heads], selections).encode()
+            db.execute("INSERT OR REPLACE INTO views VALUES (?, ?)", (view, record))
+        return state
+
+    def count_entities(self, view: str) -> int:
+        """Returns the number of a view's entities that have cells."""
+        query = """SELECT count(DISTINCT key) FROM cells WHERE length(cell) > 0
+                   AND part IN (SELECT id FROM parts WHERE view = ?)"""
+        with self._snapshot():
+            return int(self._reader.execute(query, (view,)).fetchone()[0])
+
+    def keep_only(self, views: Collection[str]) -> None:
+        """Removes all other views."""
+        with self._transaction() as db:
+            for (view,) in db.execute("SELECT view FROM views").fetchall():
+                if view not in views:
+                    self._keep_parts(view, ())
+                    db.execute("DELETE FROM views WHERE view = ?", (view,))
+
+    def purge(self) -> None:
+        """Empties the write-ahead log, so that no file has the cells that were deleted."""
+        with self._translate_errors():
+            is_busy, *_ = self._writer.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
+        if is_busy:
+            raise Unavailable(f"another process is reading {self._path}")
+
+    def freeze(self) -> None:
+        """Closes the copy, and leaves a single file that can be opened with ``is_frozen``."""
+        with self._translate_errors():
+            self._reader.close()
+            self._writer.execute("PRAGMA journal_mode = DELETE")
+        self.close()
+
+    def close(self) -> None:
+        """Closes the file."""
+        with self._read_lock:
+            self._reader.close()
+            self._writer.close()
+
+    def _connect(self, options: str) -> sqlite3.Connection:
+        db = sqlite3.connect(
+            self._path.as_uri() + options,
+            timeout=_LOCK_TIMEOUT_S,
+            isolation_level=None,
+            check_same_thread=False,
+            uri=True,
+        )
+        db.executescript("PRAGMA secure_delete = ON; PRAGMA trusted_schema = OFF")
+        return db
+
+    def _find_view(self, db: sqlite3.Connection, view: str) -> _CopiedView | None:
+        row = db.execute("SELECT record FROM views WHERE view = ?", (view,)).fetchone()
+        if row is None:
+            return None
+        cached = self._decoded.get(view)
+        if cached is None or cached[0] != row[0]:
+            cached = self._decoded[view] = row[0], _CopiedView.decode(row[0])
+        return cached[1]
+
+    def _read_entity(self, view: _CopiedView | None, key: bytes) -> EntityCells:
+        if view is None:
+            return EntityCells()
+        version, positions = view.state.version, view.state.positions
+        if view.selections and not self._is_selected(view, key):
+            name, parts = version.view.partition("@")[0], ", ".join(map(repr, decode_key(key)))
+            raise BadInput(
+                f"the features of {name} were not exported for the key {parts}",
+                "Add it to the table of keys and export again, or use --features all.",
+            )
+        tail = None
+        for layer in view.layers:
+            if (tail := self._read_cell(layer, key)) is not None:
+                break
+        packed_heads = self._read_cell(view.heads, key) if positions else None
+        if packed_heads is None:
+            return EntityCells(version, tail, (None,) * len(positions), positions)
+        cells, read_at = msgpack.unpackb(packed_heads, use_list=False)
+        positions = tuple(
+            Head(*own) if own[0] > shared.offset else shared
+            for own, shared in zip(read_at, positions, strict=True)
+        )
+        return EntityCells(version, tail, cells, positions)
+
+    def _is_selected(self, view: _CopiedView, key: bytes) -> bool:
+        return any(
+            self._reader.execute(_SELECT_CELL, (part_id, partial_key(key, parts))).fetchall()
+            for parts, part_id in view.selections.items()
+        )
+
+    def _read_cell(self, part_id: int, key: bytes) -> bytes | None:
+        rows = self._reader.execute(_SELECT_CELL, (part_id, key)).fetchall()
+        return unseal_cell(key, rows[0][0], f"a cell in {self._path}") if rows else None
+
+    def _keep_parts(self, view: str, names: Collection[str]) -> dict[str, int]:
+        """Deletes a view's other parts, and returns the ids of those that remain."""
+        db = self._writer
+        ids = dict(db.execute("SELECT name, id FROM parts WHERE view = ?", (view,)).fetchall())
+        for name in ids.keys() - set(names):
+            db.execute("DELETE FROM cells WHERE part = ?", (ids[name],))
+            db.execute("DELETE FROM parts WHERE id = ?", (ids.pop(name),))
+        return ids
+
+    def _add_part(self, view: str, name: str) -> int:
+        query = "INSERT INTO parts (view, name) VALUES (?, ?)"
+        return self._writer.execute(query, (view, name)).lastrowid or 0
+
+    @contextmanager
+    def _snapshot(self) -> Iterator[None]:
+        with self._read_lock, self._translate_errors():
+            self._reader.execute("BEGIN")
+            try:
+                yield
+            finally:
+                self._reader.execute("ROLLBACK")
+
+    @contextmanager
+    def _transaction(self) -> Iterator[sqlite3.Connection]:
+        with self._translate_errors():
+            self._writer.execute("BEGIN IMMEDIATE")
+            try:
+                yield self._writer
+                self._writer.execute("COMMIT")
+            except BaseException:
+                with suppress(sqlite3.Error):  # a full disk has already ended the transaction
+                    self._writer.execute("ROLLBACK")
+                raise
+
+    @contextmanager
+    def _translate_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except (sqlite3.OperationalError, sqlite3.ProgrammingError) as error:
+            raise Unavailable(
+                f"cannot use {self._path}: {error}",
+                "Check that the disk is writable and has free space.",
+            ) from error
+        except sqlite3.DatabaseError as error:
+            raise DamagedData(
+                f"{self._path} is damaged: {error}", "Stop the process, and remove the file."
+            ) from error

@@ -1,0 +1,73 @@
+"""The interface for listing a view's entities, from which copies outside the store are built."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Protocol
+
+from tondo.features.durations import FOREVER
+from tondo.features.errors import BadInput, Unavailable
+from tondo.features.online.catalog import TailFile, VersionEntry
+from tondo.features.online.store import Cell, EntityCells, Head, OnlineReads, Version
+from tondo.features.values.keys import key_bytes
+
+_PROBE_KEY = key_bytes(()) or b""
+
+
+class ScannableStore(OnlineReads, Protocol):
+    """An online store whose versions can be listed. Scans may repeat a key.
+
+    Scans raise BadInput if they find a key that the store keeps only as a hash.
+    """
+
+    def entry(self, version: Version) -> VersionEntry:
+        """Returns a version's layers and heads. It has no layers if it was dropped."""
+        ...
+
+    def scan_layer(self, version: Version, layer: TailFile) -> Iterator[Cell]:
+        """Yields the cells of one layer of a tail. Raises DamagedData if any are lost."""
+        ...
+
+    def scan_head_keys(self, version: Version) -> Iterator[bytes]:
+        """Yields the key of every entity that had a head cell when the scan began."""
+        ...
+
+    def head_positions(self, version: Version) -> tuple[Head, ...]:
+        """Returns, for each partition, a position that all of its entities have reached."""
+        (cells,) = read_version(self, version, [_PROBE_KEY])
+        return cells.positions
+
+
+def read_version(store: OnlineReads, version: Version, keys: list[bytes]) -> list[EntityCells]:
+    """Reads entities from exactly this version. Raises Unavailable if it was replaced."""
+    results = store.read([(version.view, key) for key in keys], version.cut)
+    cells = [each for each in results if each is not None and each.version == version]
+    if len(cells) < len(keys):
+        raise version_changed_error(version)
+    return cells
+
+
+def probe(store: OnlineReads, view: str) -> EntityCells:
+    """Returns a view's current version and head positions, with one read. Raises Unavailable."""
+    (cells,) = store.read([(view, _PROBE_KEY)], FOREVER)
+    if cells is None:
+        raise Unavailable(f"the online store did not respond for view {view}")
+    return cells
+
+
+def watermark(version: Version, positions: Sequence[Head]) -> int:
+    """Returns the time (UTC µs) before which a version with these heads has all events."""
+    return max(min((head.through for head in positions), default=version.cut), version.cut)
+
+
+def version_changed_error(version: Version) -> Unavailable:
+    """Returns the error for a version that was replaced or rewritten during a scan."""
+    return Unavailable(f"view {version.view} changed while it was being copied", "Try again.")
+
+
+def hashed_key_error(view: str, max_bytes: int) -> BadInput:
+    """Returns the error for a view whose keys cannot all be listed."""
+    return BadInput(
+        f"view {view} has keys of more than {max_bytes} bytes, which its store cannot list",
+        "Export it with a table of keys, or let followers read from the online store.",
+    )
