@@ -9,7 +9,9 @@ from dataclasses import dataclass
 from tondo.app.terminal.output import align_columns, escape_control_chars
 
 _WORD_PATTERN = re.compile(r"([(“]*)(.+?)([.,:;)”]*)$")
-_PLAIN_PATTERN = re.compile(r"[^\W_]+(?:['-][^\W\d_]+)*|[<>+−]?[0-9][0-9.,:%e+-]*|[<>=–→≤≥·✅❌…]")
+_PLAIN_PATTERN = re.compile(
+    r"[^\W_]+(?:['-][^\W\d_]+)*|[<>+−]?[0-9][0-9.,:%e+-]*|[<>=–→≤≥·✅❌…]|⚠️"
+)
 _LINE_MARKER_PATTERN = re.compile(r"^([0-9]+)([.)])(?= |$)")
 _MAX_CELL_LENGTH = 120
 

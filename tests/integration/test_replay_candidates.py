@@ -14,8 +14,9 @@ import xgboost
 
 from tests.support.app.replay_shop import FAMILY, START, ReplayShop, orders
 from tondo.app.cli import run
-from tondo.app.errors import BadInput, NotFound, Usage
+from tondo.app.errors import BadInput, Conflict, NotFound, Usage
 from tondo.app.replay.service import parts
+from tondo.app.replay.service.reports.text import format_markdown
 from tondo.app.replay.service.scoring import load_version
 from tondo.features.durations import DAY
 from tondo.features.online.position_join import join
@@ -329,7 +330,15 @@ def test_a_changed_label_cannot_skip_the_outcome_check(shop: ReplayShop) -> None
     project = shop.changed(('label="returned"', 'label=col("amount") > 100'))
     verdict = shop.replay(project=project)["verdict"]
     assert [each["check"] for each in verdict["checks"] if not each["passed"]] == ["outcomes"]
-    assert shop.replay(project=project, allow_worse=True)["verdict"]["passed"]
+    report = shop.replay(project=project, allow_worse=True)
+    assert report["verdict"]["passed"]
+    assert "⚠️ The label has changed" in format_markdown(report)
+
+
+def test_a_source_that_no_longer_fits_its_table_is_refused(shop: ReplayShop) -> None:
+    project = shop.changed(("schema=columns)", 'schema=columns, stream="orders")'))
+    with pytest.raises(Conflict, match="no built-in availability time"):
+        shop.replay(project=project)
 
 
 def test_a_data_file_that_was_not_loaded_is_not_replayed(tmp_path: Path) -> None:

@@ -93,7 +93,7 @@ def check_unjudged(
     if not comparison["changed"] or comparison["outcomes"]["metrics"]:
         return
     if not has_other_label:
-        yield _check("outcomes", True, "No outcome is usable, so quality was not checked.")
+        yield _warning("outcomes", "No outcome is usable, so quality was not checked.")
         return
     text = "The label has changed, so quality cannot be checked"
     advice = (
@@ -101,18 +101,26 @@ def check_unjudged(
         if limits.allow_worse
         else ". Accept this with --allow-worse."
     )
-    yield _check("outcomes", limits.allow_worse, text + advice)
+    yield _check_unless_allowed(text + advice, limits.allow_worse)
 
 
 def check_possible_leak(comparison: ReplayComparison) -> Iterator[ReplayCheck]:
     """Qualifies the verdict on a candidate whose training rows are not bounded in time."""
     if comparison["changed"] and comparison["outcomes"]["metrics"]:
         text = "The candidate may have been trained on these outcomes, and look better than it is."
-        yield _check("leak", True, text)
+        yield _warning("leak", text)
 
 
 def _check(name: str, passed: bool, text: str) -> ReplayCheck:
     return {"check": name, "passed": passed, "text": text}
+
+
+def _warning(name: str, text: str) -> ReplayCheck:
+    return {"check": name, "passed": True, "warning": True, "text": text}
+
+
+def _check_unless_allowed(text: str, allow_worse: bool) -> ReplayCheck:
+    return _warning("outcomes", text) if allow_worse else _check("outcomes", False, text)
 
 
 def _check_reproduction(rows: int, reproduced: int, unexplained: int) -> ReplayCheck:
@@ -174,5 +182,7 @@ def _check_outcomes(outcomes: ReplayOutcomes, allow_worse: bool) -> ReplayCheck:
         "not measurably worse" if outcomes["result"] in ("same", "unclear") else outcomes["result"]
     )
     text = f"The candidate is {result} on {format_count(outcomes['rows'], 'known outcome')}"
-    suffix = ", which --allow-worse accepts." if is_worse and allow_worse else "."
-    return _check("outcomes", allow_worse or not is_worse, text + suffix)
+    if not is_worse:
+        return _check("outcomes", True, f"{text}.")
+    suffix = ", which --allow-worse accepts." if allow_worse else "."
+    return _check_unless_allowed(text + suffix, allow_worse)

@@ -1,6 +1,6 @@
 """Result types for the comparison of served predictions (before) with a candidate's (after)."""
 
-from typing import Any, Literal
+from typing import Any, Literal, NotRequired
 
 from typing_extensions import TypedDict
 
@@ -183,10 +183,11 @@ class ReplayComparison(TypedDict):
 
 
 class ReplayCheck(TypedDict):
-    """One condition of the verdict, with a sentence about its result."""
+    """One condition of the verdict. With ``warning``, it passes but deserves a reviewer's look."""
 
     check: str
     passed: bool
+    warning: NotRequired[bool]
     text: str
 
 

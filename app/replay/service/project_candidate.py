@@ -33,6 +33,7 @@ from tondo.features.definitions.plan import ServicePlan, select_outputs
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.state import require_derived
+from tondo.features.offline.lake import source_table_spec
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import short_name
 from tondo.serving.errors import Forbidden
@@ -116,6 +117,7 @@ class ProjectComparison:
         reference = spec.reference if is_moved else self._traffic.version or spec.reference
         version, package = load_version(self._platform, spec.family, reference)
         underived = [*self._underived_sources()]
+        self._check_tables()
         redefined, reasons = self._compare_features(package, version, underived)
         model_change = self._model_change(version)
         reasons += filter(None, [model_change.text])
@@ -152,6 +154,14 @@ class ProjectComparison:
             ],
             notes=[*candidate.notes, *self._other_changes()],
         )
+
+    def _check_tables(self) -> None:
+        """Raises the Conflict that loading rows would, if a changed source misfits its table."""
+        lake = self._platform.lake()
+        for source in _sources(self._plan):
+            is_stored = source.derived is None and source.table in lake.tables()
+            if is_stored and self._is_changed(f"Source/{source.name}"):
+                lake.describe(source.table).spec.missing_columns(source_table_spec(source))
 
     def _matches_served_version(self, underived: Sequence[Source]) -> bool:
         if self._traffic.version is None or self._spec.family != self._traffic.spec.family:

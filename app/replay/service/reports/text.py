@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 
-from tondo.app.replay.results.comparison import ReplayComparison, ReplaySegment
+from tondo.app.replay.results.comparison import ReplayCheck, ReplayComparison, ReplaySegment
 from tondo.app.replay.results.replay import LOG_GAPS_NOTE, ReplayReport
 from tondo.app.replay.service.reports import sentences
 from tondo.app.reports.numbers import MISSING, format_interval, format_number, format_share
@@ -17,7 +17,7 @@ _MAX_ROWS = 12
 def format_report(report: ReplayReport) -> str:
     """Formats a replay for the terminal, where the verdict stays in view if it comes last."""
     verdict = report["verdict"]
-    checks = [f"{'ok  ' if c['passed'] else 'FAIL'}  {c['text']}" for c in verdict["checks"]]
+    checks = [_format_check(check, "ok   ", "warn ", "FAIL ") for check in verdict["checks"]]
     return to_terminal(
         [
             f"{_title(report)}, {sentences.describe_period(report)}",
@@ -40,7 +40,7 @@ def format_markdown(report: ReplayReport, *, show_values: bool = False) -> str:
         f"{_title(report)}: {'passed' if verdict['passed'] else 'failed'}",
         [
             *_summary(report["comparison"]),
-            [f"{'✅' if c['passed'] else '❌'} {c['text']}" for c in verdict["checks"]]
+            [_format_check(check, "✅", "⚠️", "❌") for check in verdict["checks"]]
             + _reasons(report, show_values=show_values)
             + sentences.collect_notes(report),
             *_tables(report["comparison"], show_values=show_values),
@@ -48,6 +48,11 @@ def format_markdown(report: ReplayReport, *, show_values: bool = False) -> str:
             + ("" if show_values else " Keys and row values are hidden; --show-values adds them."),
         ],
     )
+
+
+def _format_check(check: ReplayCheck, passed: str, warning: str, failed: str) -> str:
+    mark = warning if check.get("warning") else passed if check["passed"] else failed
+    return f"{mark} {check['text']}"
 
 
 def _title(report: ReplayReport) -> str:
