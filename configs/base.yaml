@@ -128,6 +128,7 @@ online:
   cassandra_data_centre: datacenter1 # primary data center; a quorum of its nodes must respond
   cassandra_other_data_centres: "" # data centers that hold replicas and serve reads on failover
   cassandra_writes_fail_over: false # whether writes also fail over to the other data centers
+  cassandra_fencing: false      # whether only the region chosen with tondo region promote may write
   cassandra_keyspace: tondo     # created if it does not exist
   cassandra_replication: 3      # replicas per data center in a new keyspace
   cassandra_user: ""            # empty: no authentication

@@ -126,6 +126,7 @@ def submit(platform: PlatformDep, who: Caller, request: NewJob, http: Request) -
         if k not in ray_jobs.RESERVED_METADATA_KEYS
     }
     project = _resolve_job_project(platform, who, metadata.get(ray_jobs.PROJECT_METADATA_KEY, ""))
+    platform.require_primary()
     metadata |= {ray_jobs.PROJECT_METADATA_KEY: project, "by": who.name}
     if parent_job := who.job if isinstance(who, DelegatedIdentity) else "":
         metadata[ray_jobs.PARENT_METADATA_KEY] = parent_job

@@ -121,7 +121,10 @@ class Platform:
             self.settings.state.sqlalchemy_uri,
         )
         return LakeLocation(
-            self.home.lake.absolute(), storage_url and f"{storage_url}/lake", state_uri
+            self.home.lake.absolute(),
+            storage_url and f"{storage_url}/lake",
+            state_uri,
+            functools.partial(_require_primary, self.settings.online),
         )
 
     @property
@@ -273,6 +276,10 @@ class Platform:
             GuardedReads(DeadlineReads(self.online_backend(name), clients), breaker)
         )
 
+    def require_primary(self) -> None:
+        """Raises Conflict or Unavailable if another region may be the primary."""
+        _require_primary(self.settings.online)
+
     def missed_writes_by_data_center(self) -> dict[str, tuple[str, ...]]:
         """Returns the views with missed writes in each Cassandra data center.
 
@@ -421,11 +428,13 @@ class Platform:
 
     def catalog_writer(self, holder: str) -> Catalog:
         """Opens the catalog for exclusive writing; ``holder`` identifies the lock holder."""
+        self.require_primary()
         self.home.make()
         return Catalog(self.database(self.home.catalog), self.clock, who=holder)
 
     def gallery_writer(self, holder: str) -> SqlGallery:
         """Opens the model registry for exclusive writing; ``holder`` identifies the lock holder."""
+        self.require_primary()
         self.home.make()
         from tondo.training.gallery.sql import SqlGallery
 
@@ -587,6 +596,11 @@ def _redis_request_reader(settings: OnlineSettings) -> tuple[int, OnlineReads]:
     return MAX_WAIT_US, redis_store(settings.model_copy(update={"deadline_s": timeout_s}))
 
 
+def _require_primary(settings: OnlineSettings) -> None:
+    if settings.cassandra_fencing:
+        cassandra_database(settings).require_primary()
+
+
 @functools.cache
 def cassandra_database(settings: OnlineSettings) -> Database:
     """Returns the Cassandra session, cached per process."""
@@ -607,6 +621,7 @@ def cassandra_database(settings: OnlineSettings) -> Database:
             ca_file=settings.cassandra_ca_file,
             other_data_centres=tuple(other.strip() for other in other_data_centers),
             writes_fail_over=settings.cassandra_writes_fail_over,
+            fencing=settings.cassandra_fencing,
         )
     )
 

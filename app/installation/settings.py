@@ -351,6 +351,7 @@ class OnlineSettings(_SettingsGroup):
     cassandra_data_centre: Annotated[str, Field(min_length=1)]
     cassandra_other_data_centres: str
     cassandra_writes_fail_over: bool
+    cassandra_fencing: bool
     cassandra_keyspace: Annotated[str, Field(pattern=r"^[a-z][a-z0-9_]{0,47}$")]
     cassandra_replication: Annotated[int, Field(ge=1)]
     cassandra_user: str
@@ -372,6 +373,13 @@ class OnlineSettings(_SettingsGroup):
         """The parsed ``placement``."""
         pairs = (pair.partition("=") for pair in _split_commas(self.placement))
         return {view.strip(): store.strip() for view, _, store in pairs}
+
+    @model_validator(mode="after")
+    def _validate_fencing(self) -> OnlineSettings:
+        has_regions = "cassandra" in self.stores and self.cassandra_other_data_centres.strip()
+        if self.cassandra_fencing and not has_regions:
+            raise ValueError("cassandra_fencing needs Cassandra and cassandra_other_data_centres")
+        return self
 
     @model_validator(mode="after")
     def _validate_placement(self) -> OnlineSettings:
@@ -546,6 +554,17 @@ def _warn_about_coerced_values(overrides: Mapping[str, Any], settings: Settings,
             _log.warning("%s: %s is blank and will be ignored", file, key)
 
 
+def with_address(settings: Settings, host: str | None, port: int | None) -> Settings:
+    """Overrides the HTTP address, for a process that has no other ports. Raises SettingsError."""
+    address = {name: v for name, v in {"host": host, "port": port}.items() if v is not None}
+    try:
+        http = validate_model(HttpSettings, {**settings.http.model_dump(), **address})
+    except ValidationError as error:
+        problem = error.errors()[0]["msg"].removeprefix("Value error, ")
+        raise SettingsError(f"invalid address: {problem}", "Check --host and --port.") from None
+    return settings.model_copy(update={"http": http})
+
+
 def config_file(config: Path | None, environ: Mapping[str, str]) -> str:
     """Returns the absolute path of the active settings file, or ""."""
     file = config or environ.get(CONFIG_VARIABLE)
@@ -556,6 +575,11 @@ def remote_endpoint() -> tuple[str, str] | None:
     """Returns the remote installation's URL and API key, or None if ``TONDO_URL`` is unset."""
     url = os.environ.get(URL_VARIABLE, "")
     return (url, os.environ.get(KEY_VARIABLE, "")) if url else None
+
+
+def api_key() -> str:
+    """Returns the API key in ``TONDO_API_KEY``, or ""."""
+    return os.environ.get(KEY_VARIABLE, "").strip()
 
 
 def parse_saved_settings(data: Mapping[str, Any], home: Path | str) -> Settings:

@@ -226,6 +226,8 @@ class Operation(Generic[P, R]):
         self, platform: Platform, identity: Identity, arguments: Mapping[str, Any]
     ) -> R:
         function: Callable[..., R] = self.function
+        if self.changes:
+            platform.require_primary()
         if not self.is_always_audited:
             with self.audit_errors(platform, identity, arguments):
                 return function(**arguments)

@@ -56,6 +56,7 @@ def send_code(platform: PlatformDep, who: Caller, request: BundleUpload) -> Miss
 
     It expires after two days unless a definition that refers to it is applied.
     """
+    platform.require_primary()
     file = OperationStore(platform.home.work).file(who.name, request.file) if request.file else None
     checksums = receive_bundle(
         platform, who, request.digest, request.listing, file, request.checksums

@@ -6,12 +6,16 @@ Every command checks this first, so it takes one query and does not import Icebe
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 CATALOG_FILE = "catalog.db"
+
+
+def _always_writable() -> None:
+    pass
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,12 +24,14 @@ class LakeLocation:
 
     By default, all are in ``folder``. If ``storage`` (an object storage URL) is set, the tables are
     stored there. If ``database`` (a PostgreSQL SQLAlchemy URI) is set, it holds the catalog and
-    locks.
+    locks. ``check_writable`` raises if this process may no longer change the lake; it must be
+    picklable, because Ray tasks get the location.
     """
 
     folder: Path
     storage: str = ""
     database: str = ""
+    check_writable: Callable[[], None] = field(default=_always_writable, compare=False, repr=False)
 
     @classmethod
     def coerce(cls, place: str | Path | LakeLocation) -> LakeLocation:

@@ -48,6 +48,7 @@ def back_up_to_storage(
     another installation.
     """
     require_home(platform)
+    platform.require_primary()
     lock = WriterLock(platform.home.run / "backup.lock", "tondo backup")
     try:
         with _scratch_folder(platform, "backup") as folder:

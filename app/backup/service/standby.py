@@ -63,6 +63,7 @@ class StandbyReplicator:
 
     def update(self) -> None:
         """Uploads the files that changed since the last call."""
+        self._platform.require_primary()
         fingerprints = dict(self._scan_files())
         if fingerprints == self._fingerprints:
             return

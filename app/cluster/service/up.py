@@ -81,6 +81,7 @@ def up(
     down.
     """
     with lifecycle_lock(platform, "tondo up"):
+        platform.require_primary()
         cluster = running_cluster(platform.home.cluster)
         if cluster.is_managed if cluster else not address:
             _check_single_machine(platform.settings)
@@ -126,6 +127,7 @@ def restart(platform: Platform, report: ProgressCallback, also: StartHook) -> st
     with lifecycle_lock(platform, "tondo restart"):
         ray = _reconnect(cluster)
         platform, cluster, changes = _reload_settings(platform, cluster)
+        platform.require_primary()  # otherwise it could stop everything, but start nothing
         from tondo.app.cluster.service.loop.on_ray import prepare_restart
 
         with _audit(platform, "restart"):

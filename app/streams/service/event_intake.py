@@ -224,6 +224,7 @@ class EventIntake:
     @contextmanager
     def _open_appenders(self, source: Source) -> Iterator[Sequence[SharedAppender]]:
         """Yields the appenders for a source's log, and holds the log open until the block exits."""
+        self.platform.require_primary()
         with self._gate.appending(str(source.stream)), self._use_log(source) as appenders:
             yield appenders
 

@@ -147,7 +147,7 @@ class IcebergLake:
         with translate_storage_errors(f"the lake at {self.place.tables}"):
             self.place.folder.mkdir(parents=True, exist_ok=True)
             self._catalog = open_catalog(self.place)
-            self._metadata_store = MetadataStore(self._catalog)
+            self._metadata_store = MetadataStore(self._catalog, self.place.check_writable)
             database = self.place.database
             self._locks: TableLocks = (
                 DatabaseLocks(database) if database else FileLocks(self.place.folder / "locks")
@@ -172,6 +172,7 @@ class IcebergLake:
         """Creates a table, or adds missing columns; raises Conflict if a type differs."""
         with translate_storage_errors(table.name):
             if not self._catalog.table_exists(table.name):
+                self.place.check_writable()
                 namespace = table.name.rpartition(".")[0]
                 self._catalog.create_namespace_if_not_exists(namespace)
                 schema = iceberg_schema(table)
@@ -216,10 +217,12 @@ class IcebergLake:
 
         Raises Conflict while rows are being erased.
         """
+        self.place.check_writable()
         return self._locks.write_lock(name)
 
     def rewriting(self, name: str) -> AbstractContextManager[None]:
         """Like ``writing``, but also waits for and excludes all others that remove files."""
+        self.place.check_writable()
         return self._locks.rewrite_lock(name, patient=True)
 
     def erase(
@@ -231,6 +234,7 @@ class IcebergLake:
     ) -> EraseResult:
         """Removes rows from every snapshot, as if they had never been appended."""
         to_table_spec(name, self._table(name)).checked(columns)
+        self.place.check_writable()
         with self._locks.erase_lock(name), translate_storage_errors(name):
             erasure = RowEraser(self._metadata_store, name, told or _ignore_step)
 
@@ -266,7 +270,7 @@ class IcebergLake:
         """Blocks file deletion in all tables while the context is open, so files can be copied."""
         with ExitStack() as locks:
             for name in self.tables():
-                locks.enter_context(self._locks.rewrite_lock(name, patient=True))
+                locks.enter_context(self.rewriting(name))
             yield
 
     def replace(
@@ -279,11 +283,12 @@ class IcebergLake:
         summary: Mapping[str, str] | None = None,
     ) -> ReplaceResult:
         """Replaces the rows that match ``where`` with ``data``, in one snapshot."""
-        with self._locks.rewrite_lock(name, patient=True):
+        with self.rewriting(name):
             return replace_rows(self, name, where, data, digest, summary or {})
 
     def compact(self, name: str, told: StepCallback | None = None) -> CompactionResult:
         """Merges the small files of each bucket."""
+        self.place.check_writable()
         with self._locks.rewrite_lock(name):
             return compact_table(self, name, told or _ignore_step)
 
@@ -291,6 +296,7 @@ class IcebergLake:
         self, name: str, verdict: RetentionPlan, unfinished: int, told: StepCallback | None = None
     ) -> CleanupResult:
         """Sets tags, expires snapshots, and removes every file that no snapshot needs."""
+        self.place.check_writable()
         with self._locks.rewrite_lock(name), translate_storage_errors(name):
             return expire_snapshots(
                 self._metadata_store, self._locks, name, verdict, unfinished, told or _ignore_step

@@ -40,8 +40,10 @@ _metadata_cache: dict[str, tuple[str, StoredMetadata]] = {}
 class MetadataStore:
     """Loads and commits the metadata of a catalog's tables."""
 
-    def __init__(self, catalog: SqlCatalog) -> None:
-        self._catalog = catalog
+    def __init__(
+        self, catalog: SqlCatalog, check_writable: Callable[[], None] = lambda: None
+    ) -> None:
+        self._catalog, self._check_writable = catalog, check_writable
         self._io: FileIO = LakeIO()
 
     def load(self, name: str) -> Table:
@@ -101,6 +103,7 @@ class MetadataStore:
         ``ready`` is called with the new file's location just before the catalog is updated. Raises
         CommitFailedException if another process has changed the table since it was loaded.
         """
+        self._check_writable()
         version = int(table.metadata_location.rpartition("/")[2].partition("-")[0]) + 1
         location = f"{table.location()}/metadata/{version:05d}-{uuid.uuid4()}.metadata.json"
         now = max(table.metadata.last_updated_ms, time.time_ns() // 1_000_000)

@@ -7,7 +7,7 @@ import math
 import ssl
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent.futures import wait
 from dataclasses import dataclass
 from typing import Any, TypeVar
@@ -23,6 +23,8 @@ from cassandra.query import tuple_factory
 
 from tondo.features.errors import BadInput, Unavailable
 from tondo.features.online.cassandra import schema
+from tondo.features.online.fence import RECORD_KEY, Fence, PrimaryRecord, Records
+from tondo.features.system.clock import SystemClock
 from tondo.features.system.files import read_password
 
 ALL_DATA_CENTERS = "every data centre"
@@ -95,6 +97,7 @@ class CassandraOptions:
     ``replication`` is the replication factor per data center, used if the keyspace has to be
     created. ``deadline_s`` is the timeout per statement, in seconds. ``other_data_centres`` also
     hold replicas. Reads fail over to them, and so do writes if ``writes_fail_over`` is set.
+    With ``fencing``, only the primary data center may write; see ``fence``.
     """
 
     contact_points: tuple[str, ...]
@@ -108,6 +111,7 @@ class CassandraOptions:
     ca_file: str = ""
     other_data_centres: tuple[str, ...] = ()
     writes_fail_over: bool = False
+    fencing: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,6 +125,13 @@ class Statement:
     cql: str
     serial: bool = False
     idempotent: bool = True
+
+
+# The record shares the table of positions, so that fencing needs no change to the schema.
+_READ_PRIMARY = Statement("SELECT position FROM {keyspace}.positions WHERE part = ?")
+_WRITE_PRIMARY = Statement(
+    "INSERT INTO {keyspace}.positions (part, position) VALUES (?, ?) USING TIMESTAMP ?"
+)
 
 
 class Database:
@@ -152,6 +163,32 @@ class Database:
         self._prepared_statements: dict[Statement, Any] = {}
         self._lock = threading.Lock()
         self._failed_at = -math.inf  # the time of the last failure, by the monotonic clock
+        centers = self.data_centres
+        self._fence = Fence(self.primary_records, centers.home, centers.all, SystemClock())
+
+    def require_primary(self) -> None:
+        """Raises Conflict or Unavailable if fencing keeps this data center from writing."""
+        if self.options.fencing:
+            self._fence.check()
+
+    def primary_records(self, skipped: Collection[str] = ()) -> Records:
+        """Returns the record of the primary from each data center that responds."""
+        records = {}
+        for name in self.data_centres.all:
+            if name not in skipped:
+                with contextlib.suppress(Unavailable):
+                    (rows,) = self._run(name, _READ_PRIMARY, [(RECORD_KEY,)])
+                    records[name] = PrimaryRecord.decode(rows[0][0]) if rows else None
+        return records
+
+    def write_primary_record(self, record: PrimaryRecord, first: str = "") -> None:
+        """Writes a record in the local data center, after ``first``. The highest term wins."""
+        values = RECORD_KEY, record.encode(), record.term
+        for name in filter(None, (first, self.data_centres.home)):
+            self._run(name, _WRITE_PRIMARY, [values])
+        if len(self.data_centres.all) > 1:
+            with contextlib.suppress(Unavailable):
+                self._run(ALL_DATA_CENTERS, _WRITE_PRIMARY, [values])
 
     def rows(self, statement: Statement, values: Row) -> list[Row]:
         """Runs a statement in the first data center that responds, and returns its rows."""
@@ -168,6 +205,11 @@ class Database:
 
         Pass ``ALL_DATA_CENTERS`` to write to all data centers.
         """
+        if not statement.cql.startswith("SELECT"):
+            self.require_primary()
+        return self._run(name, statement, values)
+
+    def _run(self, name: str, statement: Statement, values: Sequence[Row]) -> list[list[Row]]:
         try:
             with translate_errors():
                 rows = self._execute_with_retry(name, statement, values)

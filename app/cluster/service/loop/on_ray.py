@@ -129,7 +129,8 @@ def build_plane(home: str) -> ControlPlane:
         run_periodically(
             ProxySync(platform, ledger).follow, _PROXY_POLL_INTERVAL_S, "cannot count requests"
         )
-    chores = _build_chores(platform, catalog, registry, OutageDetector(platform, tables), ledger)
+    alerting, outages = Alerting(platform, catalog), OutageDetector(platform, tables)
+    chores = _build_chores(platform, catalog, registry, alerting, outages, ledger)
     validator = PackageValidator(
         platform.artifacts(),
         platform.library,
@@ -157,6 +158,8 @@ def build_plane(home: str) -> ControlPlane:
         spent=partial(is_error_budget_exhausted, platform.home, platform.clock),
         own=RayDedicatedReplicas(platform),
         has_proxy=haproxy_binary() is not None,
+        require_primary=platform.require_primary,
+        report_fenced=alerting.record_fenced,
     )
 
 
@@ -164,14 +167,12 @@ def _build_chores(
     platform: Platform,
     catalog: Catalog,
     registry: AuditedRegistry,
+    alerting: Alerting,
     outage_detector: OutageDetector,
     ledger: SloLedger,
 ) -> PeriodicTasks:
     clock = platform.clock
-    maintenance_interval, alerting = (
-        platform.settings.lake.maintain_s * SECOND,
-        Alerting(platform, catalog),
-    )
+    maintenance_interval = platform.settings.lake.maintain_s * SECOND
     ray_jobs, needs_snapshot = RayJobs(platform), partial(_needs_snapshot, platform)
     jobs = BackgroundJobs(platform, catalog, ray_jobs, needs_snapshot)
     monitor_scheduler = MonitorScheduler(catalog, clock, partial(submit_monitor_check, platform))

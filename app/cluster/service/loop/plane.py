@@ -97,6 +97,7 @@ class ControlPlane:
     number of feature cache actors. If ``fetched`` is set, replicas download packages by digest
     instead of reading a shared path. ``report`` is called after each step with its error, or None.
     ``check_gpu`` refuses versions that cannot use a GPU. Dedicated replicas need ``has_proxy``.
+    ``require_primary`` raises while this region may not write; ``report_fenced`` gets its error.
     """
 
     catalog: Catalog
@@ -119,6 +120,8 @@ class ControlPlane:
     has_proxy: bool = True
     check_gpu: CandidateValidator = lambda family, candidate: ValidationVerdict()
     report: Callable[[Exception | None], None] = lambda error: None
+    require_primary: Callable[[], None] = lambda: None
+    report_fenced: Callable[[TondoError], None] = lambda error: None
 
     def __post_init__(self) -> None:
         self._service = ControlService(self.catalog, self.gallery, self.sizes)
@@ -132,6 +135,7 @@ class ControlPlane:
 
     def ask(self, command: str, arguments: Mapping[str, Any]) -> Any:
         """Runs a control service command and returns its result."""
+        self.require_primary()
         return self._service.ask(command, arguments)
 
     def close(self) -> None:
@@ -146,6 +150,7 @@ class ControlPlane:
         If an action fails, the remaining actions and background tasks still run, and the first
         failure is raised at the end.
         """
+        self._stand_down_unless_primary()
         counts: Counter[str] = Counter()
         try:
             self._load_tracker.sample_load(self.own.work, self.clock.now())
@@ -166,6 +171,18 @@ class ControlPlane:
         finally:
             counts.update(self.chores())
         return counts
+
+    def _stand_down_unless_primary(self) -> None:
+        """Stops the actors, which write events and logs. Later steps start them again."""
+        try:
+            self.require_primary()
+        except TondoError as error:
+            try:
+                self.report_fenced(error)
+            finally:
+                for name in self.world.actors():
+                    self.world.stop(name)
+            raise
 
     def _execute_all(
         self, actions: Sequence[ReconcileAction], counts: Counter[str]

@@ -1,0 +1,1 @@
+"""Chooses the region whose platform may write."""
