@@ -61,6 +61,7 @@ class Replica:
     _stop_metrics: threading.Event = field(default_factory=threading.Event)
     refresh_erasures: Callable[[bool], None] | None = field(default=None, kw_only=True)
     stop_functions: Callable[[], None] | None = field(default=None, kw_only=True)
+    clear_caches: Callable[[], None] = field(default=lambda: None, kw_only=True)
 
     @property
     def http(self) -> App:

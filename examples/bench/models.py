@@ -20,9 +20,7 @@ from typing import Any
 import numpy as np
 import orjson
 
-from tondo.app.cluster.service.replica import ReplicaLoader
 from tondo.app.installation.compose import Platform
-from tondo.examples.bench.arms.replica import NullExporter
 from tondo.examples.bench.report import (
     Json,
     build_report,
@@ -36,8 +34,9 @@ from tondo.features.online.lmdb import LmdbStore
 from tondo.features.system.clock import SystemClock
 from tondo.serving.models.cache import ModelCache
 from tondo.serving.models.desired import DesiredModel, DesiredState
+from tondo.serving.models.loader import ReplicaLoader
 from tondo.serving.models.slots import ModelSlots
-from tondo.serving.monitoring.metrics import BatchedMetrics
+from tondo.serving.monitoring.metrics import BatchedMetrics, NullExporter
 from tondo.serving.prediction_logs.buffer import NullPredictionLog
 from tondo.serving.predictor import PredictionLog, Predictor
 from tondo.serving.replica import tune_interpreter

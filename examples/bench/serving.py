@@ -24,7 +24,6 @@ from tondo.app.cluster.service.ports import find_free_port
 from tondo.app.cluster.service.replica import create_replica
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.compose import Platform
-from tondo.examples.bench.arms.replica import NullExporter
 from tondo.examples.bench.batching import measure_batching
 from tondo.examples.bench.cpu import ProcessGroup, measure_cpu, serving_processes, steal_time_s
 from tondo.examples.bench.deployed import deployed_target, require_cluster
@@ -54,6 +53,7 @@ from tondo.examples.bench.store_misses import measure_stores
 from tondo.examples.bench.tail_latency import Server, compare_with_bare
 from tondo.examples.demo.stage import FAMILY
 from tondo.serving.models.desired import load_state
+from tondo.serving.monitoring.metrics import NullExporter
 from tondo.training.package import Package, input_names, load_package
 from tondo.training.package.runtimes import FILES
 

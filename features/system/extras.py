@@ -32,11 +32,16 @@ EXTRA_BY_MODULE = {
     "tritonclient": "grpc",
 }
 """Maps an optional module's import name to the extra that installs it."""
+_OMITTED_AT_THE_EDGE = frozenset({"onnx", "onnxruntime", "tokenizers", "xgboost"})
+"""Dependencies that only some models need, so an installation for ``tondo serve`` may lack them."""
 
 
 def module_install_hint(module: str | None) -> str:
     """Returns the install hint for a missing module, or "" if no extra provides it."""
-    extra = EXTRA_BY_MODULE.get((module or "").partition(".")[0])
+    name = (module or "").partition(".")[0]
+    if name in _OMITTED_AT_THE_EDGE:
+        return f"Run: pip install {name}"
+    extra = EXTRA_BY_MODULE.get(name)
     return f'Run: pip install "tondo[{extra}]"' if extra else ""
 
 

@@ -6,7 +6,7 @@ The state is saved with a checksum, so a replica can restart without the control
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any
@@ -93,6 +93,18 @@ class DesiredState:
             splits=tuple(Split.from_data(split) for split in data.get("splits", ())),
             projects=data.get("projects", {}),
         )
+
+
+def with_dependencies(names: Iterable[str], policies: Mapping[str, ServingPolicy]) -> set[str]:
+    """Returns the names of these models, their fallbacks, and the parts of chains."""
+    found, remaining = set[str](), list(names)
+    while remaining:
+        if (name := remaining.pop()) not in found:
+            found.add(name)
+            if (policy := policies.get(name)) is not None:
+                remaining += filter(None, [policy.fallback])
+                remaining += [part["model"] for part in (policy.chain or {}).get("parts", ())]
+    return found
 
 
 def estimated_bytes(package_bytes: int) -> int:

@@ -40,6 +40,32 @@ class MetricsExporter(Protocol):
         ...
 
 
+class NullExporter:
+    """Discards all metrics."""
+
+    def count(self, name: str, amount: int, labels: Mapping[str, str]) -> None:
+        """Discards the counter increment."""
+
+    def observe(self, name: str, values: Sequence[float], labels: Mapping[str, str]) -> None:
+        """Discards the histogram values."""
+
+    def level(self, name: str, value: float, labels: Mapping[str, str] = NO_LABELS) -> None:
+        """Discards the gauge value."""
+
+
+class NullMetrics:
+    """Discards a predictor's measurements."""
+
+    def answered(self, route: str, status: int, latency_us: float) -> None:
+        """Discards a request's status and latency."""
+
+    def states(self, states: list[str]) -> None:
+        """Discards the states of served features."""
+
+    def count(self, name: str, **labels: str) -> None:
+        """Discards an event."""
+
+
 class BatchedMetrics:
     """Buffers the predictor's metrics and exports them on each flush.
 
@@ -80,6 +106,10 @@ class BatchedMetrics:
     def count(self, name: str, **labels: str) -> None:
         """Counts a rare event. Labels must have low cardinality."""
         self._counter_events.append((name, tuple(labels.items())))
+
+    def on_flush(self, callback: Callable[[], None]) -> None:
+        """Adds a callback that runs after each flush."""
+        self._flush_callbacks = (*self._flush_callbacks, callback)
 
     def flush(self) -> None:
         """Exports everything recorded since the last flush."""

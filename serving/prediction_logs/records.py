@@ -151,6 +151,22 @@ def read_batch(payload: bytes, worker: IdleWorker | None = None) -> pa.Table:
     )
 
 
+def split_batch(payload: bytes, max_bytes: int) -> list[bytes]:
+    """Splits a batch into smaller ones, each ending with the record that passes ``max_bytes``."""
+    if len(payload) <= max_bytes:
+        return [payload]
+    stream = msgpack.Unpacker(max_buffer_size=len(payload))
+    stream.feed(payload)
+    stream.skip()
+    header, start, batches = payload[: stream.tell()], stream.tell(), []
+    while start < len(payload):
+        while stream.tell() < min(start + max_bytes, len(payload)):
+            stream.skip()
+        batches.append(header + payload[start : stream.tell()])
+        start = stream.tell()
+    return batches
+
+
 def _chunk_records(stream: Iterable[Any]) -> Iterator[list[Any]]:
     """Groups records into chunks of a few hundred rows."""
     records: list[Any] = []

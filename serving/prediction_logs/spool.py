@@ -22,7 +22,7 @@ import orjson
 import pyarrow as pa
 
 from tondo.features.durations import MINUTE
-from tondo.features.system.files import atomic_write
+from tondo.features.system.files import atomic_write, sync_folder
 from tondo.features.system.idle_work import IdleWorker
 from tondo.serving.prediction_logs.records import read_batch
 
@@ -114,24 +114,12 @@ class SpoolCommitter:
 
     def _drain(self, directory: Path) -> int:
         rows = 0
-        for names in self._pending_batches(directory):
+        for names in pending_batches(directory):
             rows += self._commit_batch(directory, names)
         return rows
 
-    def _pending_batches(self, directory: Path) -> Iterator[list[str]]:
-        """Yields any interrupted commit first, then new batches of files with the same columns."""
-        manifest = directory / _MANIFEST_FILE
-        if manifest.exists():
-            yield orjson.loads(manifest.read_bytes())
-        names = sorted(p.name for p in directory.glob("[!.]*-*") if p.suffix != _UNREADABLE_SUFFIX)
-        for group in _group_by_schema(names):
-            for start in range(0, len(group), _FILES_PER_BATCH):
-                batch = group[start : start + _FILES_PER_BATCH]
-                _write_manifest(manifest, batch)
-                yield batch
-
     def _commit_batch(self, directory: Path, names: list[str]) -> int:
-        digest = hashlib.sha256(orjson.dumps(names)).hexdigest()
+        digest = batch_digest(names)
         rows = 0
         if not self._lake.has_batch(directory.name, digest):
             tables = [
@@ -144,10 +132,37 @@ class SpoolCommitter:
                 records = pa.concat_tables(tables).combine_chunks()
                 self._lake.append(directory.name, records, digest)
                 rows = records.num_rows
-        for name in names:
-            (directory / name).unlink(missing_ok=True)
-        (directory / _MANIFEST_FILE).unlink()
+        finish_batch(directory, names)
         return rows
+
+
+def pending_batches(directory: Path) -> Iterator[list[str]]:
+    """Yields any interrupted commit first, then new batches of files with the same columns.
+
+    Call ``finish_batch`` before asking for the next batch.
+    """
+    manifest = directory / _MANIFEST_FILE
+    if manifest.exists():
+        yield orjson.loads(manifest.read_bytes())
+    names = sorted(p.name for p in directory.glob("[!.]*-*") if p.suffix != _UNREADABLE_SUFFIX)
+    for group in _group_by_schema(names):
+        for start in range(0, len(group), _FILES_PER_BATCH):
+            batch = group[start : start + _FILES_PER_BATCH]
+            _write_manifest(manifest, batch)
+            yield batch
+
+
+def batch_digest(names: list[str]) -> str:
+    """Returns the digest by which the lake recognizes a batch that it already has."""
+    return hashlib.sha256(orjson.dumps(names)).hexdigest()
+
+
+def finish_batch(directory: Path, names: list[str]) -> None:
+    """Deletes the files of a committed batch, and then its manifest."""
+    for name in names:
+        (directory / name).unlink(missing_ok=True)
+    sync_folder(directory)  # after a power failure, a file without its manifest would be sent again
+    (directory / _MANIFEST_FILE).unlink()
 
 
 def is_abandoned(path: Path, now: int) -> bool:
@@ -186,6 +201,7 @@ def _group_by_schema(names: list[str]) -> list[list[str]]:
 def _write_manifest(path: Path, names: list[str]) -> None:
     with atomic_write(path, sync=True) as temp_path:
         temp_path.write_bytes(orjson.dumps(names))
+    sync_folder(path.parent)
 
 
 @contextmanager

@@ -21,6 +21,8 @@ from tondo.serving.web.project_keys import matches_project_scope, project_of_key
 
 SCOPE_KINDS = ("models", "features", "sources")
 """The resource kinds that a key can be scoped to, as ``KIND/NAME``."""
+FOLLOW_KIND = "follow"
+"""The scope with which a follower may copy a deployment. Unrestricted keys do not have it."""
 _LOOPBACK_HOST = re.compile(rb"(?i:localhost|127\.0\.0\.1|\[::1\])(:\d+)?")
 _log = logging.getLogger("tondo.serving")
 

@@ -149,7 +149,7 @@ class PredictionApp:
             response = _build_http_response(200, reply, call.id)
         except Exception as error:
             await body.drop()
-            response = self._error_response(error, call)
+            response = self.error_response(error, call)
         status, headers, content = response
         await send({"type": "http.response.start", "status": status, "headers": headers})
         await send({"type": "http.response.body", "body": content})
@@ -173,13 +173,14 @@ class PredictionApp:
         except NotLoaded:
             return None
         except Exception as error:
-            return self._error_response(error, call)
+            return self.error_response(error, call)
         finally:
             # Do not leak the ID and deadline to later work on this connection.
             REQUEST_ID.set("")
             set_deadline(NO_DEADLINE)
 
-    def _error_response(self, error: Exception, call: Call) -> Response:
+    def error_response(self, error: Exception, call: Call) -> Response:
+        """Converts an error to a response in the problem details format."""
         status, body = build_problem_details(error, call.id)
         headers = error_headers(error)
         if DIRECT_HEADER in call.headers or (status == 504 and not self._caused_timeout(call)):

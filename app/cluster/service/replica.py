@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import logging
 import os
-import threading
-import weakref
-from collections import Counter
 from collections.abc import Callable
-from dataclasses import KW_ONLY, dataclass, field, replace
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from tondo.app.audit.service.replica_refusals import send_refusals
 from tondo.app.cluster.service.replica_erasures import ReplicaErasures
@@ -20,51 +17,35 @@ from tondo.app.installation.cluster import NAMESPACE
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.settings import Settings
 from tondo.app.streams.service.event_sources import ValidatingEventSink
-from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import SECOND
 from tondo.features.errors import FeatureError
 from tondo.features.online.cache import CacheBudget
-from tondo.features.online.erasure_mask import ErasureMask
-from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import OnlineReads
-from tondo.features.system.clock import Clock
-from tondo.serving.arms.split import strip_arm_suffix
 from tondo.serving.capacity.autoscaling import UTILIZATION_METRIC
 from tondo.serving.capacity.busy import UtilizationMeter
 from tondo.serving.capacity.dedicated_replicas import SHARED_GROUP, ReplicaGroup, ReplicaPlacement
 from tondo.serving.handler import RequestHandler
-from tondo.serving.inputs.plan import RequestShape, request_shape
 from tondo.serving.inputs.policy import TIERS
-from tondo.serving.models.batch_profile import with_batching
 from tondo.serving.models.cache import ModelCache, ModelMemoryMetrics
 from tondo.serving.models.desired import DesiredModel
-from tondo.serving.models.model import LoadedModel, RespondingVersion
+from tondo.serving.models.loader import ReplicaLoader, shared_package_path
 from tondo.serving.models.slots import ModelSlots
-from tondo.serving.monitoring.input_counts import InputCounts, select_monitored_columns
+from tondo.serving.monitoring.input_counts import InputCounts
 from tondo.serving.monitoring.metrics import BatchedMetrics, MetricsExporter, delta_exporter
 from tondo.serving.monitoring.serve_panels import ServeDashboardMetrics
 from tondo.serving.prediction_logs.buffer import BufferedLog
 from tondo.serving.prediction_logs.spool import SpoolSink
-from tondo.serving.predictor import OnlineFeatures, Predictor
-from tondo.serving.refusals import RefusalBuffer
+from tondo.serving.predictor import Predictor
+from tondo.serving.refusals import RefusalBuffer, RefusalWriter
 from tondo.serving.replica import Replica
 from tondo.serving.web.access import FileKeyValidator, OpenAccess
 from tondo.serving.web.shell import EventSink, FastPathApp, PredictionApp
 from tondo.serving.web.tier_path import TierRouter
-from tondo.training.package import load_package, preload_runtime
-from tondo.training.package.columns import category_codes, text_encoders
-from tondo.training.package.devices import CPU, GPU, GpuRefused
-from tondo.training.package.input_checks import conversions_by_input
-from tondo.training.package.manifest import parse_stored_plan
-from tondo.training.package.map_inputs import (
-    client_input_names,
-)
+from tondo.training.package import preload_runtime
 from tondo.training.package.memory import release_memory
-from tondo.training.package.own_code.values import column_kinds, drift_encoder
 
 if TYPE_CHECKING:
     from tondo.serving.functions.host import FunctionHost
-    from tondo.serving.functions.reader import FunctionReader
     from tondo.serving.rpc import RpcServer
     from tondo.serving.tracing.replica import ReplicaTracing
     from tondo.training.artifacts import ArtifactStore
@@ -72,181 +53,35 @@ if TYPE_CHECKING:
 _log = logging.getLogger("tondo.serving")
 _LOW_PRIORITY = 10
 """Niceness for replicas in the lowest tier."""
-_MAX_PLANS = 1_024
-"""Number of compiled plans at which the cache is cleared."""
 
 
-def _shared_package_path(model: DesiredModel) -> Path:
-    """Returns a model package's path on the shared disk."""
-    return Path(model.path)
-
-
-@dataclass(slots=True, eq=False)
-class ReplicaLoader:
-    """Loads a replica's models and feature services, which share the cached reader ``reads``.
-
-    Cached values can be up to ``shared_us`` old, so a service with a tighter staleness limit or a
-    shorter streaming window reads ``store`` directly. So does one with views that need a stream's
-    latest events, which are cached for ``flush_us``. ``inputs`` tracks model inputs and outputs,
-    ``tiers`` counts reads per cache tier, and ``locate`` returns a model's package path.
-    ``gpu_model`` is the model that this replica's GPU is reserved for, if any.
-    ``create_function_host`` is called for the first feature with a Python function. Unless
-    ``warms_services`` is set, a feature service's functions start with its first request.
-    """
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ReplicaStores:
+    """Where a replica reads and writes. ``ReplicaLoader`` describes the first five."""
 
     store: OnlineReads
     reads: OnlineReads
-    clock: Clock
-    _: KW_ONLY
-    cache_us: int
-    shared_us: int
-    flush_us: int = SECOND
-    cache_budget: CacheBudget = field(default_factory=CacheBudget)
     outage: OnlineReads | None = None
-    inputs: InputCounts | None = None
-    tiers: Counter[str] = field(default_factory=Counter)
-    locate: Callable[[DesiredModel], Path] = _shared_package_path
-    gpu_model: str = ""
-    batch_ms: float = 0
-    create_function_host: Callable[[], FunctionHost] | None = None
-    warms_services: bool = True
-    _function_host: FunctionHost | None = None
-    _shapes: dict[int, tuple[ServicePlan, RequestShape]] = field(default_factory=dict)
-    _readers: weakref.WeakValueDictionary[int, FeatureReader] = field(
-        default_factory=weakref.WeakValueDictionary
+    locate: Callable[[DesiredModel], Path] = shared_package_path
+    is_outdated: Callable[[], bool] | None = None
+    keys_file: Path
+    spool: SpoolSink
+    write_refusals: RefusalWriter
+
+
+def _platform_stores(platform: Platform) -> ReplicaStores:
+    store = platform.store_reads()
+    return ReplicaStores(
+        store=store,
+        reads=platform.cached_reads(store),
+        outage=_open_outage_snapshots(platform),
+        locate=_package_locator(platform.artifacts())
+        if platform.settings.storage.url
+        else shared_package_path,
+        keys_file=platform.home.keys,
+        spool=SpoolSink(platform.home.spool),
+        write_refusals=partial(send_refusals, platform),
     )
-    _lock: threading.Lock = field(default_factory=threading.Lock)
-    _mask: ErasureMask = field(default_factory=dict)
-    _all_readers: weakref.WeakSet[FeatureReader] = field(default_factory=weakref.WeakSet)
-
-    def set_mask(self, mask: ErasureMask) -> None:
-        """Sets what all current and future readers hide for erasures."""
-        with self._lock:
-            self._mask = mask
-            for reader in self._all_readers:
-                reader.set_mask(mask)
-
-    def model(self, desired: DesiredModel) -> LoadedModel:
-        """Loads, verifies and warms up a model. Raises NotFound or DamagedData."""
-        package = load_package(self.locate(desired), desired.digest)
-        device = GPU if strip_arm_suffix(desired.name) == self.gpu_model else CPU
-        try:
-            runtime, gpu_refusal = package.open_runtime(device), ""
-        except GpuRefused as error:
-            # The refusal stops a rollout. A version that already has traffic must keep responding.
-            runtime, gpu_refusal, device = package.open_runtime(), str(error), CPU
-        sample = package.warm(runtime)
-        shape, reader = self._get_online_features(package.plan)
-        manifest = package.manifest
-        loaded_model = LoadedModel(
-            RespondingVersion(manifest.family, desired.version, answers=manifest.answer.dtype),
-            desired.digest,
-            shape,
-            reader,
-            package.prepare,
-            with_batching(package, runtime, sample, self.batch_ms, device),
-            client_input_names(manifest.columns),
-            manifest.answer,
-            category_codes(manifest.columns),
-            text_encoders(manifest.columns),
-            prepare_many=package.prepare_many,
-            kinds=column_kinds(package.plan, manifest.columns) if package.has_own_code else {},
-            trouble=runtime.health_warning,
-            check=partial(runtime.check, sample),
-            checks_scores=True,
-            conversions=conversions_by_input(manifest.columns),
-            gpu_refusal=gpu_refusal,
-        )
-        if functions := self._with_functions(reader, f"ModelFamily/{manifest.family}"):
-            functions.load()
-            warnings = (runtime.health_warning, functions.health_warning)
-            loaded_model = replace(
-                loaded_model,
-                reader=functions,
-                trouble=lambda: "; ".join(filter(None, (warning() for warning in warnings))),
-                function_error=functions.load_error,
-            )
-        if self.inputs is None:
-            return loaded_model
-        monitored_columns = select_monitored_columns(
-            manifest.columns, package.baseline(), manifest.answer
-        )
-        record_inputs = self.inputs.create_observer(desired.digest, monitored_columns)
-        if package.has_own_code:
-            encode = drift_encoder(package.plan, manifest.columns)
-            return replace(
-                loaded_model, watch=lambda values, scores: record_inputs(encode(values), scores)
-            )
-        return replace(loaded_model, watch=record_inputs)
-
-    def service(self, data: dict[str, Any]) -> OnlineFeatures:
-        """Builds a feature service from its serialized plan."""
-        shape, reader = self._get_online_features(parse_stored_plan(data))
-        functions = self._with_functions(reader, f"FeatureService/{shape.service}")
-        if functions and self.warms_services:
-            functions.start()  # without waiting, so that a slow install delays no rollout
-        return OnlineFeatures(shape, functions or reader)
-
-    def flush_function_metrics(self) -> None:
-        """Exports the metrics of Python functions, if there are any."""
-        if self._function_host is not None:
-            self._function_host.flush_metrics()
-
-    def stop_functions(self) -> None:
-        """Stops the processes of all Python functions."""
-        if self._function_host is not None:
-            self._function_host.close()
-
-    def _with_functions(self, reader: FeatureReader, resource: str) -> FunctionReader | None:
-        """Connects a reader to the function processes. Returns None if it needs none."""
-        if not reader.functions or self.create_function_host is None:
-            return None
-        from tondo.serving.functions.reader import FunctionReader
-
-        with self._lock:
-            self._function_host = self._function_host or self.create_function_host()
-        return FunctionReader(reader, self._function_host, resource, lambda: bool(self._mask))
-
-    def _get_online_features(self, plan: ServicePlan) -> tuple[RequestShape, FeatureReader]:
-        """Returns the cached request shape and feature reader for a service plan.
-
-        Plans are interned, so the cache is keyed by identity. Readers are weakly referenced because
-        a reader's cache can use more memory than a model.
-        """
-        plan_id = id(plan)
-        with self._lock:
-            if plan_id not in self._shapes:
-                if len(self._shapes) >= _MAX_PLANS:
-                    self._shapes.clear()
-                    self._readers.clear()
-                self._shapes[plan_id] = plan, request_shape(plan)
-            reader = self._readers.get(plan_id)
-            if reader is None:
-                reader = self._readers[plan_id] = self._create_reader(plan)
-                reader.set_mask(self._mask)
-                self._all_readers.add(reader)
-            return self._shapes[plan_id][1], reader
-
-    def _create_reader(self, plan: ServicePlan) -> FeatureReader:
-        needs_fresh_values = plan.max_staleness is not None and plan.max_staleness < self.shared_us
-        needs_fresh_values |= any(view.needs_latest_events for view in plan.views)
-        has_short_window = any(
-            aggregation.lookback and aggregation.lookback <= self.shared_us
-            for view_plan in plan.views
-            if view_plan.view.source.stream is not None  # events may come at any time
-            for aggregation in view_plan.aggregations.values()
-        )
-        online_reads = self.store if needs_fresh_values or has_short_window else self.reads
-        return FeatureReader(
-            plan,
-            online_reads,
-            cache_us=self.cache_us,
-            clock=self.clock,
-            snapshot=self.outage,
-            tiers=self.tiers,
-            budget=self.cache_budget,
-            flush_us=self.flush_us,
-        )
 
 
 def build_replica(home: str, pool: ReplicaGroup) -> Replica:
@@ -273,14 +108,15 @@ def create_replica(
     pool: ReplicaGroup = SHARED_GROUP,
     *,
     has_gpu: bool = False,
+    stores: ReplicaStores | None = None,
 ) -> Replica:
     """Creates a replica that sends metrics to ``exporter`` and incoming events to ``events``.
 
     ``pool`` is the tier or model that it is dedicated to, if any. ``has_gpu`` tells whether a GPU
-    is reserved for that model.
+    is reserved for that model. ``stores`` replace the platform's, for a replica outside it.
     """
     settings, home = platform.settings, platform.home
-    store, input_counts = platform.store_reads(), InputCounts()
+    stores, input_counts = stores or _platform_stores(platform), InputCounts()
 
     def create_function_host() -> FunctionHost:
         from tondo.serving.functions.host import FunctionHost
@@ -289,22 +125,21 @@ def create_replica(
         return FunctionHost(cache.reserve, exporter)
 
     loader = ReplicaLoader(
-        store,
-        platform.cached_reads(store),
+        stores.store,
+        stores.reads,
         platform.clock,
         cache_us=int(settings.online.cache_s * SECOND),
         shared_us=int(settings.online.shared_cache_s * SECOND),
         flush_us=int(settings.stream.flush_s * SECOND),
         cache_budget=CacheBudget(settings.online.cache_bytes),
-        outage=_open_outage_snapshots(platform),
+        outage=stores.outage,
         inputs=input_counts,
         batch_ms=settings.serving.batch_ms,
         create_function_host=create_function_host,
         warms_services=not isinstance(pool, str),
         gpu_model=str(pool) if has_gpu else "",
-        locate=_package_locator(platform.artifacts())
-        if settings.storage.url
-        else _shared_package_path,
+        locate=stores.locate,
+        is_outdated=stores.is_outdated,
     )
     traces = _create_traces(platform)
     load_model = traces.models(loader.model) if traces else loader.model
@@ -323,15 +158,17 @@ def create_replica(
         delta_exporter("tondo_feature_reads_total", "tier", loader.tiers, exporter),
         show=panels.export_responses,
     )
-    prediction_log = BufferedLog(SpoolSink(home.spool), rate=settings.serving.log_rate)
+    prediction_log = BufferedLog(stores.spool, rate=settings.serving.log_rate)
     predictor = Predictor(
         platform.clock, traces.log(prediction_log) if traces else prediction_log, metrics, cache
     )
     is_auth_disabled = settings.http.auth == "off"
-    file_keys = FileKeyValidator(home.keys, platform.clock, lambda: replica.slots.desired.projects)
+    file_keys = FileKeyValidator(
+        stores.keys_file, platform.clock, lambda: replica.slots.desired.projects
+    )
     keys = OpenAccess() if is_auth_disabled else file_keys
     app = PredictionApp(predictor, keys, metrics, events)
-    app.handler.refusals = RefusalBuffer(partial(send_refusals, platform))
+    app.handler.refusals = RefusalBuffer(stores.write_refusals)
     placement = ReplicaPlacement(frozenset(settings.serving.places[1:]), pool)
     entry_app: FastPathApp = traces.app(app) if traces else app
     if placement.apart and isinstance(pool, int):
@@ -342,7 +179,7 @@ def create_replica(
             predictor,
             cache,
             traces.wrap_service_loader(loader.service) if traces else loader.service,
-            lambda model: preload_runtime(_shared_package_path(model)),
+            lambda model: preload_runtime(shared_package_path(model)),
             placement,
         ),
         app=app,
@@ -354,6 +191,7 @@ def create_replica(
         rpc=None if pool else _create_rpc_server(settings, app.handler),
         door=entry_app,
         stop_functions=loader.stop_functions,
+        clear_caches=loader.clear_caches,
         refresh_erasures=ReplicaErasures(
             home, loader.set_mask, prediction_log, loader.outage
         ).refresh,

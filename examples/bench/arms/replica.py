@@ -6,29 +6,15 @@ python -m tondo.examples.bench.arms.replica PORT
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping, Sequence
 
 import uvicorn
 
 from tondo.app.cluster.service.replica import create_replica
 from tondo.app.installation.compose import open_platform
-from tondo.serving.monitoring.metrics import NO_LABELS
+from tondo.serving.monitoring.metrics import NullExporter
 from tondo.serving.replica import tune_interpreter
 from tondo.serving.web.response_buffering import enable_write_coalescing
 from tondo.serving.web.shell import FastPathMiddleware
-
-
-class NullExporter:
-    """Discards all metrics."""
-
-    def count(self, name: str, amount: int, labels: Mapping[str, str]) -> None:
-        """Discards the counter increment."""
-
-    def observe(self, name: str, values: Sequence[float], labels: Mapping[str, str]) -> None:
-        """Discards the histogram values."""
-
-    def level(self, name: str, value: float, labels: Mapping[str, str] = NO_LABELS) -> None:
-        """Discards the gauge value."""
 
 
 def main(port: int) -> None:

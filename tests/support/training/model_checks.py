@@ -18,7 +18,6 @@ from tests.support.asgi_client import replies
 from tests.support.features.online_world import Store
 from tests.support.training.generated_models import ROWS, TYPES, Case
 from tests.unit.conftest import Exporter, Sink
-from tondo.app.cluster.service.replica import ReplicaLoader
 from tondo.app.runs.service.trainers import with_file_inputs
 from tondo.features import FeatureService, RequestView, col
 from tondo.features.definitions.library import Library, resolve
@@ -26,6 +25,7 @@ from tondo.features.system.clock import SystemClock
 from tondo.serving import batch
 from tondo.serving.models.cache import ModelCache
 from tondo.serving.models.desired import DesiredModel, DesiredState
+from tondo.serving.models.loader import ReplicaLoader
 from tondo.serving.models.slots import ModelSlots
 from tondo.serving.monitoring.metrics import BatchedMetrics
 from tondo.serving.prediction_logs.buffer import BufferedLog

@@ -17,10 +17,10 @@ from safetensors.torch import save_file
 from tests.support.training.networks import onnx_package, torch_package
 from tondo.app.cluster.service.replica import create_replica
 from tondo.app.installation.compose import open_platform
-from tondo.examples.bench.arms.replica import NullExporter
 from tondo.serving.models.batch_profile import are_rows_independent, with_batching
 from tondo.serving.models.batching import BatchingScorer
 from tondo.serving.models.desired import DesiredModel, DesiredState
+from tondo.serving.monitoring.metrics import NullExporter
 from tondo.training.package.runtimes import FILES, open_runtime
 from tondo.training.package.runtimes.transformer import TextNetwork
 from tondo.training.package.structure.tensors import Architecture

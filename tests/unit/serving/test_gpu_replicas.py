@@ -20,9 +20,9 @@ from tondo.app.catalog.deployment_status import ReplicaModelReport, VersionCandi
 from tondo.app.cluster.service.replica import create_replica
 from tondo.app.deployments.policy.state_machine import _load_status
 from tondo.app.installation.compose import open_platform
-from tondo.examples.bench.arms.replica import NullExporter
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.models.slots import SlotStatus
+from tondo.serving.monitoring.metrics import NullExporter
 from tondo.serving.replica import Replica
 from tondo.training.artifacts import LocalArtifacts
 from tondo.training.package import Package, load_package

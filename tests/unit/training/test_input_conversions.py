@@ -17,13 +17,13 @@ from tests.support.features.online_world import Store
 from tests.support.training.generated_models import ELEMENT_TYPES, Case, weighted_sum
 from tests.support.training.import_cases import OWN, case_of, refusal, served
 from tests.support.training.model_checks import imported, in_a_batch, over_http, table_of
-from tondo.app.cluster.service.replica import ReplicaLoader
 from tondo.features import col
 from tondo.features.errors import BadInput
 from tondo.features.system.clock import SystemClock
 from tondo.serving.inference.scores import _check_conversions
 from tondo.serving.inputs.tensors import Tensor
 from tondo.serving.models.desired import DesiredModel
+from tondo.serving.models.loader import ReplicaLoader
 from tondo.training.package import MatrixColumn
 from tondo.training.package.conversions import Conversion
 from tondo.training.package.file_columns import match_columns

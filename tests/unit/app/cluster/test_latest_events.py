@@ -5,12 +5,12 @@ from unittest.mock import Mock
 import pytest
 
 import tondo.features as f
-from tondo.app.cluster.service.replica import ReplicaLoader
 from tondo.features.definitions.serial import to_data
 from tondo.features.durations import DAY, MINUTE, SECOND
 from tondo.features.online.store import EntityCells, Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.testing import ManualClock
+from tondo.serving.models.loader import ReplicaLoader
 
 X, SCHEMA = f.col("x"), {"k": str, "x": float, "at": "time"}
 

@@ -11,12 +11,13 @@ import pytest
 from tests.support.features.online_commands import installation
 from tests.support.features.online_world import VIEW, Store, plan
 from tests.unit.conftest import Exporter
-from tondo.app.cluster.service.replica import ReplicaLoader, create_replica
+from tondo.app.cluster.service.replica import create_replica
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.serial import to_data
 from tondo.features.durations import MINUTE
 from tondo.features.testing import ManualClock
+from tondo.serving.models.loader import ReplicaLoader
 
 
 @pytest.mark.parametrize(

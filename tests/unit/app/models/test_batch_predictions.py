@@ -19,7 +19,6 @@ from tests.unit.conftest import create_table, times
 from tondo.app.audit.service.log import list_changes
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make, resource_from_definition
-from tondo.app.cluster.service.replica import ReplicaLoader
 from tondo.app.data.service.online import materialize
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.installation.compose import Platform
@@ -28,6 +27,7 @@ from tondo.app.models.service.batch_predictions import predict_rows
 from tondo.features import Source
 from tondo.serving.batch import OUTPUT_COLUMNS
 from tondo.serving.models.desired import DesiredModel
+from tondo.serving.models.loader import ReplicaLoader
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.gallery import ModelVersion
 from tondo.training.package.answer import PREDICTED_CLASS

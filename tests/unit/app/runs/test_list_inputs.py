@@ -12,7 +12,6 @@ import pytest
 
 from tests.support.training.learnable_flights import START
 from tests.unit.conftest import create_table, times
-from tondo.app.cluster.service.replica import ReplicaLoader
 from tondo.app.data.service.online import materialize
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
@@ -21,6 +20,7 @@ from tondo.app.monitoring.service.drift import check_drift
 from tondo.features.durations import DAY, MINUTE
 from tondo.features.testing import ManualClock
 from tondo.serving.models.desired import DesiredModel
+from tondo.serving.models.loader import ReplicaLoader
 
 pytestmark = pytest.mark.usefixtures("no_plots")
 

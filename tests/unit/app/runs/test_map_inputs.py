@@ -15,7 +15,6 @@ import tondo.features as f
 from tests.support.app import explaining
 from tests.support.training.learnable_flights import START, flights_model
 from tests.unit.conftest import create_table, times
-from tondo.app.cluster.service.replica import ReplicaLoader
 from tondo.app.data.service.online import materialize
 from tondo.app.erasure.service.job import erase, parse_subject
 from tondo.app.installation.compose import Platform
@@ -25,6 +24,7 @@ from tondo.features.durations import DAY, MINUTE
 from tondo.features.testing import ManualClock
 from tondo.features.values.dtypes import to_arrow
 from tondo.serving.models.desired import DesiredModel
+from tondo.serving.models.loader import ReplicaLoader
 from tondo.serving.monitoring.input_counts import select_monitored_columns
 from tondo.training.package import load_package
 from tondo.training.package.columns import compile_rows, compile_table, matrix_columns
