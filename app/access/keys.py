@@ -17,7 +17,7 @@ from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.features.system.clock import Clock
 from tondo.features.system.files import atomic_write, unique_temp_path
 from tondo.features.values.naming import did_you_mean
-from tondo.serving.web.access import SCOPE_KINDS
+from tondo.serving.web.access import FOLLOW_KIND, SCOPE_KINDS
 from tondo.serving.web.project_keys import project_of_key, stored_patterns
 
 OPERATOR_KEY_NAME = "operator"
@@ -188,12 +188,13 @@ def _validate_key_options(
             f"{name!r} is not a valid key name",
             "Use only lowercase letters, digits, underscores, periods and hyphens.",
         )
+    kinds = (*SCOPE_KINDS, FOLLOW_KIND)
     for pattern in allowed_patterns:
         kind, _, name_pattern = pattern.partition("/")
-        if kind not in SCOPE_KINDS or not name_pattern:
+        if kind not in kinds or not name_pattern:
             raise BadInput(
                 f"invalid key pattern {pattern!r}",
-                f"Use one of {', '.join(f'{valid_kind}/NAME' for valid_kind in SCOPE_KINDS)}.",
+                f"Use one of {', '.join(f'{valid_kind}/NAME' for valid_kind in kinds)}.",
             )
     if role and role not in ROLES:
         raise BadInput(f"unknown role {role!r}", did_you_mean(role, ROLES, "roles"))

@@ -45,6 +45,11 @@ def installation_public_key(path: Path) -> str:
     return _format_public_key(_load_or_create_private_key(path)) if path.exists() else ""
 
 
+def ensure_public_key(path: Path) -> str:
+    """Returns this installation's public key, creating the private key if necessary."""
+    return _format_public_key(_load_or_create_private_key(path))
+
+
 def validate_public_key(text: str) -> str:
     """Validates and returns a public key string. Raises BadInput if it is malformed."""
     if not _PUBLIC_KEY_PATTERN.fullmatch(text):

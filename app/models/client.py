@@ -256,14 +256,35 @@ class ModelMethods(OperationClient):
                 )
             )
 
-    def export_model(self, reference: str, out: str | Path) -> ExportedModel:
-        """Exports a model version as a signed file that another installation can import."""
+    def export_model(
+        self, reference: str, out: str | Path, *, features: Any = None
+    ) -> ExportedModel:
+        """Exports a model version as a signed file that another installation can import.
+
+        Args:
+            reference: The version, such as ``shop.returns:3`` or ``shop.returns@champion``.
+            out: The file to write.
+            features: ``"all"``, or a table or file of entity keys. The file then includes their
+                online features, so that ``tondo.load`` and ``tondo serve`` can predict from it.
+        """
         from tondo.features.offline.outputs import check_writable
 
         check_writable(Path(out))
-        return as_result(
-            self._run_long_operation(operations.export, "export", out=out, reference=reference)
-        )
+        if features is None:
+            result = self._run_long_operation(
+                operations.export, "export", out=out, reference=reference
+            )
+        else:
+            is_all = isinstance(features, str) and features == "all"
+            result = self._run_long_operation(
+                operations.export_with_features,
+                "export",
+                files={} if is_all else {"keys": features},
+                out=out,
+                reference=reference,
+                request={},
+            )
+        return as_result(result)
 
     def prune_models(
         self, *, keep: int = 10, older_than: DurationLike = "90d", dry_run: bool = False

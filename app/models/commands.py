@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
         AliasAtTime,
         ComparedModelMetric,
         CompressionResult,
+        ExportedModel,
         ImportedModel,
         ListedAliasMove,
         ListedModel,
@@ -459,14 +461,35 @@ def import_model(
 def export_model(
     reference: VersionArgument,
     out: Annotated[Path, typer.Option(metavar="FILE", help="The file to write.")],
+    features: Annotated[
+        str | None,
+        typer.Option(
+            metavar="all|FILE",
+            help="Include the online features of all entities, or of the keys in this table.",
+        ),
+    ] = None,
     output: OutputOption = Output.table,
 ) -> None:
-    """Export a version as a signed file that another installation can import."""
-    result = current_client().export_model(reference, out)
-    family = result["version"].partition(":")[0]
-    command = f"tondo models import {family} {out.name} --trust {result['key']}"
-    text = f"{result['version']} saved to {out} ({result['bytes'] / 1e6:,.1f} MB). To import it:"
-    show_result(result, output, lambda: f"{text}\n{command}")
+    """Export a version as a signed file that another installation can import.
+
+    With --features, the file also predicts on its own: see tondo serve.
+    """
+    result = current_client().export_model(reference, out, features=features)
+    show_result(result, output, lambda: _format_export(result, out))
+
+
+def _format_export(result: ExportedModel, out: Path) -> str:
+    saved = f"{result['version']} saved to {out} ({result['bytes'] / 1e6:,.1f} MB)."
+    arguments = f"{shlex.quote(out.name)} --trust {result['key']}"
+    if "features" not in result:
+        family = result["version"].partition(":")[0]
+        return f"{saved} To import it:\ntondo models import {family} {arguments}"
+    rows = [
+        [view["view"], f"{view['entities']:,}", ", ".join(view["keys"]) or "all", view["asOf"]]
+        for view in result["features"]
+    ]
+    table = align_columns([["VIEW", "ENTITIES", "CHOSEN BY", "AS OF"], *rows]) if rows else []
+    return "\n".join([*table, f"{saved} To serve it:", f"tondo serve {arguments}"])
 
 
 @app.command()

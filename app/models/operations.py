@@ -36,6 +36,7 @@ from tondo.app.models.service.batch_predictions import predict_rows as predict_i
 from tondo.app.models.service.compressing import compress as compress_version
 from tondo.app.models.service.differences import measure_difference
 from tondo.app.models.service.exchange import export_version, import_file
+from tondo.app.models.service.exported_features import FeatureChoice
 from tondo.app.models.service.pruning import plan_pruning, prune
 from tondo.app.models.service.rebuild import rebuild as rebuild_version
 from tondo.app.models.service.versions import search as search_versions
@@ -315,6 +316,28 @@ def export(
     """Exports a version as a signed file that another installation can import."""
     advance("export", 0, 0)
     return export_version(platform, reference, Path(out))
+
+
+class FeatureExport(BaseModel):
+    """A request to export a version with the features of all entities, or of those in a table."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    keys: str = file_field("", description="The id of an uploaded table of keys.")
+
+
+@operation("POST", "/models/{reference}/export-with-features", Role.VIEWER, changes=False)
+def export_with_features(
+    platform: Platform,
+    who: Identity,
+    reference: str,
+    request: FeatureExport,
+    advance: ProgressCallback,
+    out: NewFile,
+) -> ExportedModel:
+    """Exports a version and its online features as a signed file that predicts on its own."""
+    choice = FeatureChoice(who, Path(request.keys) if request.keys else None, advance)
+    return export_version(platform, reference, Path(out), choice)
 
 
 @operation("POST", "/families/{family}/imports", Role.DEVELOPER)

@@ -280,6 +280,18 @@ class CompressionResult(TypedDict):
     registered: TrainingResult | None
 
 
+class ExportedView(TypedDict):
+    """A view in an exported file. ``asOf`` is the time up to which it has all events.
+
+    ``keys`` lists the columns by which its entities were chosen, and is empty if it has them all.
+    """
+
+    view: str
+    entities: int
+    asOf: str
+    keys: list[str]
+
+
 class ExportedModel(TypedDict):
     """The result of an export. ``key`` is the public key that importers must trust."""
 
@@ -287,6 +299,7 @@ class ExportedModel(TypedDict):
     file: str
     bytes: int
     key: str
+    features: NotRequired[list[ExportedView]]
 
 
 class ImportedModel(TypedDict):

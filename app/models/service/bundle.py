@@ -5,21 +5,23 @@ from __future__ import annotations
 import shutil
 import zipfile
 import zlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass
 from pathlib import Path, PurePosixPath
-from typing import Any, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 import orjson
 
 from tondo.app.access.signing import Signature, sign
 from tondo.app.errors import BadInput, DamagedData, TondoError
-from tondo.training.package.digest import list_files
+from tondo.training.package.digest import list_files, tree_digest
 
 BUNDLE_FORMAT_VERSION = 1
 CODE_FOLDER, _FORMAT_WITH_CODE = "code", 2
 """The artifact with the features' Python functions, and the format of files that have it."""
+FEATURES_FILE, _FORMAT_WITH_FEATURES = "features.db", 3
+"""The artifact with online features, and the format of files that have it."""
 MAX_BUNDLE_BYTES = 20_000_000_000
 """The maximum uncompressed size of a bundle, which limits the disk space for extraction."""
 _MAX_RECORD_BYTES = 50_000_000
@@ -34,16 +36,34 @@ _COMPRESSION_METHODS = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)
 _CORRUPTION_ERRORS = (zipfile.BadZipFile, zlib.error, EOFError, KeyError, RuntimeError, ValueError)
 
 
+class ServedAs(TypedDict):
+    """A name under which a version is deployed, with its part, policy and project."""
+
+    name: str
+    part: str
+    policy: dict[str, Any]
+    project: str
+
+
+class ServingRecord(TypedDict):
+    """How to serve a file with features, which were read at ``exported_at`` (UTC µs)."""
+
+    exported_at: int
+    models: list[ServedAs]
+
+
 class BundleRecord(TypedDict):
     """A serialized model version. ``held`` is the reason it failed its gates, if it did."""
 
     version: dict[str, Any]
     held: str
+    serving: NotRequired[ServingRecord]
 
 
 class _SignedRecord(BundleRecord):
     format: int
     files: dict[str, int]
+    digests: NotRequired[dict[str, str]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,9 +74,14 @@ class Bundle:
     signer: str
     _archive: zipfile.ZipFile
 
-    def extract(self, folder: Path) -> None:
-        """Extracts only the files listed in the record into an empty folder."""
-        sizes = self.record["files"]
+    def extract(self, folder: Path, *, with_features: bool = False) -> None:
+        """Extracts only the files listed in the record into an empty folder.
+
+        Raises DamagedData if they differ from the digests in the record. Files without features
+        have only the digests of their version, which the caller must check.
+        """
+        skipped = () if with_features else (FEATURES_FILE,)
+        sizes = {name: size for name, size in self.record["files"].items() if name not in skipped}
         if sum(sizes.values()) > MAX_BUNDLE_BYTES:
             raise BadInput(f"the uncompressed size exceeds {MAX_BUNDLE_BYTES / 1e9:.0f} GB")
         for name, size in sizes.items():
@@ -66,6 +91,15 @@ class Bundle:
             path.parent.mkdir(parents=True, exist_ok=True)
             with self._archive.open(name) as source, path.open("xb") as target:
                 shutil.copyfileobj(source, target)
+        for name, digest in self.record.get("digests", {}).items():
+            if name not in skipped:
+                check_digest(folder, name, digest)
+
+
+def check_digest(folder: Path, name: str, digest: str) -> None:
+    """Raises DamagedData if an extracted artifact is missing or has another digest."""
+    if not (folder / name).exists() or tree_digest(folder / name) != digest:
+        raise DamagedData(f"the {name} does not match its signed digest", _REEXPORT_HINT)
 
 
 def is_bundle(file: Path) -> bool:
@@ -97,14 +131,21 @@ def write_bundle(
             paths = list_files(artifact)
             files |= {f"{name}/{path.relative_to(artifact).as_posix()}": path for path in paths}
     sizes = {name: path.stat().st_size for name, path in files.items()}
-    version = _FORMAT_WITH_CODE if CODE_FOLDER in artifacts else BUNDLE_FORMAT_VERSION
-    content = orjson.dumps({"format": version, **record, "files": sizes})
+    if sum(sizes.values()) > MAX_BUNDLE_BYTES:
+        raise BadInput(
+            f"the export would exceed {MAX_BUNDLE_BYTES / 1e9:.0f} GB when unpacked",
+            "Pass a table of keys to --features, or use tondo serve --follow.",
+        )
+    fields = {"format": _format_for(files), **record, "files": sizes}
+    if FEATURES_FILE in artifacts:
+        fields["digests"] = {name: tree_digest(path) for name, path in artifacts.items()}
+    content = orjson.dumps(fields)
     signature = sign(key_file, _SIGNATURE_PREFIX + content)
     with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
         archive.writestr(_RECORD_FILE, content)
         archive.writestr(_SIGNATURE_FILE, orjson.dumps(asdict(signature)))
         for name, path in files.items():
-            archive.write(path, name)
+            archive.write(path, name, compresslevel=1 if name == FEATURES_FILE else None)
     return signature.key
 
 
@@ -140,14 +181,21 @@ def _verify_bundle(archive: zipfile.ZipFile) -> Bundle:
     if not is_signature_valid:
         raise DamagedData("the file was altered after it was signed", _REEXPORT_HINT)
     record: _SignedRecord = orjson.loads(content)
-    has_code = any(name.startswith(f"{CODE_FOLDER}/") for name in record.get("files", ()))
-    expected_format = _FORMAT_WITH_CODE if has_code else BUNDLE_FORMAT_VERSION
+    expected_format = _format_for(record.get("files", {}))
     if record["format"] != expected_format:
         raise BadInput(
             f"unsupported format {record['format']}, expected {expected_format}",
             "Upgrade Tondo.",
         )
     return Bundle(record, signature.key, archive)
+
+
+def _format_for(files: Collection[str]) -> int:
+    """Returns the oldest format that can hold these files, so that older releases read it."""
+    if FEATURES_FILE in files:
+        return _FORMAT_WITH_FEATURES
+    has_code = any(name.startswith(f"{CODE_FOLDER}/") for name in files)
+    return _FORMAT_WITH_CODE if has_code else BUNDLE_FORMAT_VERSION
 
 
 def _read_entry(archive: zipfile.ZipFile, name: str) -> bytes:

@@ -17,13 +17,16 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.models.results import ExportedModel, ImportedModel
 from tondo.app.models.service.bundle import (
+    FEATURES_FILE,
     Bundle,
     BundleRecord,
+    check_digest,
     is_bundle,
     open_bundle,
     write_bundle,
 )
 from tondo.app.models.service.exported_code import export_code, importing_code
+from tondo.app.models.service.exported_features import FeatureChoice, export_features, served_as
 from tondo.app.operations.code_permission import authorize_code_upload
 from tondo.app.operations.declaring import local_identity
 from tondo.app.operations.project_lookup import projects_by_family
@@ -33,13 +36,14 @@ from tondo.features.system.progress import ProgressCallback
 from tondo.training.gallery import ModelVersion, check_not_pruned, from_data, to_data
 from tondo.training.package import load_package, validate_in_child
 from tondo.training.package.child import with_retries
-from tondo.training.package.digest import tree_digest
 from tondo.training.package.runtimes import FILES
 from tondo.training.results import ModelOrigin
 
 
-def export_version(platform: Platform, reference: str, out: Path) -> ExportedModel:
-    """Exports a version's metadata, package and evaluation as a signed bundle.
+def export_version(
+    platform: Platform, reference: str, out: Path, features: FeatureChoice | None = None
+) -> ExportedModel:
+    """Exports a version's metadata, package, evaluation and any features as a signed bundle.
 
     An existing file is replaced. Raises Conflict for a version whose package was pruned, or whose
     training run has not finished.
@@ -56,9 +60,19 @@ def export_version(platform: Platform, reference: str, out: Path) -> ExportedMod
         file = Path(folder, "version")
         record: BundleRecord = {"version": to_data(version), "held": failure}
         paths |= export_code(platform, paths["package"], Path(folder))
+        views = None
+        if features is not None:
+            models, now = served_as(platform, version.family), platform.clock.now()
+            record["serving"] = {"exported_at": now, "models": models}
+            paths[FEATURES_FILE] = Path(folder, FEATURES_FILE)
+            views = export_features(platform, version, features, paths[FEATURES_FILE])
         key = write_bundle(file, record, paths, platform.home.signing_key)
         file.replace(out)
-    return {"version": version.name, "file": str(out), "bytes": out.stat().st_size, "key": key}
+    size = out.stat().st_size
+    result: ExportedModel = {"version": version.name, "file": str(out), "bytes": size, "key": key}
+    if views is not None:
+        result["features"] = views
+    return result
 
 
 def import_file(
@@ -159,8 +173,7 @@ def _artifact_digests(version: ModelVersion) -> list[tuple[str, str]]:
 def _check_digests(version: ModelVersion, folder: Path) -> None:
     """Raises DamagedData if the artifacts differ from the signed version."""
     for name, digest in _artifact_digests(version):
-        if not (folder / name).exists() or tree_digest(folder / name) != digest:
-            raise DamagedData(f"the {name} does not match its signed digest")
+        check_digest(folder, name, digest)
 
 
 def _check_package(version: ModelVersion, folder: Path) -> None:
