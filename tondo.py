@@ -1,6 +1,7 @@
 """Tondo: define a feature once, train on it as it was, serve it as it is.
 
 ``tondo.open()`` opens a local installation, and ``tondo.connect()`` connects to a remote one.
+``tondo.load()`` predicts from an exported file, without any installation.
 Define features with ``tondo.features`` and models with ``tondo.training``.
 """
 
@@ -13,9 +14,10 @@ if TYPE_CHECKING:
     from typing import Any
 
     from tondo.app.client.opening import Store, connect, open
+    from tondo.app.edge.service.embedded import LocalModel, load
 
 __version__ = "0.2.0"
-__all__ = ["Store", "__version__", "connect", "open"]
+__all__ = ["LocalModel", "Store", "__version__", "connect", "load", "open"]
 
 # The packages are next to this file, in a checkout (tondo.py) and a wheel (tondo/__init__.py).
 __path__ = [os.path.dirname(os.path.abspath(__file__))]
@@ -23,6 +25,10 @@ __path__ = [os.path.dirname(os.path.abspath(__file__))]
 
 def __getattr__(name: str) -> Any:
     """Imports the API on first use, which keeps `import tondo` fast."""
+    if name in ("LocalModel", "load"):  # these must work without the platform's libraries
+        from tondo.app.edge.service import embedded
+
+        return getattr(embedded, name)
     if name in __all__:
         from tondo.app.client import opening
 

@@ -31,15 +31,18 @@ from tondo.app.deployments.commands import predictions, rollouts
 from tondo.app.derived import commands as derived
 from tondo.app.diagnostics.commands import logs, metrics, slo, status, top
 from tondo.app.discovery import commands as discovery
+from tondo.app.edge.commands import serve
 from tondo.app.erasure import commands as erasure
 from tondo.app.errors import SettingsError, Usage
 from tondo.app.experiments import commands as experiments
+from tondo.app.followers import commands as followers
 from tondo.app.installation import entry_point
 from tondo.app.keys import commands as keys
 from tondo.app.llm.commands import gateway
 from tondo.app.models import commands as models
 from tondo.app.monitoring import commands as monitoring
 from tondo.app.projects import commands as projects
+from tondo.app.regions import commands as regions
 from tondo.app.replay import commands as replay
 from tondo.app.resources import commands as resources
 from tondo.app.runs.commands import runs, training, tuning
@@ -118,6 +121,7 @@ for command in (
     predictions.predict,
     predictions.explain,
     replay.replay,
+    serve,
     slo.slo,
     top.top,
     logs.logs,
@@ -146,6 +150,8 @@ app.add_typer(models.app, name="models")
 runs.app.command()(automation.backfill)
 app.add_typer(runs.app, name="runs")
 app.add_typer(rollouts.app, name="rollout")
+app.add_typer(followers.app, name="followers")
+app.add_typer(regions.app, name="region")
 app.add_typer(monitoring.app, name="monitor")
 app.add_typer(alerts.app, name="alerts")
 app.add_typer(metrics.app, name="metrics")

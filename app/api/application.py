@@ -32,6 +32,7 @@ from tondo.app.diagnostics.service.dashboards import load_metric_descriptions
 from tondo.app.discovery.routes import routes as discovery_routes
 from tondo.app.erasure.routes import routes as erasure_routes
 from tondo.app.errors import TondoError
+from tondo.app.followers.routes import routes as follower_routes
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.routes import routes as monitoring_routes
 from tondo.app.streams.routes import routes as stream_routes
@@ -58,6 +59,7 @@ ROUTE_GROUPS = (
     stream_routes,
     monitoring_routes,
     erasure_routes,
+    follower_routes,
     administration.routes,
     audit_routes,
     agent_routes,

@@ -33,6 +33,7 @@ _AREA_BY_MODULE = {
     "models.operations": _MODELS_AREA,
     "diagnostics.operations": _PLATFORM_AREA,
     "deployments.operations": _PLATFORM_AREA,
+    "followers.operations": _PLATFORM_AREA,
     "experiments.operations": _PLATFORM_AREA,
     "monitoring.operations": _PLATFORM_AREA,
     "replay.operations": _PLATFORM_AREA,

@@ -99,6 +99,24 @@ class RouteGroup(APIRouter):
 
         return register
 
+    def add_scoped(
+        self, method: str, path: str, *, result: Any = None, **options: Any
+    ) -> Callable[[Handler], Handler]:
+        """Returns a decorator that registers a route which checks the key's patterns itself."""
+
+        def register(handler: Handler) -> Handler:
+            self.add_api_route(
+                path,
+                handler,
+                methods=[method],
+                openapi_extra={"x-role": "follower", "x-scope": "key"},
+                response_model=self._declare_result(method, path, handler, result),
+                **options,
+            )
+            return handler
+
+        return register
+
     def add_public(self, path: str) -> Callable[[Handler], Handler]:
         """Returns a decorator that registers a GET route with no role check."""
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 ONLINE_STORE, PREDICTORS = "Platform/online-store", "Platform/predictors"
 CATALOG, FRONT_DOOR, DISK = "Platform/catalog", "Platform/front-door", "Platform/disk"
 MAINTENANCE, SNAPSHOTS = "Platform/maintenance", "Platform/snapshots"
+FOLLOWERS, REGION = "Platform/followers", "Platform/region"
 SERVICES = "Platform/services"
 """Alert subjects for platform components, which are not catalog resources."""
 CHECKS = "Platform/checks"
@@ -19,4 +20,6 @@ PLATFORM_COMPONENTS = (
     CHECKS,
     MAINTENANCE,
     SNAPSHOTS,
+    FOLLOWERS,
+    REGION,
 )

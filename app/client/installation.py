@@ -14,6 +14,7 @@ from tondo.app.derived.client import DerivedTableMethods
 from tondo.app.diagnostics.client import DiagnosticMethods
 from tondo.app.discovery.client import DiscoveryMethods
 from tondo.app.experiments.client import ExperimentMethods
+from tondo.app.followers.client import FollowerMethods
 from tondo.app.keys.client import KeyMethods
 from tondo.app.llm.client import LlmMethods
 from tondo.app.models.client import ModelMethods
@@ -47,6 +48,7 @@ class Installation(
     DiagnosticMethods,
     DiscoveryMethods,
     ExperimentMethods,
+    FollowerMethods,
     KeyMethods,
     LlmMethods,
     ModelMethods,

@@ -73,6 +73,7 @@ def erase(
     from tondo.app.erasure.service.audit import audit_failures, record_attempt
     from tondo.app.erasure.service.erasing import erase as erase_everywhere
     from tondo.app.erasure.service.erasing import open_runtime
+    from tondo.app.erasure.service.followers import await_confirmations
     from tondo.app.erasure.service.job import parse_subject
     from tondo.app.erasure.service.key_file import read_key_file
     from tondo.app.erasure.service.requests import accept_request
@@ -145,7 +146,13 @@ def erase(
             exclude=exclude,
             project_dir=project,
         )
+        result = await_confirmations(platform(), result)
     show_result(result, output, lambda: _format_result(result))
+    if followers := result.get("unconfirmedFollowers"):
+        print_note(
+            f"Warning: these followers have not confirmed yet, and may still have the data: "
+            f"{', '.join(followers)}. To check again, run: tondo features erasures"
+        )
     if not result["complete"]:
         raise typer.Exit(1)
 

@@ -108,6 +108,8 @@ class ErasureFindings(TypedDict):
     ``materializeAgain`` lists the affected views that are not among the ``rebuiltViews``. ``batch``
     lists the erasures that were processed together, and therefore share these findings.
     ``keysWithoutRows`` counts the keys for which this run found no source row or event.
+    ``unconfirmedFollowers`` may still have the data, even if the erasure is ``complete``. Each one
+    moves to ``confirmedFollowers``, with the time, when it reports that it no longer does.
     """
 
     state: Literal["incomplete", "done"]
@@ -126,6 +128,8 @@ class ErasureFindings(TypedDict):
     rebuiltViews: NotRequired[list[str]]
     batch: NotRequired[list[str]]
     backups: NotRequired[list[ErasedBackup]]
+    unconfirmedFollowers: NotRequired[list[str]]
+    confirmedFollowers: NotRequired[dict[str, str]]
 
 
 class ErasureProof(ErasureHeader, ErasureFindings):

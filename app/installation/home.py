@@ -64,6 +64,10 @@ class Home:
     """The database of alerts and silences."""
     outbox = _HomePath("control/outbox.db")
     """The queue of alert notifications for each receiver."""
+    followers = _HomePath("control/followers.db")
+    """The followers of this platform, and the erasures that they have not confirmed."""
+    follower = _HomePath("follower")
+    """The models, features and unsent predictions of ``tondo serve --follow``."""
     services = _HomePath("control/services.json")
     """The list of optional services to start with the platform."""
     artifacts = _HomePath("artifacts")

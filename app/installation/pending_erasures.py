@@ -118,17 +118,7 @@ def read_pending(home: Home) -> PendingErasures:
     """Reads the pending erasures. Raises DamagedData, or Conflict for a newer format."""
     path = home.pending_erasures
     try:
-        data = orjson.loads(path.read_bytes())
-        if data["format"] != _FORMAT:
-            raise Conflict(f"{path} was written by a newer release", "Upgrade Tondo.")
-        return PendingErasures(
-            {name: ErasureRequest(**request) for name, request in data["requests"].items()},
-            [*map(_decode_stale_view, data["stale_views"])],
-            data["paused_workers"],
-            data["paused_topics"],
-            data.get("stale_tables", ()),
-            data.get("held_tables", {}),
-        )
+        return decode_pending(path.read_bytes(), str(path))
     except FileNotFoundError:
         return PendingErasures()
     except (ValueError, KeyError, TypeError):
@@ -138,16 +128,31 @@ def read_pending(home: Home) -> PendingErasures:
         ) from None
 
 
+def decode_pending(text: str | bytes, origin: str) -> PendingErasures:
+    """Parses pending erasures. Raises Conflict, naming their ``origin``, for a newer format."""
+    data = orjson.loads(text)
+    if data["format"] != _FORMAT:
+        raise Conflict(f"{origin} was written by a newer release", "Upgrade Tondo.")
+    return PendingErasures(
+        {name: ErasureRequest(**request) for name, request in data["requests"].items()},
+        [*map(_decode_stale_view, data["stale_views"])],
+        data["paused_workers"],
+        data["paused_topics"],
+        data.get("stale_tables", ()),
+        data.get("held_tables", {}),
+    )
+
+
 @contextmanager
 def edit_pending(home: Home) -> Iterator[PendingErasures]:
     """Yields the pending erasures under a lock, and durably saves any changes."""
     with exclusive_file_lock(home.run / "pending-erasures.lock"):
         path, pending = home.pending_erasures, read_pending(home)
-        old_text = _encode(pending)
+        old_text = encode_pending(pending)
         for leftover in set(path.parent.glob(f"*{path.name}*")) - {path}:
             leftover.unlink()  # the temporary file of a killed write has keys too
         yield pending
-        if (text := _encode(pending)) != old_text:
+        if (text := encode_pending(pending)) != old_text:
             write_private_file(path, text)
 
 
@@ -216,7 +221,8 @@ def _file_signature(path: Path) -> tuple[int, ...]:
     return stat.st_ino, stat.st_mtime_ns, stat.st_size
 
 
-def _encode(pending: PendingErasures) -> str:
+def encode_pending(pending: PendingErasures) -> str:
+    """Serializes pending erasures as JSON."""
     data = {"format": _FORMAT, **_to_json(pending)}
     return orjson.dumps(data, _to_json, orjson.OPT_PASSTHROUGH_DATACLASS).decode()
 

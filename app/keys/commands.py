@@ -35,7 +35,9 @@ def create(
     only: Annotated[
         list[str] | None,
         typer.Option(
-            metavar="KIND/NAME", help="Limit the key to these models, features or sources."
+            metavar="KIND/NAME",
+            help="Limit the key to these models, features or sources, or let it follow a "
+            "deployment: follow/NAME.",
         ),
     ] = None,
     length: Annotated[

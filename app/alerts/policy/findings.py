@@ -50,7 +50,12 @@ class Alert:
     """
 
     resource: str
-    kind: AlertKind | OutageKind | AutomationKind | Literal["check", "erasure", "job", "rule"]
+    kind: (
+        AlertKind
+        | OutageKind
+        | AutomationKind
+        | Literal["check", "erasure", "follower", "job", "region", "rule"]
+    )
     text: str
     hint: str = ""
     version: int = 0

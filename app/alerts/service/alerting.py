@@ -34,12 +34,14 @@ from tondo.app.alerts.service.data_alerts import skew_alerts, staleness_alerts
 from tondo.app.alerts.service.delivery import AlertDispatcher, alert_payload, delivery_states
 from tondo.app.alerts.service.expected_data import expectation_alerts
 from tondo.app.alerts.service.fallback_alerts import FallbackCheck
+from tondo.app.alerts.service.follower_alerts import follower_alerts
 from tondo.app.catalog.kinds import parse_kind
-from tondo.app.catalog.platform_parts import PLATFORM_COMPONENTS
+from tondo.app.catalog.platform_parts import PLATFORM_COMPONENTS, REGION
 from tondo.app.catalog.run_status import ACTIVE_PHASES
 from tondo.app.catalog.store import Catalog
 from tondo.app.check_failures import Unknown, to_inconclusive_check
 from tondo.app.control.client import control
+from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.home import Home
@@ -97,6 +99,8 @@ class Alerting:
             "training": partial(training_alerts, catalog, now),
             "materialization": partial(refresh_alerts, catalog, "materialization", now),
             "derivation": partial(refresh_alerts, catalog, "derivation", now),
+            "follower": partial(follower_alerts, self._home, self._started_at, now),
+            "region": list,  # these checks run only in the primary region
             "job": partial(job_alerts, self._home),
             **{name: partial(self._latest_findings, name) for name in self._background_checks},
         }
@@ -117,6 +121,10 @@ class Alerting:
         }
         self._record_findings({**findings_by_kind, "stream": _run_check_safely(check_streams)})
         self._check_ledger.save()
+
+    def record_fenced(self, error: TondoError) -> None:
+        """Records that this region may not write. The next regular check resolves the alert."""
+        self._record_findings({"region": [Alert(REGION, "region", error.what, error.hint)]})
 
     def record_task_outcome(self, name: str, error: Exception | None) -> None:
         """Records a background task's outcome. Persistent failures raise an alert."""

@@ -16,7 +16,7 @@ from tondo.app.client.session import current_client, parse_pairs
 from tondo.app.data.commands import preview
 from tondo.app.data.commands.statistics import stats
 from tondo.app.data.service.load_remarks import skipped_column_warnings
-from tondo.app.errors import TondoError
+from tondo.app.errors import TondoError, Usage
 from tondo.app.terminal.output import (
     Output,
     OutputOption,
@@ -88,7 +88,8 @@ def ingest(
 
 @app.command()
 def materialize(
-    view: Annotated[list[str], typer.Argument(help="The views to materialize.")],
+    view: Annotated[list[str] | None, typer.Argument(help="The views to materialize.")] = None,
+    all_views: Annotated[bool, typer.Option("--all", help="Load every applied view.")] = False,
     until: Annotated[
         str | None,
         typer.Option(metavar="TIME", help="Only load rows that were available before this time."),
@@ -109,7 +110,10 @@ def materialize(
 
     With several views, the JSON output is a list, and a view that fails does not stop the others.
     """
-    if len(view) == 1:
+    if bool(view) == all_views:
+        raise Usage("pass either views or --all", "For example: tondo features materialize buying")
+    view = view or [each["metadata"]["name"] for each in current_client().resources("FeatureView")]
+    if len(view) == 1 and not all_views:
         result = current_client().materialize(view[0], until, full=full)
         _print_materialize_notes(result)
         show_result(result, output, lambda: _format_materialize_result(result))

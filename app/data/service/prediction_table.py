@@ -8,11 +8,15 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 
+import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from tondo.app.errors import NotFound
-from tondo.features.offline.lake import Lake, TableSpec
+from tondo.features.offline.lake import Condition, Lake, TableSpec
 from tondo.serving.prediction_logs.buffer import base_table_name
+
+_ROW_KEY = ["logged_at", "request_id", "row", "arm", "entities"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +41,23 @@ class LakePredictions:
         """Appends a batch and records its digest for deduplication."""
         name = self._table_for_schema(table, records.schema)
         self.lake.append(name, records, digest=digest)
+
+    def drop_stored(self, table: str, records: pa.Table) -> pa.Table:
+        """Returns the records that the family's tables do not have yet.
+
+        Unlike ``has_batch``, this also works after a batch's snapshot has expired.
+        """
+        times = pc.min_max(records["logged_at"].cast(pa.int64())).as_py()
+        where = (
+            Condition("logged_at", ">=", times["min"]),
+            Condition("logged_at", "<=", times["max"]),
+        )
+        keys = records.select(_ROW_KEY).append_column("index", [np.arange(records.num_rows)])
+        for name in prediction_tables(self.lake, table) if records.num_rows else ():
+            stored = self.lake.scan(name, columns=_ROW_KEY, where=where)
+            stored = stored.cast(records.select(_ROW_KEY).schema)
+            keys = keys.join(stored, _ROW_KEY, join_type="left anti")
+        return records.take(np.sort(keys["index"].to_numpy()))
 
     def _table_for_schema(self, table: str, schema: pa.Schema) -> str:
         """Finds or creates a prediction table with exactly this schema.

@@ -14,7 +14,7 @@ class ExternalCatalogSync:
         if not platform.settings.lake.catalog:
             hint = "Set lake.catalog to the name of a catalog in .pyiceberg.yaml."
             raise BadInput("no catalog is configured for publishing tables", hint)
-        self._publisher = platform.table_publisher()
+        self._publisher, self._platform = platform.table_publisher(), platform
         self.has_run = False
         """Whether the last update completed, so that ``problem`` is current."""
 
@@ -24,6 +24,7 @@ class ExternalCatalogSync:
         A failed table has a ``problem`` and a ``hint``, and is retried on the next call.
         """
         try:
+            self._platform.require_primary()
             updated_tables, errors = self._publisher.run(), self._publisher.problems.copy()
         except Exception:
             self.has_run = False

@@ -93,6 +93,7 @@ def process_requests(
     Waits for any other process that is doing so. A failed batch stays pending, and its error is
     raised after the other batches have been tried.
     """
+    platform.require_primary()
     home, errors = platform.home, dict[str, Exception]()
     with ExitStack() as stack:
         on_progress("waiting for other erasures", 0, 0)

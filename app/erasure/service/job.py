@@ -28,6 +28,7 @@ from tondo.app.erasure.service.audit import audit_failures
 from tondo.app.erasure.service.computed_keys import rows_with_computed_key
 from tondo.app.erasure.service.derived_tables import DerivedTableEraser
 from tondo.app.erasure.service.excluded_paths import unrelated_paths
+from tondo.app.erasure.service.followers import notify_followers
 from tondo.app.erasure.service.former_homes import check_former_homes
 from tondo.app.erasure.service.locations import LocationResult
 from tondo.app.erasure.service.notices import notify_projects
@@ -150,6 +151,10 @@ def clean(
         has_rows = proof["rows"] or any(row["rows"] for row in proof.get("backups", ()))
         nothing_to_do = not has_rows and proof["complete"]
         if previous_proof is not None and previous_proof["state"] == "done" and nothing_to_do:
+            if followers := proof.get("unconfirmedFollowers"):  # they may have logged it again
+                previous_proof["unconfirmedFollowers"] = followers
+                previous_proof["confirmedFollowers"] = {}
+                write_proof(scope.platform.home.erasures, previous_proof)
             if "backups" in proof:
                 # Earlier rows record how a backup was rewritten, which a restore needs to know.
                 earlier_rows = [
@@ -178,10 +183,9 @@ def erase_and_verify(
     ``runs`` are the training runs that may have read the entity's rows before they were hidden.
     ``batch_ids`` are the erasures that are processed together.
     """
-    derived, views = (
-        DerivedTableEraser(scope, {pending_proof["erasure"], *batch_ids}),
-        RebuildReport(),
-    )
+    proof_ids = {pending_proof["erasure"], *batch_ids}
+    derived, views = DerivedTableEraser(scope, proof_ids), RebuildReport()
+    notify_followers(scope, proof_ids, is_finished=False)
 
     def record_stale_data(survey: Survey) -> None:
         _record_stale_versions(pending_proof, survey)
@@ -243,7 +247,7 @@ def erase_and_verify(
         *copies,
         *leftovers,
     ]
-    return {
+    findings: ErasureFindings = {
         "state": "incomplete" if leftovers else "done",
         "complete": not leftovers,
         "rows": sum(result.rows for result in first_pass),
@@ -270,6 +274,9 @@ def erase_and_verify(
         "materializeAgain": sorted(views.skipped | views.failed),
         "rebuiltViews": sorted(views.rebuilt),
     }
+    if followers := notify_followers(scope, proof_ids, is_finished=True):
+        findings["unconfirmedFollowers"], findings["confirmedFollowers"] = followers, {}
+    return findings
 
 
 def _record_stale_versions(pending_proof: ErasureRecord, survey: Survey) -> None:

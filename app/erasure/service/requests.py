@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 from itertools import chain
 from pathlib import Path
 
-from tondo.app.erasure.results import ErasureStatus, UnfinishedErasure
+from tondo.app.erasure.results import ErasureRecord, ErasureStatus, UnfinishedErasure
 from tondo.app.erasure.service import job
 from tondo.app.erasure.service.feature_values import view_key_features
 from tondo.app.erasure.service.key_file import MAX_KEYS
@@ -41,6 +41,7 @@ def accept_request(
 ) -> UnfinishedErasure:
     """Durably records a request, which hides its keys. Replaces any request for the same keys."""
     platform, inventory = scope.platform, scope.inventory
+    platform.require_primary()
     tables = {name: scope.lineage.table(name).erased for name in scope.lineage.tables}
     logs = filter(scope.should_search_log, map(table_name, inventory.models))
     tables |= {name: scope.log(name).erased for name in logs}
@@ -117,9 +118,14 @@ def list_erasures(home: Home) -> list[ErasureStatus]:
                 "by": proof["by"],
                 "at": proof["at"],
                 "state": ("failed" if request.error else "pending") if request else proof["state"],
-                "problems": [request.error]
-                if request and request.error
-                else ([] if proof["state"] == "begun" else proof["left"]),
+                "problems": [request.error] if request and request.error else _open_findings(proof),
             }
         )
     return statuses[::-1]
+
+
+def _open_findings(proof: ErasureRecord) -> list[str]:
+    if proof["state"] == "begun":
+        return []
+    followers = proof.get("unconfirmedFollowers", ())
+    return [*proof["left"], *(f"follower {name} has not confirmed" for name in followers)]

@@ -75,10 +75,10 @@ def orders(first_day: int, last_day: int, seed: int = 0) -> pa.Table:
 class ReplayShop:
     """An installation with 60 days of orders and version 1. ``edits`` replace text in its files."""
 
-    def __init__(self, folder: Path, *edits: tuple[str, str]) -> None:
+    def __init__(self, folder: Path, *edits: tuple[str, str], **variables: str) -> None:
         self.folder, self.project, self.day = folder, folder / "shop", 60
         self.clock = ManualClock(START + self.day * DAY)
-        settings = load_settings(environ={"TONDO_HOME": str(folder / "home")})
+        settings = load_settings(environ={"TONDO_HOME": str(folder / "home"), **variables})
         self.platform = Platform(settings, self.clock)
         self.store, self.served = Store(self.platform), list[dict[str, Any]]()
         for name, text in FILES.items():

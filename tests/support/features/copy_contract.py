@@ -1,4 +1,4 @@
-"""The contract for copying a store's views. A test module inherits it and has a ``store`` fixture."""
+"""The contract for copying a store's views. Test modules inherit it, with a ``store`` fixture."""
 
 import random
 

@@ -1,0 +1,1 @@
+"""Predictions outside the cluster: ``tondo.load`` and ``tondo serve``."""

@@ -1,0 +1,123 @@
+"""``tondo serve``: the prediction service as one process, without Ray."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from tondo import __version__
+from tondo.app.errors import Usage, usage
+from tondo.app.installation.entry_point import fast_command_imports
+from tondo.app.terminal.output import print_note
+from tondo.app.times import parse_duration
+
+_SIZE_UNITS = {"kb": 10**3, "mb": 10**6, "gb": 10**9}
+_FOLLOWER_DEFAULTS = {"--poll": "2s", "--alert-after": "5m", "--log-limit": "1GB"}
+
+
+def serve(
+    file: Annotated[
+        Path | None, typer.Argument(help="A file from tondo models export --features.")
+    ] = None,
+    follow: Annotated[
+        list[str] | None,
+        typer.Option(metavar="URL", help="Follow this platform. Repeat it for other regions."),
+    ] = None,
+    deployment: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NAME", help="A deployment or chain to follow. Repeatable."),
+    ] = None,
+    name: Annotated[
+        str,
+        typer.Option(
+            help="The name under which a file is served (default: as it was deployed), "
+            "or a follower's own name (default: the host name)."
+        ),
+    ] = "",
+    trust: Annotated[
+        list[str] | None,
+        typer.Option(metavar="KEY", help="Accept only this signing key. Repeatable."),
+    ] = None,
+    max_age: Annotated[
+        str | None,
+        typer.Option(
+            metavar="TIME",
+            help="Report stored features as stale after this long without an update. "
+            "Default: 1d for a file, 1h for a follower.",
+        ),
+    ] = None,
+    poll: Annotated[
+        str | None, typer.Option(metavar="TIME", help="How often a follower asks. Default: 2s.")
+    ] = None,
+    alert_after: Annotated[
+        str | None,
+        typer.Option(
+            metavar="TIME", help="How long a follower may be silent or failing. Default: 5m."
+        ),
+    ] = None,
+    log_limit: Annotated[
+        str | None,
+        typer.Option(metavar="SIZE", help="The disk space for unsent predictions. Default: 1GB."),
+    ] = None,
+    host: Annotated[str | None, typer.Option(help="Overrides the setting http.host.")] = None,
+    port: Annotated[int | None, typer.Option(help="Overrides the setting http.port.")] = None,
+    config: Annotated[
+        Path | None, typer.Option("--config", help="A settings file; overrides the defaults.")
+    ] = None,
+) -> None:
+    """Serve an exported file, or follow deployments of a platform, in one process without Ray.
+
+    A follower reads its API key from TONDO_API_KEY.
+    """
+    follower_options = {"--poll": poll, "--alert-after": alert_after, "--log-limit": log_limit}
+    if (file is None) == (not follow):
+        raise Usage("pass either a file or --follow", "For example: tondo serve returns.tondo")
+    if follow and not deployment:
+        raise Usage("--follow requires a deployment", "Add --deployment NAME.")
+    for option, value in {"--deployment": deployment, **follower_options}.items():
+        if value and not follow:
+            raise Usage(f"{option} requires --follow", f"Remove {option}.")
+    with fast_command_imports():
+        from tondo.app.access.signing import validate_public_key
+        from tondo.app.edge.service.serving import ServeOptions, serve_file
+        from tondo.app.installation.settings import api_key, load_settings, with_address
+
+    with usage():
+        settings = with_address(load_settings(config), host, port)
+        trusted_keys = {*map(validate_public_key, trust or settings.models.keys)}
+        age_limit = parse_duration(max_age or ("1h" if follow else "1d"))
+    options = ServeOptions(settings, trusted_keys, age_limit, print_note)
+    if file is not None:
+        serve_file(file, name, options)
+        return
+    from tondo.app.edge.service.following.assembly import serve_following
+    from tondo.app.edge.service.following.follower import FollowOptions
+
+    values = {
+        option: text or _FOLLOWER_DEFAULTS[option] for option, text in follower_options.items()
+    }
+    with usage():
+        interval, patience = map(parse_duration, (values["--poll"], values["--alert-after"]))
+    if patience < 2 * interval:
+        raise Usage("--alert-after must be at least twice --poll", "Raise --alert-after.")
+    following = FollowOptions(
+        urls=follow or (),
+        deployments=deployment or (),
+        name=name,
+        key=api_key(),
+        poll=interval,
+        alert_after=patience,
+        log_bytes=_parse_size(values["--log-limit"]),
+        release=__version__,
+    )
+    serve_following(following, options)
+
+
+def _parse_size(text: str) -> int:
+    match = re.fullmatch(r"([1-9][0-9]{0,8}) ?([kmg]b)", text.strip().lower())
+    if match is None:
+        raise Usage(f"invalid size {text!r}", "Use a size such as 500MB or 2GB.")
+    return int(match[1]) * _SIZE_UNITS[match[2]]

@@ -1,0 +1,227 @@
+"""``tondo.load``: a replica's predictor inside the caller's process."""
+
+from __future__ import annotations
+
+import itertools
+import math
+import os
+import warnings
+import weakref
+from collections.abc import Collection, Mapping, Sequence
+from pathlib import Path
+from secrets import token_hex
+from typing import TYPE_CHECKING, Any, Self, cast
+
+from tondo.app.client.arguments import (
+    DurationLike,
+    TimestampLike,
+    format_duration_arg,
+    format_time_arg,
+    to_json_row,
+)
+from tondo.app.edge.service.model_file import ModelFile
+from tondo.app.errors import Usage
+from tondo.app.times import format_time, parse_duration
+from tondo.features.durations import FOREVER
+from tondo.features.online.memory import MemoryStore
+from tondo.features.system.boundary import boundary, wrap_error
+from tondo.features.system.clock import Clock, SystemClock
+from tondo.serving.models.cache import ModelCache
+from tondo.serving.models.desired import DesiredState
+from tondo.serving.models.loader import ReplicaLoader
+from tondo.serving.models.slots import ModelSlots
+from tondo.serving.monitoring.metrics import NullExporter, NullMetrics
+from tondo.serving.prediction_logs.buffer import NullPredictionLog
+from tondo.serving.predictor import Predictor
+from tondo.training.artifacts import part_path
+
+if TYPE_CHECKING:
+    from tondo.serving.functions.host import FunctionHost
+    from tondo.serving.results import PredictionResponse
+
+DEFAULT_MAX_AGE = "1d"
+_CACHE_US = FOREVER // 4
+"""The file never changes, so its cells are cached for as long as there is room."""
+_PLAIN_TYPES = frozenset({str, int, bool, type(None)})
+
+
+class LocalModel:
+    """A model with its features, loaded from a file. Threads may share it.
+
+    Attributes:
+        family: The model's family.
+        version: Its version number.
+        signer: The public key that signed the file.
+        exported_at: When its features were read, or None if it has none.
+    """
+
+    def __init__(self, file: ModelFile, max_age: int, part: str, clock: Clock) -> None:
+        if file.features is None and file.views:
+            raise file.missing_features_error()
+        if part:
+            part_path(file.folder / "package", part)
+        self.family, self.version, self.signer = file.family, file.version, file.signer
+        self.exported_at = format_time(file.exported_at) if file.features else None
+        self._file, self._refusal = file, ("", "")
+        self._id_prefix, self._request_numbers = token_hex(10), itertools.count()
+        self._owns_processes = True
+        store, stale_from = file.features or MemoryStore(), file.exported_at + max_age
+        self._loader = ReplicaLoader(
+            store,
+            store,
+            clock,
+            cache_us=_CACHE_US,
+            shared_us=0,
+            flush_us=_CACHE_US,
+            create_function_host=self._create_function_host,
+            is_outdated=lambda: clock.now() > stale_from,
+        )
+        self._cache = ModelCache(self._loader.model, FOREVER, clock)
+        self._predictor = Predictor(clock, NullPredictionLog(), NullMetrics(), self._cache)
+        self._predictor.may_wait = True
+        self._slots = ModelSlots(self._predictor, self._cache, self._loader.service)
+        model = file.desired_model(file.family, part)
+        try:
+            loaded_model = self._cache.load(model).result()
+            if loaded_model.function_error and (error := loaded_model.function_error()):
+                raise error
+            self._slots.apply(DesiredState((model,)))
+        except BaseException:
+            self.close()
+            raise
+        _open_models.add(self)
+
+    def __repr__(self) -> str:
+        features = f", features of {self.exported_at}" if self.exported_at else ""
+        return f"<LocalModel {self.family}:{self.version}{features}>"
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.close()
+
+    def predict(
+        self,
+        entities: Mapping[str, Any] | None = None,
+        *,
+        request: Mapping[str, Any] | None = None,
+        at: TimestampLike | None = None,
+        explain: bool = False,
+    ) -> PredictionResponse:
+        """Returns one prediction, with the model version and degradation level.
+
+        Args:
+            entities: The entity keys, such as ``{"customer_id": "c7"}``.
+            request: The values of the request fields, if the model has any.
+            at: The time of the request, if the feature service has ``clock="replay"``.
+            explain: Whether to include each feature's value and state.
+        """
+        try:  # `boundary` would add a tenth to the time
+            body: dict[str, Any] = {
+                "entities": _to_row("entities", entities),
+                "request": _to_row("request", request),
+            }
+            if at is not None:
+                body["at"] = format_time_arg(at)
+            return self._predict(body, explain)
+        except Exception as error:
+            raise wrap_error(error) from error.__cause__
+
+    @boundary
+    def predict_raw(self, body: Mapping[str, Any], *, explain: bool = False) -> PredictionResponse:
+        """Answers a request in the prediction service's format, which can have 10,000 rows.
+
+        Args:
+            body: JSON data, such as ``{"rows": [{"entities": {…}, "request": {…}}, …]}``.
+            explain: Whether to include each feature's value and state.
+        """
+        return self._predict(dict(body) if isinstance(body, Mapping) else body, explain)
+
+    def describe(self) -> dict[str, Any]:
+        """Returns the entity keys and request fields that the model needs, and what it predicts."""
+        self._require_open()
+        return self._predictor.models()[0]
+
+    def close(self) -> None:
+        """Stops any processes of the model's Python code, and removes the unpacked files."""
+        self._refusal = f"{self.family} has been closed", "Load the file again."
+        if self._owns_processes:
+            self._loader.stop_functions()
+            self._slots.close()
+        self._file.close()
+
+    def _predict(self, body: object, explain: bool) -> PredictionResponse:
+        self._require_open()
+        request_id = f"{self._id_prefix}{next(self._request_numbers):012x}"
+        response = self._predictor.predict(self.family, body, request_id, explain=explain)
+        return cast("PredictionResponse", response)
+
+    def _require_open(self) -> None:
+        if self._refusal[0]:
+            raise Usage(*self._refusal)
+
+    def _adapt_to_fork(self) -> None:
+        self._id_prefix, self._owns_processes = token_hex(10), False
+        if self._file.has_code:  # its child processes answer only the parent
+            self._refusal = (
+                f"{self.family} runs Python code, and was loaded before this process was forked",
+                "Call tondo.load in each worker process.",
+            )
+
+    def _create_function_host(self) -> FunctionHost:
+        from tondo.serving.functions.host import FunctionHost
+
+        return FunctionHost(self._cache.reserve, NullExporter())
+
+
+def _adapt_all_to_fork() -> None:
+    for model in _open_models:
+        model._adapt_to_fork()
+
+
+_open_models = weakref.WeakSet[LocalModel]()
+os.register_at_fork(after_in_child=_adapt_all_to_fork)
+
+
+@boundary
+def load(
+    file: str | os.PathLike[str],
+    *,
+    trust: str | Collection[str] = (),
+    max_age: DurationLike = DEFAULT_MAX_AGE,
+    part: str = "",
+) -> LocalModel:
+    """Loads a file from ``tondo models export --features``. It needs no platform or network.
+
+    Args:
+        file: The path of the file.
+        trust: The signing keys to accept. Without one, the file is only checked to be intact, and
+            must not contain Python code.
+        max_age: How long after the export its features are reported as stale.
+        part: The tower of a retrieval model to load: ``query`` or ``item``.
+    """
+    age_limit = parse_duration(format_duration_arg(max_age) or DEFAULT_MAX_AGE)
+    keys: Sequence[str] = [trust] if isinstance(trust, str) else [*trust]
+    model_file = ModelFile(Path(file), keys)
+    try:
+        if model_file.held:
+            warnings.warn(f"this version failed its gates: {model_file.held}", stacklevel=3)
+        return LocalModel(model_file, age_limit, part, SystemClock())
+    except BaseException:
+        model_file.close()
+        raise
+
+
+def _to_row(name: str, row: Any) -> dict[str, Any]:
+    """Converts a row as ``Store.predict`` does. Plain values take a shortcut."""
+    if type(row) is not dict:
+        return {} if row is None else to_json_row(name, row)
+    for value in row.values():
+        kind = type(value)
+        if kind is float:
+            if value.is_integer() or not math.isfinite(value):
+                return to_json_row(name, row)
+        elif kind not in _PLAIN_TYPES:
+            return to_json_row(name, row)
+    return row

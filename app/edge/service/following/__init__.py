@@ -1,0 +1,1 @@
+"""Keeps a replica up to date with a platform."""
