@@ -13,6 +13,7 @@ BASELINES = {
     "cache": "the theoretical hit rate of a TTL cache",
     "code": "calling the function directly; Feast; plain DuckDB and Ray Data",
     "console": "the same pages with one model",
+    "edge": "XGBoost on one ready row; uvicorn with ONNX Runtime",
     "experiments": "repeated t-tests; a fixed drift threshold of PSI > 0.1",
     "gallery": "a bare SQLite table; MLflow",
     "gateway": "a Ray Serve echo app; the LiteLLM proxy",

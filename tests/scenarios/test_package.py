@@ -6,7 +6,6 @@ import json
 import os
 import re
 import subprocess
-import sys
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -17,6 +16,7 @@ import pyarrow.csv as csv
 import pytest
 
 from tests.support.app.installation import REPLICA, Installation, installed, wait_until
+from tests.support.make import make
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.thorough, pytest.mark.cluster, pytest.mark.timeout(1200)]
@@ -37,7 +37,7 @@ packages = ["features"]
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The wheel, built from the source distribution as an index has it."""
     folder = tmp_path_factory.mktemp("dist")
-    _make("dist", f"OUT={folder}")
+    make("dist", f"OUT={folder}")
     assert [file.name.split("-")[0] for file in folder.glob("*.tar.gz")] == ["tondo"]
     (built,) = folder.glob("*.whl")
     return built
@@ -216,16 +216,8 @@ def _environment(folder: Path, wanted: str) -> str:
     """A new environment's Python. It lacks the library by which XGBoost joins several GPUs."""
     excluded = folder.with_name("excluded.txt")
     excluded.write_text("nvidia-nccl-cu12\n")
-    _make("env", f"ENV={folder}", f"INSTALL=--excludes {excluded} {wanted}")
+    make("env", f"ENV={folder}", f"INSTALL=--excludes {excluded} {wanted}")
     return str(folder / "bin" / "python")
-
-
-def _make(*arguments: str) -> None:
-    python = f"PYTHON={sys.executable}"
-    done = subprocess.run(
-        ["make", "-s", python, *arguments], cwd=ROOT, capture_output=True, text=True, check=False
-    )
-    assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
 
 
 def _command(python: str, folder: Path, *arguments: str) -> str:

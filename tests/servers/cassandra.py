@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import socket
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from ipaddress import ip_address
 from pathlib import Path
@@ -146,12 +146,14 @@ def cassandra_nodes(
     durable: bool = False,
     data_centres: Sequence[str] = (),
     first: str = "127.0.0.1",
+    wrappers: Sequence[Callable[..., Sequence[str]]] = (),
 ) -> Iterator[list[CassandraNode]]:
     """So many running nodes, gone afterwards; skips, or fails in CI, without Java and Maven.
 
     A ``durable`` node acknowledges what is on its disk; others what they will have there within ten
     seconds, as Cassandra does unless told otherwise. ``data_centres``: where each of them is.
-    ``first`` is the address of the first, and the others have those after it.
+    ``first`` is the address of the first, and the others have those after it. Each of the
+    ``wrappers`` runs one node on its own machine.
     """
     addresses = [str(ip_address(first) + place) for place in range(number)]
     ports = free_port(), free_port()
@@ -168,6 +170,8 @@ def cassandra_nodes(
             yaml = yaml.replace("SimpleSnitch", "GossipingPropertyFileSnitch")
             own.append(_located(folder / address, data_centres[place]))
         nodes.append(CassandraNode(folder / address, address, ports, yaml, own))
+    for node, wrap in zip(nodes, wrappers, strict=False):
+        node.process.wrap = wrap
     try:
         start_together(nodes[:1])
         start_together(nodes[1:])

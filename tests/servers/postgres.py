@@ -23,18 +23,20 @@ _OWNER = "postgres"
 class PostgresServer:
     """A PostgreSQL without a password; its data outlive ``kill``."""
 
-    def __init__(self, folder: Path, address: str = "127.0.0.1") -> None:
+    def __init__(self, folder: Path, address: str = "127.0.0.1", standby_of: str = "") -> None:
         programs = _programs()
         self.address, self.port = address, free_port()
         self._data = folder / "data"
         self._prefix = as_owner(folder)
+        create = ["initdb", "--auth=trust", "--encoding=UTF8", "--locale=C.UTF-8", "-Utondo"]
+        if standby_of:
+            create = ["pg_basebackup", "--write-recovery-conf", "-cfast", f"-d{standby_of}"]
         subprocess.run(
-            [*self._prefix, str(programs / "initdb"), "--auth=trust", "--encoding=UTF8",
-             "--locale=C.UTF-8", "--username=tondo", f"--pgdata={self._data}"],
+            [*self._prefix, str(programs / create[0]), *create[1:], f"--pgdata={self._data}"],
             check=True, capture_output=True, cwd=folder,
         )  # fmt: skip
         with (self._data / "pg_hba.conf").open("a") as rules:
-            rules.write("host all all samenet trust\n")
+            rules.write("host all all samenet trust\nhost replication all samenet trust\n")
         self.process = ServerProcess(
             [
                 *self._prefix, str(programs / "postgres"), "-D", str(self._data),

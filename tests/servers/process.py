@@ -22,12 +22,13 @@ def _end_with_parent() -> None:
 
 
 class ServerProcess:
-    """A command that runs with its output in a file."""
+    """A command that runs with its output in a file. ``wrap`` can move it to another machine."""
 
     def __init__(self, command: Sequence[str], log: Path, folder: Path) -> None:
         self.log = log
         self._command = list(command)
         self._folder = folder
+        self.wrap: Callable[..., Sequence[str]] = lambda *command: command
         self._process: subprocess.Popen[bytes] | None = None
 
     @property
@@ -45,7 +46,7 @@ class ServerProcess:
         """Starts the command."""
         with self.log.open("ab") as output:
             self._process = subprocess.Popen(
-                self._command,
+                self.wrap(*self._command),
                 cwd=self._folder,
                 stdin=subprocess.DEVNULL,
                 stdout=output,
