@@ -10,7 +10,7 @@ import typer
 
 from tondo import __version__
 from tondo.app.errors import Usage, usage
-from tondo.app.installation.entry_point import fast_command_imports
+from tondo.app.installation import entry_point
 from tondo.app.terminal.output import print_note
 from tondo.app.times import parse_duration
 
@@ -80,11 +80,14 @@ def serve(
     for option, value in {"--deployment": deployment, **follower_options}.items():
         if value and not follow:
             raise Usage(f"{option} requires --follow", f"Remove {option}.")
-    with fast_command_imports():
+    with entry_point.fast_command_imports():
         from tondo.app.access.signing import validate_public_key
         from tondo.app.edge.service.serving import ServeOptions, serve_file
         from tondo.app.installation.settings import api_key, load_settings, with_address
+        from tondo.serving.inputs.arrow import keep_arrow_from_importing_pandas
 
+        if entry_point.is_command:
+            keep_arrow_from_importing_pandas()
     with usage():
         settings = with_address(load_settings(config), host, port)
         trusted_keys = {*map(validate_public_key, trust or settings.models.keys)}

@@ -38,7 +38,7 @@ def run_server(command: Sequence[str], url: str, **env_vars: str) -> Iterator[ps
             if time.monotonic() > deadline or process.poll() is not None:
                 hint = f"To see the error, run: {' '.join(command)}"
                 raise Unavailable("a benchmark server did not start", hint)
-            time.sleep(0.1)
+            time.sleep(0.02)
         yield psutil.Process(process.pid)
     finally:
         process.terminate()

@@ -6,6 +6,7 @@ Types are checked once per column, not for each value.
 from __future__ import annotations
 
 import struct
+import sys
 from collections.abc import Mapping, Sequence
 from itertools import repeat
 
@@ -27,6 +28,24 @@ ARROW_MEDIA_TYPE = b"application/vnd.apache.arrow.stream"
 def warm_up_arrow() -> None:
     """Triggers Arrow's lazy import of pandas, which takes up to a second."""
     pa.array([])
+
+
+class _PandasBlocker:
+    def find_spec(self, name: str, *_: object) -> None:
+        if name == "pandas":
+            raise ModuleNotFoundError(name=name)
+
+
+def keep_arrow_from_importing_pandas() -> None:
+    """Makes Arrow's only attempt fail, which saves a sixth of a standalone server's start.
+
+    Arrow then cannot convert from or to pandas, so never call this in a user's program.
+    """
+    sys.meta_path.insert(0, blocker := _PandasBlocker())
+    try:
+        warm_up_arrow()
+    finally:
+        sys.meta_path.remove(blocker)
 
 
 def read_table(body: bytes) -> pa.Table:

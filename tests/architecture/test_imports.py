@@ -255,6 +255,14 @@ def test_only_compose_chooses_implementations(modules: list[Any]) -> None:
             "tondo.genai_gateway.assembly, tondo.genai_gateway.http",
             ["ray", "torch", "numpy", "starlette"],
         ),
+        (
+            "tondo.app.edge.service.embedded",
+            ["ray", "pandas", "pydantic", "xgboost", "pyiceberg", "duckdb", "httpx"],
+        ),
+        (
+            "tondo.app.edge.service.following.assembly",
+            ["ray", "pandas", "xgboost", "pyiceberg", "duckdb", "fastapi"],
+        ),
         ("tondo.app.api.application", ["genai_prices", "matplotlib", "torch", "xgboost"]),
         ("tondo.serving.on_ray", ["ray.train", "ray.tune", "torch", "tondo.training.trainers"]),
     ],

@@ -1,6 +1,7 @@
 """Runs a custom-code model in a dedicated process.
 
 Does not import Tondo, because the model may need different versions of the same libraries.
+Replicas import this module too, and must not need pandas, so functions import that themselves.
 """
 
 from __future__ import annotations
@@ -23,7 +24,6 @@ from socket import socket
 from typing import IO, Any
 
 import numpy as np
-import pandas as pd
 
 METADATA_FILE = "model.json"
 """The metadata file with a model's class, input columns and limits."""
@@ -48,6 +48,8 @@ def frame_of(
     ``columns`` maps column names to kinds. ``numbers`` is a float64 matrix of the numeric columns,
     and ``other_columns`` contains the remaining columns by name.
     """
+    import pandas as pd
+
     names = _column_index(*columns)
     if not other_columns:
         return pd.DataFrame(numbers, columns=names, copy=False)
@@ -66,6 +68,8 @@ def frame_of(
 @lru_cache(16)
 def _column_index(*names: str) -> Any:
     """Returns a cached pandas column index, since building it dominates frame creation time."""
+    import pandas as pd
+
     return pd.Index(names)
 
 
@@ -144,6 +148,8 @@ class ModelInvoker:
             ) from None
 
     def _parse_result(self, result: Any, row_count: int) -> tuple[Any, Any]:
+        import pandas as pd
+
         if self.result_names is None:
             self.result_names = _result_names(result)
         if self._outputs and not isinstance(result, pd.DataFrame):
@@ -236,6 +242,8 @@ def default_columns(columns: Sequence[str], kind: str, names: Sequence[str]) -> 
 
 
 def _result_names(result: Any) -> list[str]:
+    import pandas as pd
+
     if isinstance(result, pd.DataFrame):
         return [str(column) for column in result.columns]
     if isinstance(result, pd.Series) and result.name is not None:
@@ -246,6 +254,8 @@ def _result_names(result: Any) -> list[str]:
 
 def _reject_datetimes(result: Any) -> None:
     """Rejects datetimes and timedeltas, which NumPy would cast to unitless numbers."""
+    import pandas as pd
+
     dtypes = result.dtypes if isinstance(result, pd.DataFrame) else [getattr(result, "dtype", None)]
     if any(getattr(dtype, "kind", "") in ("m", "M") for dtype in dtypes):
         raise ValueError("timestamps and timedeltas are not supported; use total_seconds()")
@@ -253,6 +263,8 @@ def _reject_datetimes(result: Any) -> None:
 
 def _to_pandas(result: Any) -> Any:
     """Converts a result with names or an index to pandas; other results are unchanged."""
+    import pandas as pd
+
     if isinstance(result, np.ndarray) and result.dtype.names:  # a record array, maybe masked
         return pd.DataFrame({name: _to_pandas(result[name].ravel()) for name in result.dtype.names})
     if isinstance(result, tuple) and hasattr(result, "_asdict"):
@@ -299,6 +311,7 @@ def _normalize_name(name: Any) -> str:
 def _serve(stream: Any, folder: Path) -> None:
     metadata = json.loads((folder / METADATA_FILE).read_bytes())
     try:
+        importlib.import_module("pandas")  # now, rather than during the first request
         predictor = ModelInvoker(_load_model(folder, metadata), metadata)
     except BaseException:
         send(stream, {"error": traceback.format_exc()})

@@ -31,10 +31,8 @@ from tondo.training.package.columns import (
     compute_column,
     output_types,
 )
+from tondo.training.package.own_code.main import NUMBER, frame_of
 from tondo.training.package.unknown import UNKNOWN_CATEGORY
-
-NUMBER = "number"
-"""The kind of numeric and boolean columns, as in ``main``, which must import nothing of ours."""
 
 
 def unexpanded_columns(
@@ -105,8 +103,6 @@ def split_numeric_columns(
 def build_model_frame(plan: ServicePlan, columns: Sequence[MatrixColumn], table: pa.Table) -> Any:
     """Converts a table to the data frame that is passed to a model."""
     kinds = column_kinds(plan, columns)
-    from tondo.training.package.own_code.main import frame_of  # serving must not need pandas
-
     return frame_of(kinds, *split_numeric_columns(compile_value_table(plan, columns)(table), kinds))
 
 
