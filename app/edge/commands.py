@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 from typing import Annotated
 
@@ -80,21 +82,26 @@ def serve(
     for option, value in {"--deployment": deployment, **follower_options}.items():
         if value and not follow:
             raise Usage(f"{option} requires --follow", f"Remove {option}.")
-    with entry_point.fast_command_imports():
+    with entry_point.fast_command_imports(), ThreadPoolExecutor(1) as background:
         from tondo.app.access.signing import validate_public_key
-        from tondo.app.edge.service.serving import ServeOptions, serve_file
+        from tondo.app.edge.service.model_file import ModelFile
         from tondo.app.installation.settings import api_key, load_settings, with_address
+
+        with usage():
+            settings = with_address(load_settings(config), host, port)
+            trusted_keys = {*map(validate_public_key, trust or settings.models.keys)}
+            age_limit = parse_duration(max_age or ("1h" if follow else "1d"))
+        # Unpacking the file takes about as long as the remaining imports.
+        unpacking = background.submit(ModelFile, file, trusted_keys) if file else None
+        from tondo.app.edge.service.serving import ServeOptions, serve_file
         from tondo.serving.inputs.arrow import keep_arrow_from_importing_pandas
 
         if entry_point.is_command:
             keep_arrow_from_importing_pandas()
-    with usage():
-        settings = with_address(load_settings(config), host, port)
-        trusted_keys = {*map(validate_public_key, trust or settings.models.keys)}
-        age_limit = parse_duration(max_age or ("1h" if follow else "1d"))
     options = ServeOptions(settings, trusted_keys, age_limit, print_note)
-    if file is not None:
-        serve_file(file, name, options)
+    if unpacking is not None:
+        with closing(unpacking.result()) as model_file:
+            serve_file(model_file, name, options)
         return
     from tondo.app.edge.service.following.assembly import serve_following
     from tondo.app.edge.service.following.follower import FollowOptions

@@ -53,14 +53,12 @@ def standalone_platform(settings: Settings, folder: Path) -> Platform:
     return Platform(settings.model_copy(update=changes))
 
 
-def serve_file(path: Path, name: str, options: ServeOptions) -> None:
+def serve_file(file: ModelFile, name: str, options: ServeOptions) -> None:
     """Serves an exported file until the process is stopped. It logs no predictions."""
     settings, home = options.settings, Home(options.settings.home)
     log_as_json(logging.getLogger("tondo"))
     with ExitStack() as stack:
         listener = stack.enter_context(bind(settings.http.host, settings.http.port))
-        file = ModelFile(path, options.trusted_keys)
-        stack.callback(file.close)
         serving = settings.serving.model_copy(update={"log_rate": 0})
         platform = standalone_platform(
             settings.model_copy(update={"serving": serving}), file.scratch_folder
@@ -86,7 +84,7 @@ def serve_file(path: Path, name: str, options: ServeOptions) -> None:
         replica.start()
         for status in replica.slots.apply(file.desired_state(name)):
             if not status.ready:
-                raise Unavailable(f"{path.name} cannot be served: {status.reason}")
+                raise Unavailable(f"{file.family}:{file.version} cannot be served: {status.reason}")
         if file.features is not None:
             report_age = partial(export_age, exporter, platform, "tondo_features_age_s")
             replica.metrics.on_flush(lambda: report_age(file.exported_at))

@@ -24,6 +24,8 @@ FEATURES_FILE, _FORMAT_WITH_FEATURES = "features.db", 3
 """The artifact with online features, and the format of files that have it."""
 MAX_BUNDLE_BYTES = 20_000_000_000
 """The maximum uncompressed size of a bundle, which limits the disk space for extraction."""
+_COPY_BYTES = 8 << 20
+"""Large, because a thread waits for the interpreter lock again after each chunk."""
 _MAX_RECORD_BYTES = 50_000_000
 _RECORD_FILE, _SIGNATURE_FILE = "tondo-version.json", "signature.json"
 _SIGNATURE_PREFIX = b"tondo model version\n"
@@ -90,7 +92,7 @@ class Bundle:
             path = folder / name
             path.parent.mkdir(parents=True, exist_ok=True)
             with self._archive.open(name) as source, path.open("xb") as target:
-                shutil.copyfileobj(source, target)
+                shutil.copyfileobj(source, target, _COPY_BYTES)
         for name, digest in self.record.get("digests", {}).items():
             if name not in skipped:
                 check_digest(folder, name, digest)
