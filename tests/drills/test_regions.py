@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import threading
 import time
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from datetime import UTC, datetime
 
 import httpx
@@ -85,8 +85,7 @@ def traffic(client):
 
 
 def test_the_second_region_takes_over_and_the_first_cannot_write(record_property):
-    with two_regions() as (east, west):
-        replication = BucketReplication(east, west)
+    with two_regions() as (east, west), BucketReplication(east, west) as replication:
         assert "no region is the primary" in east.shell("tondo up", fails=True)
         east.shell(runbook("A second region")[0])
         assert "east is the primary" in west.shell("tondo up", fails=True)
@@ -113,7 +112,7 @@ def test_the_second_region_takes_over_and_the_first_cannot_write(record_property
         wait_until(lambda: send_return(east.url, client, "first"), PATIENCE, "the event is taken")
         assert_eventually(lambda: returns(client) == before + 1, PATIENCE, "it reaches the west")
 
-        with client, traffic(client) as (answered, failures):
+        with closing(client), traffic(client) as (answered, failures):
             wait_until(lambda: has_standby_copy(east, "keys/signing"), PATIENCE, "the home's copy")
             east.route_to(west, is_open=False)
             west.route_to(east, is_open=False)
@@ -130,7 +129,7 @@ def test_the_second_region_takes_over_and_the_first_cannot_write(record_property
             west.shell("tondo models promote shop.returns:2 --force --reason 'the drill'")
             record_property("seconds_until_changes_work", seconds := time.monotonic() - start)
             wait_until(lambda: predict(client)["model"]["version"] == 2, PATIENCE, "version 2")
-            west.shell(repair.replace("tondo doctor", "tondo doctor || true"))
+            print(west.shell(repair.replace("tondo doctor", "tondo doctor || true")))
             wait_until(lambda: send_return(west.url, client, "second"), PATIENCE, "events work")
             assert_eventually(lambda: returns(client) == before + 2, PATIENCE, "both events count")
 

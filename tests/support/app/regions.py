@@ -137,6 +137,13 @@ class BucketReplication:
         self._thread = threading.Thread(target=self._run, daemon=True)
         self._thread.start()
 
+    def __enter__(self) -> BucketReplication:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stop.set()
+        self._thread.join()
+
     def stop(self) -> None:
         """Ends the replication, after one more pass."""
         self._stop.set()
