@@ -120,7 +120,7 @@ def test_the_second_region_takes_over_and_the_first_cannot_write(record_property
             # The first region is alive, but must stop on its own.
             wait_until(lambda: not send_return(east.url, client, "first"), PATIENCE, "the fence")
             assert "may not write" in east.shell("tondo keys create late", fails=True)
-            assert "may not write" in east.shell("tondo alerts")
+            wait_until(lambda: "may not write" in east.shell("tondo alerts list"), 60, "the alert")
             east.machine.cut_power()
 
             takeover, repair = runbook("If the first region is lost")
