@@ -129,7 +129,7 @@ def test_the_second_region_takes_over_and_the_first_cannot_write(record_property
             west.shell("tondo models promote shop.returns:2 --force --reason 'the drill'")
             record_property("seconds_until_changes_work", seconds := time.monotonic() - start)
             wait_until(lambda: predict(client)["model"]["version"] == 2, PATIENCE, "version 2")
-            print(west.shell(repair.replace("tondo doctor", "tondo doctor || true")))
+            west.shell(repair)
             wait_until(lambda: send_return(west.url, client, "second"), PATIENCE, "events work")
             assert_eventually(lambda: returns(client) == before + 2, PATIENCE, "both events count")
 
@@ -144,7 +144,8 @@ def test_the_second_region_takes_over_and_the_first_cannot_write(record_property
             for command in (
                 "up",
                 "features materialize buying",
-                "apply shop --yes",
+                "train shop.returns --local",
+                "models promote shop.returns:2 --force --reason late",
                 "keys create k",
             ):
                 assert "west is the primary" in east.shell(f"tondo {command}", fails=True)
