@@ -9,6 +9,7 @@ sees that record or cannot renew its lease.
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Callable, Mapping
 from dataclasses import astuple, dataclass
 
@@ -23,6 +24,7 @@ LEASE = 30 * SECOND
 TAKEOVER_DELAY = LEASE + 5 * SECOND
 """Also allows for a write that began just before the lease ended."""
 _RENEW_AFTER, _RETRY_AFTER = 5 * SECOND, SECOND
+_EXTRA_READS = 3
 RECORD_KEY = "primary"
 
 
@@ -83,6 +85,33 @@ def refusal(records: Records, home: str, names: tuple[str, ...], now: int) -> To
     return None
 
 
+class PatientReader:
+    """Reads the records again when a data center first misses an answer, as a distant one may.
+
+    During an outage it reads them only once, so that writes are refused quickly.
+    """
+
+    def __init__(
+        self,
+        read_records: Callable[[tuple[str, ...]], Records],
+        names: tuple[str, ...],
+        pause: Callable[[float], None] = time.sleep,
+    ) -> None:
+        self._read_records, self._names, self._pause = read_records, names, pause
+        self._silent: set[str] = set()
+
+    def __call__(self, skipped: tuple[str, ...]) -> Records:
+        """Returns the records of the data centers that respond, apart from the skipped ones."""
+        expected, records = set(self._names) - set(skipped), dict(self._read_records(skipped))
+        for _ in range(_EXTRA_READS):
+            if expected - records.keys() <= self._silent:
+                break
+            self._pause(_RETRY_AFTER / SECOND)
+            records |= self._read_records((*skipped, *records))
+        self._silent = expected - records.keys()
+        return records
+
+
 class Fence:
     """Checks whether this process may write. ``read_records`` takes data centers to skip."""
 
@@ -127,6 +156,6 @@ class Fence:
             self._granted_at = None
         self._checked_at = self._clock.now()
 
-    def _is_recent(self, time: int | None, limit: int) -> bool:
+    def _is_recent(self, moment: int | None, limit: int) -> bool:
         # The wall clock keeps running while a machine is suspended. If it is set back, renew.
-        return time is not None and 0 <= self._clock.now() - time < limit
+        return moment is not None and 0 <= self._clock.now() - moment < limit

@@ -22,7 +22,7 @@ from tondo.app.data.service.materialization_review import review_stored_rows
 from tondo.app.data.service.newest_events import NewestEvents
 from tondo.app.data.service.old_data import stale_data_warnings
 from tondo.app.data.service.placement import guard_move, unknown_placed_views
-from tondo.app.errors import BadInput, Conflict, NotFound, Unavailable
+from tondo.app.errors import BadInput, Conflict, NotFound, TondoError, Unavailable
 from tondo.app.installation import entry_point
 from tondo.app.installation.actor_names import (
     EVENT_WRITER_NAME,
@@ -409,10 +409,14 @@ def prediction_writers(ray: Any) -> list[str]:
 
 def wait_for_actors(ray: Any, result_refs: list[Any]) -> list[Any]:
     """Waits for the results of Ray actor calls. Raises Unavailable on timeout."""
-    from ray.exceptions import GetTimeoutError
+    from ray.exceptions import GetTimeoutError, RayTaskError
 
     try:
         return list(ray.get(result_refs, timeout=_WORKER_TIMEOUT_S))
+    except RayTaskError as error:
+        if isinstance(error.cause, TondoError):  # without the actor's traceback in its message
+            raise error.cause from None
+        raise
     except GetTimeoutError:
         raise Unavailable(
             f"a worker did not respond within {_WORKER_TIMEOUT_S:g} s", "Run tondo status."

@@ -23,7 +23,7 @@ from cassandra.query import tuple_factory
 
 from tondo.features.errors import BadInput, Unavailable
 from tondo.features.online.cassandra import schema
-from tondo.features.online.fence import RECORD_KEY, Fence, PrimaryRecord, Records
+from tondo.features.online.fence import RECORD_KEY, Fence, PatientReader, PrimaryRecord, Records
 from tondo.features.system.clock import SystemClock
 from tondo.features.system.files import read_password
 
@@ -164,7 +164,8 @@ class Database:
         self._lock = threading.Lock()
         self._failed_at = -math.inf  # the time of the last failure, by the monotonic clock
         centers = self.data_centres
-        self._fence = Fence(self.primary_records, centers.home, centers.all, SystemClock())
+        read_records = PatientReader(self.primary_records, centers.all)
+        self._fence = Fence(read_records, centers.home, centers.all, SystemClock())
 
     def require_primary(self) -> None:
         """Raises Conflict or Unavailable if fencing keeps this data center from writing."""

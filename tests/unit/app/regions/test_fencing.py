@@ -19,7 +19,14 @@ from tondo.features.durations import SECOND
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import TableSpec
 from tondo.features.offline.lake_location import LakeLocation
-from tondo.features.online.fence import LEASE, TAKEOVER_DELAY, Fence, PrimaryRecord, newest_record
+from tondo.features.online.fence import (
+    LEASE,
+    TAKEOVER_DELAY,
+    Fence,
+    PatientReader,
+    PrimaryRecord,
+    newest_record,
+)
 from tondo.features.testing import ManualClock
 
 NAMES = ("east", "west")
@@ -178,3 +185,17 @@ def test_a_job_that_is_under_way_cannot_commit_or_delete(tmp_path):
 def test_ray_tasks_can_receive_the_lakes_check(tmp_path):
     location = ControlBench(tmp_path).platform.lake_location
     assert pickle.loads(pickle.dumps(location)) == location
+
+
+def test_a_missed_answer_is_asked_for_again_but_an_outage_is_not_waited_for():
+    misses, pauses = [2], []
+
+    def read(skipped):
+        misses[0] -= 1
+        return {n: None for n in NAMES if n not in skipped and (n == "west" or misses[0] < 0)}
+
+    reader = PatientReader(read, NAMES, pauses.append)
+    assert (set(reader(())), len(pauses)) == ({"east", "west"}, 2)
+    misses[0] = 99
+    assert (set(reader(())), len(pauses)) == ({"west"}, 5)
+    assert (set(reader(())), len(pauses)) == ({"west"}, 5)
