@@ -45,7 +45,6 @@ from tondo.genai_gateway.providers.failures import (
     failure_from_status,
 )
 from tondo.genai_gateway.providers.foreign import adapt_to_schema
-from tondo.genai_gateway.upstreams.connection import HttpResponse, HttpUpstream
 from tondo.genai_gateway.upstreams.credentials import Authentication, Secret
 from tondo.genai_gateway.usage_fields import extract_usage
 
@@ -55,12 +54,41 @@ _UNSUPPORTED_PATH_STATUSES = frozenset({404, 405, 501})
 _MIN_SECRET_LENGTH = 16
 _MAX_ERROR_LENGTH = 600
 _MAX_TIMESTAMP_S = 2**53
-# Fields repeated in every chat completion chunk.
+# Fields repeated in every chat completion chunk, and those that servers send along with the usage.
 _ENVELOPE_FIELDS = frozenset(
     {"created", "id", "model", "object", "obfuscation", "service_tier", "system_fingerprint"}
 )
+_STATISTICS_FIELDS = frozenset({"metrics", "time_info", "timings", "x_groq"})
+_TRUNCATED_MESSAGE = "the upstream's stream ended before the response was complete"
 # Exceptions raised while parsing a malformed response.
 _PARSE_ERRORS = (KeyError, TypeError, ValueError, AttributeError, IndexError)
+
+
+class Response(Protocol):
+    """A response whose body is read on demand. Reading raises UpstreamFailed."""
+
+    status: int
+    headers: Mapping[str, str]
+
+    async def read(self) -> bytes:
+        """Reads the whole body."""
+        ...
+
+    def chunks(self) -> AsyncIterator[bytes]:
+        """Yields the body's chunks as they arrive."""
+        ...
+
+    def close(self) -> None:
+        """Releases the response, and cancels what is still to come."""
+        ...
+
+
+class Upstream(Protocol):
+    """Carries requests to a provider."""
+
+    async def post(self, url: str, headers: Mapping[str, str], body: bytes) -> Response:
+        """Sends a request, and waits for the head of its response. Raises UpstreamFailed."""
+        ...
 
 
 class PreparedChat(Protocol):
@@ -108,7 +136,7 @@ class RemoteBackend(Backend):
     def __init__(
         self,
         adapter: Adapter,
-        upstream: HttpUpstream,
+        upstream: Upstream,
         base_url: str,
         clock: Clock,
         secret: Secret | None = None,
@@ -200,7 +228,7 @@ class RemoteBackend(Backend):
         finally:
             response.close()
 
-    async def open(self, call: Call) -> HttpResponse:
+    async def open(self, call: Call) -> Response:
         """Opens a streaming response. Raises UpstreamFailed if the request fails."""
         response = await self._post(call)
         content_type = response.headers.get("content-type", "")
@@ -211,7 +239,7 @@ class RemoteBackend(Backend):
         finally:
             response.close()
 
-    async def _post(self, call: Call) -> HttpResponse:
+    async def _post(self, call: Call) -> Response:
         url, body = self._base_url + call.path, orjson.dumps(call.body)
         headers = {**self._headers, **call.headers}
         if self._authentication is not None:
@@ -224,7 +252,7 @@ class RemoteBackend(Backend):
         finally:
             response.close()
 
-    async def _read_error(self, response: HttpResponse) -> UpstreamFailed:
+    async def _read_error(self, response: Response) -> UpstreamFailed:
         try:
             body = _parse_json_object(await response.read())
         except UpstreamFailed:
@@ -232,7 +260,7 @@ class RemoteBackend(Backend):
         now = datetime.fromtimestamp(self._clock.now() / SECOND, UTC)
         return failure_from_status(response.status, response.headers, body, now)
 
-    async def _non_stream_error(self, response: HttpResponse, content_type: str) -> UpstreamFailed:
+    async def _non_stream_error(self, response: Response, content_type: str) -> UpstreamFailed:
         body = await response.read()
         if content_type.startswith("application/json"):
             data = _parse_json_object(body)
@@ -285,6 +313,9 @@ class RemoteChat(PreparedChat):
                     events: list[Event] = []
                     try:
                         for name, data in parser.feed(chunk):
+                            if not reader.complete and _is_terminator(name, data):
+                                # Clients stop reading at it, and would miss the error.
+                                raise UpstreamFailed(_TRUNCATED_MESSAGE)
                             parsed_events = _parse_events(reader, name, data)
                             events += parsed_events
                             native_data = reader.amended or data
@@ -302,9 +333,7 @@ class RemoteChat(PreparedChat):
                     # An empty list is a heartbeat, such as a ping or a comment.
                     yield events
                 if not reader.complete:
-                    raise UpstreamFailed(
-                        "the upstream's stream ended before the response was complete"
-                    )
+                    raise UpstreamFailed(_TRUNCATED_MESSAGE)
             finally:
                 response.close()
 
@@ -322,12 +351,24 @@ class RemoteChat(PreparedChat):
         return await send(self._call)
 
 
+def _is_terminator(name: bytes, data: bytes) -> bool:
+    return data == b"[DONE]" or name == b"message_stop"
+
+
 def _strip_usage(data: bytes) -> bytes:
-    """Removes usage from a chunk. Returns empty bytes if no other content remains."""
+    """Removes the usage that the client did not ask for. Returns empty bytes to drop the chunk.
+
+    Such a client expects a choice in every chunk, so one that has other content gets an empty one.
+    """
     chunk = orjson.loads(data)
     chunk.pop("usage", None)
-    content_fields = {name for name, value in chunk.items() if value} - _ENVELOPE_FIELDS
-    return orjson.dumps(chunk) if content_fields else b""
+    if not chunk.get("choices"):
+        if {n for n, value in chunk.items() if value} <= _ENVELOPE_FIELDS | _STATISTICS_FIELDS:
+            return b""
+        is_text = chunk.get("object") == "text_completion"
+        content: Json = {"text": ""} if is_text else {"delta": {}}
+        chunk["choices"] = [{"index": 0, **content, "finish_reason": None}]
+    return orjson.dumps(chunk)
 
 
 async def _next_chunk(chunks: AsyncIterator[bytes], is_complete: bool) -> bytes | None:

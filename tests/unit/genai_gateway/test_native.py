@@ -8,7 +8,7 @@ import orjson
 import pytest
 
 from tests.support.genai_gateway.gateway_exchange import PATHS, exchange, refusing
-from tests.support.genai_gateway.gateway_world import Got, unnamed
+from tests.support.genai_gateway.gateway_world import Got, chat_chunks, message_events, unnamed
 from tests.support.genai_gateway.sdk_answers import INVENTED, STREAMS, WHOLE, response, with_fields
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.sse import EventParser
@@ -162,7 +162,7 @@ def test_only_the_usage_is_left_out_of_a_stream(asked: bool) -> None:
         {**head, "choices": [choice], "usage": usage},
         {**head, "choices": [], "citations": ["u"], "usage": usage},
         {**head, "choices": [{"index": 0, "delta": {}, "finish_reason": "stop"}]},
-        {**head, "choices": [], "usage": usage},
+        {**head, "choices": [], "usage": usage, "timings": {"predicted_n": 1}},
     ]
     events = [unnamed(chunk) for chunk in chunks]
     options = {"stream_options": {"include_usage": True}} if asked else {}
@@ -170,7 +170,24 @@ def test_only_the_usage_is_left_out_of_a_stream(asked: bool) -> None:
     shown = [data for _, data in got.events() if data != "[DONE]"]
     if not asked:
         chunks = [{n: v for n, v in chunk.items() if n != "usage"} for chunk in chunks[:3]]
+        chunks[1]["choices"] = [{"index": 0, "delta": {}, "finish_reason": None}]
     assert shown == chunks
+
+
+@pytest.mark.parametrize("policy", ["", "p"])
+@pytest.mark.parametrize(
+    ("schema", "events"),
+    [
+        ("openai", [*chat_chunks(["Hel"], finish=None), b"data: [DONE]\n\n"]),
+        ("anthropic", [*message_events(["Hel"], stop=None), message_events([])[-1]]),
+    ],
+)
+def test_a_truncated_stream_ends_with_an_error_and_no_terminator(schema, events, policy) -> None:
+    """Clients stop reading at the terminator, so an error after it would go unnoticed."""
+    _, got = passed(schema, events, policy, stream=True)
+    assert b"[DONE]" not in got.body
+    assert b"message_stop" not in got.body
+    assert "ended before the response was complete" in got.events()[-1][1]["error"]["message"]
 
 
 def test_an_error_goes_on_with_the_numbers_of_its_stream() -> None:
