@@ -13,7 +13,7 @@ import pyarrow as pa
 from tondo.app.errors import BadInput
 from tondo.app.replay.results.replay import ReplayedFeature
 from tondo.app.replay.service.candidate import Candidate
-from tondo.app.replay.service.feature_changes import changed_outputs, minimal_plan, position_roles
+from tondo.app.replay.service.feature_changes import position_roles
 from tondo.app.replay.service.history_changes import with_joined_views
 from tondo.app.replay.service.parts import LogPart, ValueState, value_states
 from tondo.app.replay.service.reproduction import (
@@ -26,6 +26,7 @@ from tondo.app.replay.service.scoring import different_values
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.kernel import PointInTimeFeatures
 from tondo.features.batch.queries import Mask
+from tondo.features.definitions.output_changes import changed_outputs, minimal_plan
 from tondo.features.definitions.plan import OutputFeature, select_outputs
 from tondo.features.offline.lake import Lake
 from tondo.features.online.comparable import expired_before

@@ -17,7 +17,7 @@ from tondo.app.operations.permissions import require_role, require_visible
 from tondo.app.projects.service.permissions import resolve_resources
 from tondo.app.replay.service.candidate import Candidate, version_candidate
 from tondo.app.replay.service.candidate_settings import choose_settings
-from tondo.app.replay.service.feature_changes import changed_outputs, model_inputs
+from tondo.app.replay.service.feature_changes import model_inputs
 from tondo.app.replay.service.history_changes import with_joined_views
 from tondo.app.replay.service.model_summary import ModelChange, ModelFileSummary, find_model_change
 from tondo.app.replay.service.project_data import DataFileSummary, describe_unloaded
@@ -29,6 +29,7 @@ from tondo.app.user_code.service.access import prepare_unapplied_code
 from tondo.features.definitions.derivations import upstream_sources
 from tondo.features.definitions.fingerprint import strip_metadata
 from tondo.features.definitions.library import resolve
+from tondo.features.definitions.output_changes import changed_outputs
 from tondo.features.definitions.plan import ServicePlan, select_outputs
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Source
