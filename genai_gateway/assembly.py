@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 
 from tondo.genai_gateway.caching.cache import MemoryCache
 from tondo.genai_gateway.caching.layer import CacheLayer
@@ -14,12 +15,15 @@ from tondo.genai_gateway.config import GatewayConfig, ProviderConfig
 from tondo.genai_gateway.errors import ConfigurationError
 from tondo.genai_gateway.gateway import Gateway
 from tondo.genai_gateway.guardrails.layer import GuardrailLayer
+from tondo.genai_gateway.hosting.backend import HostedBackend, Relay, no_relay
+from tondo.genai_gateway.hosting.routes import RouteTable
 from tondo.genai_gateway.http import GatewayApp
 from tondo.genai_gateway.keys import KeyAuthenticator
 from tondo.genai_gateway.money.allowance import Allowance
 from tondo.genai_gateway.money.layer import MeteringLayer
 from tondo.genai_gateway.money.ledger import Ledger
 from tondo.genai_gateway.money.price_data import PriceTable
+from tondo.genai_gateway.money.prices import Price
 from tondo.genai_gateway.money.tokens import open_tokenizer
 from tondo.genai_gateway.prompts.calling import FeatureServiceClient, StoredPrompts
 from tondo.genai_gateway.prompts.store import PromptStore
@@ -39,7 +43,10 @@ from tondo.genai_gateway.upstreams.echo import EchoBackend
 
 @dataclass(frozen=True, slots=True)
 class GatewayParts:
-    """A gateway's runtime dependencies, such as its authenticator, ledger and recorders."""
+    """A gateway's runtime dependencies, such as its authenticator, ledger and recorders.
+
+    ``hosted_models`` is the file that lists those, and ``relay`` reaches their replicas.
+    """
 
     replica: str
     doorkeeper: KeyAuthenticator
@@ -48,6 +55,8 @@ class GatewayParts:
     clock: Clock = field(default_factory=SystemClock)
     every_second: Sequence[Callable[[], None]] = ()
     prompts: PromptStore | None = None
+    hosted_models: Path | None = None
+    relay: Relay = no_relay
 
 
 def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
@@ -61,6 +70,8 @@ def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
         p.name: _create_backend(p, upstreams[p.private], clock, config.minilm_folder)
         for p in config.providers
     }
+    routes = RouteTable(config, parts.hosted_models)
+    backends[config.hosting_provider] = HostedBackend(routes, parts.relay, clock)
     for route in config.routes.values():
         for target in route.targets:
             if target.tokenizer:
@@ -70,8 +81,15 @@ def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
     cache_layer = CacheLayer(dispatcher, MemoryCache(clock), clock)
     guardrail_layer = GuardrailLayer(cache_layer, config.policies, cache_layer.evict)
     urls = {p.name: p.base_url for p in config.providers if p.base_url and not p.private}
-    prices = PriceTable(config.prices, urls)
-    metering_layer = MeteringLayer(guardrail_layer, allowance, prices.price, config.projects)
+    prices = PriceTable({config.hosting_provider: Price(), **config.prices}, urls)
+
+    def price(provider: str, model: str) -> Price | None:
+        if provider == config.hosting_provider and (hosted := routes.hosted_model(model)):
+            # An adapter costs as much as its base, unless it has a price of its own.
+            model = hosted.name if f"{provider}/{hosted.name}" in config.prices else hosted.server
+        return prices.price(provider, model)
+
+    metering_layer = MeteringLayer(guardrail_layer, allowance, price, config.projects)
     handler = RecordingLayer(metering_layer, parts.recorders, clock)
     background_tasks = _BackgroundTasks(allowance, parts, handler)
 
@@ -80,26 +98,28 @@ def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
         for upstream in upstreams.values():
             await upstream.close()
 
-    prompts = _open_prompts(config, parts.prompts, upstreams)
-    gateway = Gateway(
-        config.routes, handler, dispatcher, clock, guardrail_layer, metering_layer, prompts
-    )
+    prompts = _open_prompts(config, parts.prompts, upstreams, routes)
+    gateway = Gateway(routes, handler, dispatcher, clock, guardrail_layer, metering_layer, prompts)
     return GatewayApp(
         gateway, parts.doorkeeper, config.max_body_bytes, begin=background_tasks.start, close=close
     )
 
 
 def _open_prompts(
-    config: GatewayConfig, store: PromptStore | None, upstreams: Mapping[bool, HttpUpstream]
+    config: GatewayConfig,
+    store: PromptStore | None,
+    upstreams: Mapping[bool, HttpUpstream],
+    routes: RouteTable,
 ) -> StoredPrompts | None:
-    features = config.features
-    if store is None or features is None:
-        return StoredPrompts(store) if store else None
-    url, secret = (
-        validate_base_url(features.base_url, features.private),
-        load_secret(features.secret),
-    )
-    return StoredPrompts(store, FeatureServiceClient(upstreams[features.private], url, secret))
+    if store is None:
+        return None
+    client = None
+    if features := config.features:
+        url = validate_base_url(features.base_url, features.private)
+        client = FeatureServiceClient(
+            upstreams[features.private], url, load_secret(features.secret)
+        )
+    return StoredPrompts(store, client, routes.prompt)
 
 
 class _BackgroundTasks:

@@ -72,6 +72,14 @@ class GatewayConfig:
     replicas: int = 1
     minilm_folder: str = ""
 
+    @property
+    def hosting_provider(self) -> str:
+        """The provider of the models that the platform hosts: ``cluster``, if that name is free."""
+        name, taken = "cluster", {provider.name for provider in self.providers}
+        while name in taken:
+            name += "_"
+        return name
+
 
 def read_config(data: Any) -> GatewayConfig:
     """Parses and validates a gateway configuration. Raises ConfigurationError if invalid."""
@@ -231,7 +239,7 @@ def _check_references(config: GatewayConfig) -> None:
     providers = {provider.name for provider in config.providers}
     for route in config.routes.values():
         for target in route.targets:
-            if target.provider not in providers:
+            if target.provider not in (*providers, config.hosting_provider):
                 raise _undefined_reference_error(
                     route, "provider", target.provider, "providers", providers
                 )
@@ -241,6 +249,8 @@ def _check_references(config: GatewayConfig) -> None:
             )
     models = {f"{t.provider}/{t.model}" for route in config.routes.values() for t in route.targets}
     for name in config.prices:
+        if name.partition("/")[0] == config.hosting_provider:
+            continue
         if name not in providers and not any(fnmatchcase(name, model) for model in models):
             valid_names = ", ".join(sorted(providers | models))
             _log.warning("prices.%s is not used: it matches none of %s", name, valid_names)

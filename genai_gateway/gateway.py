@@ -18,6 +18,7 @@ from tondo.genai_gateway.conversation import (
 from tondo.genai_gateway.errors import Forbidden, NotFound
 from tondo.genai_gateway.exchange import Exchange
 from tondo.genai_gateway.guardrails.layer import GuardrailLayer
+from tondo.genai_gateway.hosting.routes import RouteTable
 from tondo.genai_gateway.keys import Caller
 from tondo.genai_gateway.money.layer import MeteringLayer
 from tondo.genai_gateway.prompts.calling import PromptCall, StoredPrompts
@@ -55,7 +56,7 @@ class Gateway:
 
     def __init__(
         self,
-        routes: Mapping[str, Route],
+        routes: RouteTable,
         handler: RecordingLayer,
         dispatch: Dispatcher,
         clock: Clock,
@@ -70,6 +71,10 @@ class Gateway:
         self._guardrails = guardrails
         self._metering = metering
         self._prompts = prompts
+
+    def refresh_routes(self) -> None:
+        """Picks up changes to the hosted models. Call it before a request, not in the middle."""
+        self._routes.refresh()
 
     def open(self, origin: RequestOrigin, request: ChatRequest) -> Exchange:
         """Creates the exchange for a request.
@@ -149,7 +154,7 @@ class Gateway:
             if not caller.can_use_model(name):
                 raise _forbidden_model_error(caller, name)
             return describe(name)
-        models = [describe(name) for name in sorted(self._routes) if caller.can_use_model(name)]
+        models = [*map(describe, self._available_models(caller))]
         if not is_anthropic:
             return {"object": "list", "data": models}
         cursors = {"first_id": models[0]["id"], "last_id": models[-1]["id"]} if models else {}
@@ -157,13 +162,21 @@ class Gateway:
 
     def _resolve_route(self, caller: Caller, model: str) -> Route:
         route = self._routes.get(model)
-        if route is None:
-            names = sorted(name for name in self._routes if caller.can_use_model(name))
+        if route is None or not _is_visible(route, caller):
+            names = self._available_models(caller)
             raise NotFound(
                 f"model {model[:100]!r} not found",
                 f"Check the model name. Available: {', '.join(names) or 'none'}.",
             )
         return route
+
+    def _available_models(self, caller: Caller) -> list[str]:
+        routes = (route for route in self._routes.values() if _is_visible(route, caller))
+        return sorted(route.name for route in routes if caller.can_use_model(route.name))
+
+
+def _is_visible(route: Route, caller: Caller) -> bool:
+    return caller.is_everywhere or route.project in ("", caller.project)
 
 
 def _forbidden_model_error(caller: Caller, model: str) -> Forbidden:

@@ -133,6 +133,7 @@ class GatewayApp:
             request.headers.get("host", ""),
         )
         caller.may(endpoint.scope)
+        self._gateway.refresh_routes()
         if endpoint.kind == "models":
             body = self._gateway.models(caller, endpoint, request.headers)
             return await _send_json(request, 200, orjson.dumps(body), [])

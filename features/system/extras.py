@@ -15,6 +15,7 @@ EXTRA_BY_MODULE = {
     "deltalake": "delta",
     "fastavro": "kafka",
     "genai_prices": "llm",
+    "gguf": "llm",
     "lightgbm": "lightgbm",
     "matplotlib": "plots",
     "mcp": "agents",
@@ -22,6 +23,7 @@ EXTRA_BY_MODULE = {
     "onnxmltools": "bench",
     "opentelemetry": "traces",
     "optuna": "tune",
+    "peft": "language",
     "presidio_analyzer": "names",
     "psycopg": "postgres",
     "redis": "redis",
@@ -29,6 +31,7 @@ EXTRA_BY_MODULE = {
     "sklearn": "sklearn",
     "skops": "mlflow",
     "torch": "torch",
+    "transformers": "language",
     "tritonclient": "grpc",
 }
 """Maps an optional module's import name to the extra that installs it."""

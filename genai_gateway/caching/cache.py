@@ -64,7 +64,8 @@ class CacheKey:
         request = replace(request, document=_strip_irrelevant_fields(request.document))
         policy = exchange.report.policy if exchange.report else ""
         placeholders = exchange.vault.placeholder_pairs() if exchange.vault else _NO_PLACEHOLDERS
-        parts = (exchange.route.name, policy, placeholders, request)
+        models = [target.model for target in exchange.route.targets]  # with adapters' versions
+        parts = (exchange.route.name, models, policy, placeholders, request)
         key_bytes = orjson.dumps(parts, default=_json_default, option=orjson.OPT_SORT_KEYS)
         return cls(exchange.caller.project, hashlib.sha256(key_bytes).hexdigest())
 

@@ -6,7 +6,7 @@ OpenAI's Responses API has the same field, so its clients work unchanged.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Container, Mapping
+from collections.abc import Callable, Collection, Container, Mapping
 from dataclasses import dataclass, replace
 from dataclasses import fields as fields_of
 from typing import Any
@@ -50,11 +50,17 @@ class FeatureServiceClient:
         }
 
     async def values(
-        self, service: str, entities: Mapping[str, Any], request: Mapping[str, Any]
+        self,
+        service: str,
+        entities: Mapping[str, Any],
+        request: Mapping[str, Any],
+        *,
+        required: Collection[str] = (),
     ) -> Mapping[str, Any]:
         """Fetches feature values, keyed by ``view__feature``. Missing values are None.
 
-        Raises BadRequest for invalid keys, and Unavailable if the service does not respond.
+        Raises BadRequest for invalid keys, and Unavailable if the service does not respond, or
+        lacks one of the ``required`` features or has only a substitute for it.
         """
         url = f"{self._base_url}/v1/features/{quote(service, safe='')}"
         body = orjson.dumps({"entities": dict(entities), "request": dict(request)})
@@ -73,6 +79,11 @@ class FeatureServiceClient:
             raise _unavailable_error(service, f"status {status}")
         try:
             values: Mapping[str, Any] = data["rows"][0]["values"]
+            for name in required:
+                if name not in values:
+                    raise _unavailable_error(service, f"it no longer has {name}")
+                if data["degradation"]["features"].get(name, "stale") != "stale":
+                    raise _unavailable_error(service, f"{name} cannot be read")
         except (KeyError, IndexError, TypeError):
             raise _unavailable_error(service, "unexpected response") from None
         return values
@@ -105,10 +116,19 @@ class PromptCall:
 
 
 class StoredPrompts:
-    """Renders stored prompts with variables, features and defaults."""
+    """Renders stored prompts with variables, features and defaults.
 
-    def __init__(self, store: PromptStore, features: FeatureServiceClient | None = None) -> None:
+    ``trained_prompt`` finds the template of a fine-tuned model, by its name and caller's project.
+    """
+
+    def __init__(
+        self,
+        store: PromptStore,
+        features: FeatureServiceClient | None = None,
+        trained_prompt: Callable[[str, str | None], PromptTemplate | None] = lambda *_: None,
+    ) -> None:
         self._store = store
+        self._trained_prompt = trained_prompt
         self._features = features
 
     def read(self, surface: Surface, body: Json, caller: Caller) -> PromptCall:
@@ -119,7 +139,7 @@ class StoredPrompts:
         """
         prompt_fields = FieldReader(body["prompt"], "prompt")
         project = None if caller.is_everywhere else caller.project
-        template = self._store.get(prompt_fields.text("id"), _parse_version(prompt_fields), project)
+        template = self._find(prompt_fields.text("id"), _parse_version(prompt_fields), project)
         variables = prompt_fields.mapping("variables", {})
         prompt_fields.done()
         values, lookup = _template_values(template, variables), template.lookup
@@ -135,8 +155,10 @@ class StoredPrompts:
             return PromptCall(render_request({}), template.label)
 
         async def complete_request() -> ChatRequest:
-            row = await self._fetch_features(lookup, variables)
-            features = {n: row.get(ref.replace(":", "__")) for n, ref in missing_features.items()}
+            columns = {name: ref.replace(":", "__") for name, ref in missing_features.items()}
+            required = columns.values() if template.needs_current_features else ()
+            row = await self._fetch_features(lookup, variables, required)
+            features = {name: row.get(column) for name, column in columns.items()}
             return render_request(
                 {name: value for name, value in features.items() if value is not None}
             )
@@ -145,8 +167,21 @@ class StoredPrompts:
             render_request({}, deferred=missing_features), template.label, complete_request
         )
 
+    def _find(self, name: str, version: int | str, project: str | None) -> PromptTemplate:
+        # A new adapter must not take over the callers of a stored prompt.
+        template = self._trained_prompt(name, project)
+        if template is None or self._store.has(name, project):
+            return self._store.get(name, version, project)
+        if version not in (0, template.version):
+            raise BadRequest(
+                f"{name} serves only its current version, {template.version}",
+                "Remove prompt.version.",
+                "prompt.version",
+            )
+        return template
+
     async def _fetch_features(
-        self, lookup: FeatureLookup, variables: Mapping[str, Any]
+        self, lookup: FeatureLookup, variables: Mapping[str, Any], required: Collection[str]
     ) -> Mapping[str, Any]:
         if self._features is None:
             raise BadRequest(
@@ -156,7 +191,7 @@ class StoredPrompts:
             )
         entities = {name: variables[name] for name in lookup.entities if name in variables}
         request = {name: variables[name] for name in lookup.request if name in variables}
-        return await self._features.values(lookup.service, entities, request)
+        return await self._features.values(lookup.service, entities, request, required=required)
 
 
 def _template_values(template: PromptTemplate, variables: Mapping[str, Any]) -> dict[str, Any]:

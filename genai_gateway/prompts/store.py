@@ -41,6 +41,11 @@ class PromptStore:
         names = sorted(path.name.replace("@", "/") for path in directories)
         return [name for name in names if project is None or prompt_project(name) in ("", project)]
 
+    def has(self, name: str, project: str | None) -> bool:
+        """Whether a name without a prefix means a shared prompt, or one of the project."""
+        names = filter(_PROMPT_NAME_PATTERN.fullmatch, (name, f"{project or ''}/{name}"))
+        return any(map(self.versions, names))
+
     def versions(self, name: str) -> list[int]:
         """Returns a prompt's version numbers in ascending order."""
         return sorted(int(path.stem) for path in self._prompt_dir(name).glob("*.json"))

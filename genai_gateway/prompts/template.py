@@ -18,11 +18,12 @@ from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.errors import BadRequest
 from tondo.genai_gateway.reading import FieldReader
 
-VariableType = Literal["text", "number", "integer", "boolean", "json"]
+VariableType = Literal["text", "number", "float", "integer", "boolean", "json"]
 _VARIABLE_PATTERN = re.compile(r"\{\{\s*([A-Za-z_][A-Za-z0-9_]*)\s*\}\}")
 _PYTHON_TYPES: dict[VariableType, tuple[type, ...]] = {
     "text": (str,),
     "number": (int, float),
+    "float": (int, float),
     "integer": (int,),
     "boolean": (bool,),
     "json": (dict, list, str, int, float, bool),
@@ -50,6 +51,8 @@ class Variable:
                 f"Send {self.name} as {self.type}.",
                 f"variables.{self.name}",
             )
+        if self.type == "float" and isinstance(value, int):  # some clients write 3.0 as 3
+            value = float(value)
         text = value if isinstance(value, str) else orjson.dumps(value).decode()
         if len(text) > self.longest:
             raise BadRequest(
@@ -71,7 +74,10 @@ class FeatureLookup:
 
 @dataclass(frozen=True, slots=True)
 class PromptTemplate:
-    """One version of a prompt; ``digest`` identifies its content."""
+    """One version of a prompt; ``digest`` identifies its content.
+
+    With ``needs_current_features``, a request fails if features had to be substituted.
+    """
 
     name: str
     version: int
@@ -81,6 +87,7 @@ class PromptTemplate:
     settings: Json
     lookup: FeatureLookup | None = None
     source: Json = field(default_factory=dict)
+    needs_current_features: bool = False
 
     @property
     def label(self) -> str:

@@ -72,6 +72,7 @@ class Route:
     """The upstream targets and settings for a public model name.
 
     ``cache_by`` selects how requests are matched to cached responses: ``words`` or ``wording``.
+    If ``project`` is set, the route does not exist for the keys of other projects.
     """
 
     name: str
@@ -84,6 +85,7 @@ class Route:
     cache_by: str = "words"
     max_output_tokens: int = 4096
     allow_unpriced: bool = False
+    project: str = ""
 
 
 @dataclass(slots=True)

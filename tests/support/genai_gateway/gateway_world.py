@@ -21,7 +21,6 @@ from tondo.genai_gateway.http import GatewayApp
 from tondo.genai_gateway.keys import Caller, KeyAuthenticator, StaticKeyStore
 from tondo.genai_gateway.money.ledger import Ledger
 from tondo.genai_gateway.money.sqlite import SqliteLedger
-from tondo.genai_gateway.prompts.store import PromptStore
 from tondo.genai_gateway.records.record import Recorder
 from tondo.genai_gateway.sse import EventParser
 
@@ -306,7 +305,7 @@ def open_test_gateway(
     recorders: Sequence[Recorder] = (),
     clock: Clock | None = None,
     ledger: Ledger | None = None,
-    prompts: PromptStore | None = None,
+    **other_parts: Any,
 ) -> GatewayApp:
     """Builds a complete gateway with a ledger in memory; ``KEY`` is a valid API key."""
     clock = clock or SystemClock()
@@ -317,7 +316,7 @@ def open_test_gateway(
         ledger=ledger or SqliteLedger(clock),
         recorders=recorders,
         clock=clock,
-        prompts=prompts,
+        **other_parts,
     )
     app = open_gateway(read_config(config), parts)
     _opened.append(app)

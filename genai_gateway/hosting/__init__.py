@@ -1,0 +1,1 @@
+"""Runs open models on inference servers, and makes them routes of the gateway."""

@@ -1,0 +1,190 @@
+"""Keeps one replica's inference server running, and relays requests to it."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Protocol
+
+import orjson
+
+from tondo.genai_gateway.errors import UpstreamFailed
+from tondo.genai_gateway.hosting.engine import Engine, Server
+from tondo.genai_gateway.hosting.llama_cpp import LlamaCpp
+from tondo.genai_gateway.hosting.sources import read_settings
+from tondo.genai_gateway.hosting.spec import (
+    HostingError,
+    ResponseHead,
+    ResponsePart,
+    ServerFailure,
+    ServerRequest,
+    ServerSpec,
+)
+from tondo.genai_gateway.hosting.vllm import Vllm
+from tondo.genai_gateway.upstreams.connection import HttpUpstream
+
+_SEND_INTERVAL_S = 0.025
+"""Tokens that follow each other more quickly are relayed together, as each part has a cost."""
+_EXIT_WAIT_S = 0.1
+
+
+class Observer(Protocol):
+    """Learns what happens to a replica's server. Any thread may call it."""
+
+    def progress(self, step: str, done: int, total: int) -> None:
+        """A step of the start has processed ``done`` of ``total`` bytes."""
+        ...
+
+    def crashed(self, reason: str) -> None:
+        """The server has exited, and is being started again."""
+        ...
+
+
+class Supervisor:
+    """Runs a model's server. Creating it blocks until that has started, or raises HostingError.
+
+    ``locate_adapter`` returns the verified folder of the package with a digest.
+    """
+
+    def __init__(
+        self, spec: ServerSpec, locate_adapter: Callable[[str], Path], observer: Observer
+    ) -> None:
+        self._spec, self._locate_adapter, self._observer = spec, locate_adapter, observer
+        try:
+            self._engine: Engine = (Vllm if spec.gpus else LlamaCpp)(spec, observer.progress)
+            self._server = self._engine.start({}, None)
+        except OSError as error:
+            raise HostingError(
+                f"{spec.model} cannot be prepared: {error}", "Check the free disk space."
+            ) from error
+        self._upstream = HttpUpstream(private=True)
+        self._adapters: dict[str, Path] = {}
+        self._change: asyncio.Future[None] | None = None
+        self._reported_crash: Server | None = None
+        self._restart_error: HostingError | None = None
+
+    async def relay(self, request: ServerRequest) -> AsyncIterator[ResponsePart]:
+        """Yields the head and the chunks of the server's response. It may end with a failure."""
+        try:
+            server = await self._server_for(request.adapter, request.adapters)
+        except HostingError as error:
+            yield ServerFailure(error.what, error.hint)
+            return
+        server.requests += 1
+        try:
+            body = self._engine.address(server, request.adapter, orjson.loads(request.body))
+            url = f"{server.process.url}/v1{request.path}"
+            response = await self._upstream.post(url, server.process.headers, orjson.dumps(body))
+            try:
+                yield ResponseHead(response.status, response.headers.get("content-type", ""))
+                async for chunk in _paced(response.chunks()):
+                    yield chunk
+            finally:
+                response.close()  # this also stops the generation
+        except UpstreamFailed as failure:
+            await asyncio.sleep(_EXIT_WAIT_S)  # its connections close a moment before it exits
+            reason = server.process.exit_reason() or failure.what
+            yield ServerFailure(f"the server of {self._spec.name} failed: {reason}", "Try again.")
+        finally:
+            server.requests -= 1
+            self._stop_if_replaced(server)
+
+    async def check_adapter(self, adapter: str, adapters: tuple[str, ...]) -> None:
+        """Loads an adapter, and checks that the server prompts it as it was trained."""
+        server = await self._server_for(adapter, adapters)
+        sample = read_settings(self._adapters[adapter], "manifest.json")["sample"]
+        # Without the grammar, llama.cpp fails if the one token is only half of a character.
+        probe = {"messages": sample["messages"], "max_tokens": 1, "grammar": 'root ::= "."'}
+        body = self._engine.address(server, adapter, probe)
+        server.requests += 1
+        try:
+            response = await asyncio.to_thread(server.process.call, "/v1/chat/completions", body)
+        finally:
+            server.requests -= 1
+            self._stop_if_replaced(server)
+        if (count := orjson.loads(response)["usage"]["prompt_tokens"]) != sample["tokens"]:
+            raise HostingError(
+                f"the server turns a sample prompt into {count} tokens, but the training turned "
+                f"it into {sample['tokens']}",
+                "Serve the base model with the tokenizer and chat template that it was tuned with.",
+            )
+
+    async def restart_if_exited(self) -> None:
+        """Starts a server that has exited again. Raises HostingError for as long as that fails."""
+        if not self._server.process.exit_reason():
+            return
+        if self._change is None or self._change.done():
+            self._begin_change("", self._server.adapters)
+        if self._restart_error is not None:
+            raise self._restart_error
+
+    def close(self) -> None:
+        """Stops the server."""
+        self._server.process.stop()
+
+    async def _server_for(self, adapter: str, adapters: tuple[str, ...]) -> Server:
+        while self._server.process.exit_reason() or adapter not in ("", *self._server.adapters):
+            # A change goes on even if the request that began it is canceled.
+            if self._change is not None and not self._change.done():
+                with suppress(HostingError):  # it may have been for another adapter
+                    await asyncio.shield(self._change)
+            else:
+                await asyncio.shield(self._begin_change(adapter, adapters))
+        return self._server
+
+    def _begin_change(self, adapter: str, adapters: Iterable[str]) -> asyncio.Future[None]:
+        self._change = asyncio.ensure_future(self._replace_server(adapter, adapters))
+        # A restart has nobody who waits for it, and asyncio would log its error.
+        self._change.add_done_callback(lambda change: change.cancelled() or change.exception())
+        return self._change
+
+    async def _replace_server(self, adapter: str, others: Iterable[str]) -> None:
+        old = self._server
+        if (reason := old.process.exit_reason()) and old is not self._reported_crash:
+            self._reported_crash = old
+            self._observer.crashed(reason)
+            old.process.stop()
+
+        def start() -> Server:
+            adapters = {adapter: self._prepare_adapter(adapter)} if adapter else {}
+            for digest in others:
+                with suppress(HostingError):  # its own requests report that
+                    adapters[digest] = self._prepare_adapter(digest)
+            return self._engine.start(adapters, None if reason else old)
+
+        try:
+            self._server, self._restart_error = await asyncio.to_thread(start), None
+        except (HostingError, OSError) as error:
+            failure = HostingError(f"the server cannot be started: {error}")
+            failure = error if isinstance(error, HostingError) else failure
+            self._restart_error = failure if reason and not adapter else self._restart_error
+            raise failure from None
+        self._stop_if_replaced(old)
+
+    def _prepare_adapter(self, digest: str) -> Path:
+        folder = self._locate_adapter(digest)
+        base, source = read_settings(folder, "manifest.json")["base"], self._engine.source
+        if source.is_gguf or base["digest"] != source.digest(self._observer.progress):
+            raise HostingError(
+                f"the adapter was trained on {base['model']}, "
+                f"but {self._spec.name} has other weights or settings",
+                f"Serve it on a language model with model: {base['model']}",
+            )
+        self._engine.prepare_adapter(digest, folder)
+        self._adapters[digest] = folder
+        return folder
+
+    def _stop_if_replaced(self, server: Server) -> None:
+        if server is not self._server and not server.requests:
+            server.process.stop()
+
+
+async def _paced(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """Passes on each chunk at once, but then lets the next ones accumulate for a moment."""
+    async for chunk in chunks:
+        sent_at = time.monotonic()
+        yield chunk
+        await asyncio.sleep(_SEND_INTERVAL_S - (time.monotonic() - sent_at))

@@ -1,0 +1,81 @@
+"""Runs a model on vLLM's server, which is installed in an environment of its own."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+
+from tondo.genai_gateway.conversation import Json
+from tondo.genai_gateway.hosting.engine import Engine, Server
+from tondo.genai_gateway.hosting.memory import require_gpu_memory
+from tondo.genai_gateway.hosting.process import HOST, ServerProcess, find_program
+from tondo.genai_gateway.hosting.sources import find_source, read_settings
+from tondo.genai_gateway.hosting.spec import ProgressCallback, ServerSpec, context_length
+
+INSTALL_HINT = (
+    "Run `python -m venv /opt/vllm && /opt/vllm/bin/pip install vllm` on the GPU nodes, and set "
+    "llm.vllm to /opt/vllm/bin/vllm. Then run: tondo restart"
+)
+_OPTIONS = (
+    *("--no-trust-remote-code", "--load-format", "safetensors", "--language-model-only"),
+    *("--enable-lora", "--max-lora-rank", "64", "--max-loras", "4", "--max-cpu-loras", "64"),
+    *("--distributed-executor-backend", "mp"),  # it must not start a Ray of its own
+    "--disable-uvicorn-access-log",
+)
+_VARIABLES = {
+    "HF_HUB_OFFLINE": "1",
+    "VLLM_ALLOW_RUNTIME_LORA_UPDATING": "1",
+    "VLLM_HOST_IP": HOST,
+    "VLLM_NO_USAGE_STATS": "1",
+}
+
+
+class Vllm(Engine):
+    """Fetches a model. The server loads adapters while it runs, under their digests."""
+
+    def __init__(self, spec: ServerSpec, report: ProgressCallback) -> None:
+        self._spec, self._report = spec, report
+        self._program = find_program(spec.program, INSTALL_HINT)
+        self.source = find_source(spec.model, accepts_gguf=False)
+        config = read_settings(self.source.fetch(report, with_weights=False), "config.json")
+        self._context = context_length(spec, config.get("max_position_embeddings", 0))
+        require_gpu_memory(spec.name, self.source.weight_bytes)
+        self._folder = self.source.fetch(report)
+
+    def prepare_adapter(self, digest: str, folder: Path) -> None:
+        pass
+
+    def start(self, adapters: Mapping[str, Path], running: Server | None) -> Server:
+        server = running or Server(self._launch())
+        try:
+            for digest, folder in adapters.items():
+                if digest not in server.adapters:
+                    body = {"lora_name": digest, "lora_path": str(folder)}
+                    server.process.call("/v1/load_lora_adapter", body)
+                    server.adapters += (digest,)
+        except BaseException:
+            if running is None:
+                server.process.stop()
+            raise
+        # Old adapters stay registered for requests under way. vLLM evicts their weights itself.
+        return server
+
+    def address(self, server: Server, adapter: str, body: Json) -> Json:
+        # An adapter was evaluated without the penalty that its base's settings may ask for.
+        result = {"repetition_penalty": 1.0, **body} if adapter else {**body}
+        if result.get("max_tokens", 0) > self._context:  # the gateway's default may be higher
+            result["max_tokens"] = self._context
+        return result | {"model": adapter or self._spec.name}
+
+    def _launch(self) -> ServerProcess:
+        spec = self._spec
+        command = [self._program, "serve", str(self._folder), "--served-model-name", spec.name]
+        command += ["--max-model-len", str(self._context), "--max-num-seqs", str(spec.concurrency)]
+        command += ["--tensor-parallel-size", str(spec.gpus), *_OPTIONS]
+        if spec.tool_parser:
+            command += ["--enable-auto-tool-choice", "--tool-call-parser", spec.tool_parser]
+        # It compiles kernels with tools from its own environment.
+        path = os.pathsep.join([str(Path(self._program).parent), os.environ.get("PATH", "")])
+        self._report("loading the model", 0, 0)
+        return ServerProcess(command, "VLLM_API_KEY", {**_VARIABLES, "PATH": path})

@@ -1,0 +1,161 @@
+"""Downloads are verified, and vLLM is driven as its API asks. Both servers are stand-ins."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import sys
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from unittest.mock import Mock
+
+import pytest
+from huggingface_hub import constants
+
+from tondo.genai_gateway.hosting.sources import find_source
+from tondo.genai_gateway.hosting.spec import HostingError, ServerRequest, ServerSpec
+from tondo.genai_gateway.hosting.supervisor import Supervisor
+
+pytestmark = pytest.mark.thorough
+WEIGHTS = bytes(range(256)) * 400
+FILES = {
+    "config.json": b'{"max_position_embeddings": 2048}',
+    "model.safetensors": WEIGHTS,
+    "modeling_custom.py": b"raise SystemExit",
+    "pytorch_model.bin": b"a pickle",
+}
+VLLM = """
+import json, os, sys
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+option = lambda name: sys.argv[sys.argv.index(name) + 1]
+models = {option("--served-model-name")}
+assert "--no-trust-remote-code" in sys.argv and not os.path.exists(sys.argv[2] + "/out-of-memory")
+
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.answer(200, {})
+
+    def do_POST(self):
+        body = json.loads(self.rfile.read(int(self.headers["content-length"])))
+        assert self.headers["authorization"] == "Bearer " + os.environ["VLLM_API_KEY"]
+        if self.path == "/v1/load_lora_adapter":
+            is_new = body["lora_name"] not in models
+            models.add(body["lora_name"])
+            return self.answer(200 if is_new else 400, {})
+        fits = body.get("max_tokens", 0) <= int(option("--max-model-len"))
+        self.answer(404 if body["model"] not in models else 200 if fits else 400, body)
+
+    def answer(self, status, body):
+        self.send_response(status)
+        self.send_header("content-length", len(content := json.dumps(body).encode()))
+        self.end_headers()
+        self.wfile.write(content)
+
+HTTPServer((option("--host"), int(option("--port"))), Handler).serve_forever()
+"""
+
+
+class Hub(BaseHTTPRequestHandler):
+    def do_HEAD(self):
+        self._send_head(FILES[self.path.rpartition("/")[2]])
+
+    def do_GET(self):
+        if self.path.startswith("/api/"):
+            about = {"id": "a/b", "sha": "c" * 40, "siblings": [{"rfilename": n} for n in FILES]}
+            content = sent = json.dumps(about).encode()
+        else:
+            content = FILES[self.path.rpartition("/")[2]]
+            sent = self.server.weights if content == WEIGHTS else content
+        if sent is None:
+            return self.send_error(403)
+        self._send_head(content)
+        return self.wfile.write(sent)
+
+    def _send_head(self, content):
+        self.send_response(200)
+        self.send_header("content-length", len(content))
+        self.send_header("etag", f'"{hashlib.sha256(content).hexdigest()}"')
+        self.send_header("x-repo-commit", "c" * 40)
+        self.end_headers()
+
+    def log_message(self, *_):
+        pass
+
+
+@pytest.fixture
+def hub(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    with ThreadingHTTPServer(("127.0.0.1", 0), Hub) as server:
+        url, server.weights = f"http://127.0.0.1:{server.server_port}", WEIGHTS
+        template = url + "/{repo_id}/resolve/{revision}/{filename}"
+        monkeypatch.setattr(constants, "ENDPOINT", url)
+        monkeypatch.setattr(constants, "HUGGINGFACE_CO_URL_TEMPLATE", template)
+        monkeypatch.setattr(constants, "HF_HUB_CACHE", str(tmp_path / "hub"))
+        threading.Thread(target=server.serve_forever).start()
+        yield server
+        server.shutdown()
+
+
+@pytest.mark.parametrize(
+    ("sent", "message"),
+    [
+        (WEIGHTS[:-1] + b"!", "was damaged, and was deleted"),
+        (None, "model.safetensors from a/b failed"),
+    ],
+    ids=["damaged", "refused"],
+)
+def test_a_broken_download_is_reported_and_the_next_one_works(hub, sent, message):
+    hub.weights, report = sent, Mock()
+    with pytest.raises(HostingError, match=message):
+        find_source("a/b", accepts_gguf=True).fetch(report)
+    hub.weights = WEIGHTS
+    folder = find_source("a/b", accepts_gguf=True).fetch(report)
+    assert sorted(file.name for file in folder.iterdir()) == ["config.json", "model.safetensors"]
+    assert (folder / "model.safetensors").read_bytes() == WEIGHTS
+    report.assert_any_call("downloading model.safetensors", len(WEIGHTS), len(WEIGHTS))
+
+
+def test_vllm_gets_adapters_once_and_a_failing_restart_is_never_hidden(hub, tmp_path):
+    (program := tmp_path / "vllm").write_text(f"#!{sys.executable}{VLLM}")
+    program.chmod(0o755)
+    source = find_source("a/b", accepts_gguf=False)
+    (tmp_path / "manifest.json").write_text(json.dumps({"base": {"digest": source.digest(Mock())}}))
+    spec = ServerSpec(name="base", model="a/b", program=str(program), gpus=1)
+    supervisor = Supervisor(spec, lambda _: tmp_path, Mock())
+
+    async def received(adapter):
+        request = ServerRequest("/chat/completions", b'{"max_tokens": 4096}', adapter, ("v1", "v2"))
+        head, *chunks = [part async for part in supervisor.relay(request)]
+        assert head.status == 200
+        return json.loads(b"".join(chunks))
+
+    async def is_healthy():
+        try:
+            await supervisor.restart_if_exited()
+        except HostingError:
+            return False
+        await asyncio.sleep(0.02)
+        return True
+
+    async def scenario():
+        assert await received("") == {"model": "base", "max_tokens": 2048}
+        for name in ("v1", "v2", "v1"):
+            expected = {"model": name, "max_tokens": 2048, "repetition_penalty": 1}
+            assert await received(name) == expected
+        (marker := source.fetch(Mock()) / "out-of-memory").touch()
+        supervisor.close()
+        while await is_healthy():
+            pass
+        assert not any([await is_healthy() for _ in range(3)])  # then Serve replaces the replica
+        await asyncio.wait([supervisor._change])
+        marker.unlink()
+        assert (await received("v2"))["model"] == "v2"
+        assert await is_healthy()
+        await supervisor._upstream.close()
+
+    try:
+        asyncio.run(asyncio.wait_for(scenario(), 60))
+    finally:
+        supervisor.close()
