@@ -41,12 +41,17 @@ Train = Callable[["RunContext", "Dataset"], "FittedModel"]
 Assemble = Callable[["RunContext", "Dataset", "FittedModel"], "Package"]
 Evaluate = Callable[["RunContext", "Dataset", "Package"], "Evaluation"]
 
-FRAMEWORKS = ("xgboost", "lightgbm", "torch", "text")
+FRAMEWORKS = ("xgboost", "lightgbm", "torch", "text", "language")
 SPOT_LABEL = "tondo-spot"
 """The label of spot (preemptible) nodes; its value is ``true``."""
 STEPS = ("prepare", "train", "assemble", "evaluate")
 _FAMILY_PATTERN = re.compile(r"[a-z0-9_]+(\.[a-z0-9_]+)+")
 _LIST_SETTINGS = ("baselines", "without")
+_NOT_FOR_LANGUAGE = (
+    *STEPS,
+    *("columns", "segments", "baselines", "search", "step_resources", "without", "half_life"),
+    *("refit", "map_keys"),
+)
 _FIT_SETTINGS = ("half_life", "refit", "map_keys", "item")
 
 
@@ -184,13 +189,14 @@ class CanvasModel:
         columns: Expressions over the service's outputs (``ref("view:feature")``), by name.
             Defaults to every output that a model can read.
         parameters: The framework's hyperparameters.
-        rounds: The maximum number of boosting rounds, or epochs for a neural network.
+        rounds: The maximum number of boosting rounds, epochs of a neural network, or steps of a
+            language model.
         metric: The primary metric. The default depends on ``answer``.
         gates: The requirements for replacing the champion.
         baselines: Other feature services to train the same model on, for comparison.
         resources: The resources of the trainer's workers.
-        framework: ``xgboost``, ``lightgbm``, ``torch`` (a neural network) or ``text`` (a
-            neural network for text).
+        framework: ``xgboost``, ``lightgbm``, ``torch`` (a neural network), ``text`` (a
+            neural network for text) or ``language`` (a language model that writes the label).
         prepare: Replaces the default step in ``tondo.training.steps``, as do ``train``,
             ``assemble`` and ``evaluate``.
         search: The range of each parameter for ``tondo tune``.
@@ -288,6 +294,7 @@ class CanvasModel:
             )
         for name, column in (self.columns or {}).items():
             reject_functions(f"{self.family}: column {name!r}", column)
+        self._check_language_settings()
         self._check_output_type()
         self._check_refit_settings()
         if not self.metric:
@@ -301,6 +308,25 @@ class CanvasModel:
                 f"Choose one of {', '.join(metrics)}.",
             )
         record_creation(self)
+
+    def _check_language_settings(self) -> None:
+        """Refuses the fields that would have no effect on a language model."""
+        if self.framework != "language":
+            if self.answer == "text":
+                raise DefinitionError(
+                    f"{self.family}: only a language model writes text", 'Set framework="language".'
+                )
+            return
+        names = [name for name in _NOT_FOR_LANGUAGE if getattr(self, name)]
+        names += ["answer"] * (self.answer not in ("", "text"))
+        names += ["objective"] * ("objective" in self.parameters)
+        names += ["Spine(served=…)"] * bool(self.spine.served)
+        names += ["delayed labels"] * self.spine.has_delay
+        names += ["max_calibration_error"] * (self.gates.max_calibration_error is not None)
+        if names:
+            raise DefinitionError(
+                f"{self.family}: a language model does not support {names[0]}", "Remove it."
+            )
 
     def _check_ranking_settings(self) -> None:
         """Validates the ``top_k`` and ``item`` settings."""
@@ -348,7 +374,7 @@ class CanvasModel:
                 f"{self.family}: unknown answer type {self.answer!r}",
                 did_you_mean(self.answer, OUTPUT_KINDS, "kinds of answers"),
             )
-        kind = kind_for_objective(self.objective)
+        kind = "text" if self.framework == "language" else kind_for_objective(self.objective)
         if kind != self.answer_kind and (kind, self.answer) != ("value", "values"):
             raise DefinitionError(
                 f"{self.family}: objective {self.objective} predicts {kind}, not {self.answer}",
@@ -380,6 +406,8 @@ class CanvasModel:
     @property
     def answer_kind(self) -> str:
         """The model's output type: ``answer`` if set, otherwise inferred from the objective."""
+        if self.framework == "language":
+            return "text"
         objective = str(self.parameters.get("objective", ""))
         return self.answer or (kind_for_objective(objective) if objective else "probability")
 

@@ -247,10 +247,10 @@ def predict_test_rows(
 ) -> Outcomes:
     """Returns any package's predictions for all test rows. Prediction errors propagate."""
     test, answer = dataset.test, package.manifest.answer
-    rows = _join_champion_features(test.table, dataset.plan, package.plan, join)
+    rows = join_champion_features(test.table, dataset.plan, package.plan, join)
     items = retrieval_items(dataset)
     if items is not None:
-        items = _join_champion_features(items, dataset.plan, package.plan, join)
+        items = join_champion_features(items, dataset.plan, package.plan, join)
     scores = evaluation_runtime(package, items).predict(package.prepare_table(rows))
     answer.check(scores)
     if answer != dataset.answer:  # the classes of other training rows
@@ -262,7 +262,7 @@ def _describe_output(answer: Answer) -> str:
     return " ".join([answer.kind, ", ".join(answer.names)]).strip()
 
 
-def _join_champion_features(
+def join_champion_features(
     rows: pa.Table,
     candidate_plan: ServicePlan,
     champion_plan: ServicePlan,

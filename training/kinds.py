@@ -28,6 +28,7 @@ OUTPUT_KINDS: Mapping[str, OutputKind] = {
     "quantiles": OutputKind("reg:quantileerror", ("pinball",)),
     "ranking": OutputKind("rank:ndcg", ("ndcg",), "ndcg"),
     "retrieval": OutputKind("retrieval", ("recall_10", "recall_100", "mrr"), "mrr"),
+    "text": OutputKind("next_token", ("logloss", "exact_match")),
 }
 _KINDS_BY_OBJECTIVE = {
     "binary": "probability",

@@ -16,6 +16,7 @@ from tondo.training.package.arrays import Floats, Ints
 
 HIGHER_IS_BETTER = NamesWithTopK(
     {"auc", "accuracy", "f1", "mrr", "ndcg", "precision", "recall", "recall_10", "recall_100"}
+    | {"exact_match"}
 )
 """Metrics for which higher is better. For all others, lower is better."""
 

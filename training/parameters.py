@@ -13,6 +13,7 @@ from tondo.features.errors import BadInput, DamagedData, Unfinished
 from tondo.training.caching.cache import StepCache
 from tondo.training.caching.keys import digest_with_environment
 from tondo.training.canvas import CanvasModel
+from tondo.training.language.settings import language_settings
 from tondo.training.package.child import run_in_subprocess, with_retries
 from tondo.training.trainers.settings import (
     NETWORK_DEFAULTS,
@@ -33,6 +34,8 @@ def check_parameters(model: CanvasModel, cache: StepCache | None = None) -> None
     """
     if model.train is not None:
         return
+    if model.framework == "language":
+        language_settings(model.family, model.parameters)
     if model.framework in NETWORK_DEFAULTS:
         _check_towers(
             model, resolve_network_settings(model.family, model.framework, model.parameters)

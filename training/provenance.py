@@ -45,10 +45,10 @@ def code_state(directory: Path) -> CodeState:
     return CodeState(digest, commit, dirty=changes is None or bool(changes))
 
 
-def library_versions() -> dict[str, str]:
+def library_versions(*others: str) -> dict[str, str]:
     """Returns the versions of Python and the installed libraries that can affect a model."""
     versions = {"python": platform.python_version(), "machine": platform.machine()}
-    for library in _TRACKED_LIBRARIES:
+    for library in (*_TRACKED_LIBRARIES, *others):
         with suppress(metadata.PackageNotFoundError):
             versions[library] = metadata.version(library)
     return versions

@@ -176,7 +176,7 @@ def label_column(model: CanvasModel, values: Mapping[str, Any]) -> Any:
 
     Classes and items become strings. Multiple targets become a list, which is null if any is null.
     """
-    if model.answer_kind in ("classes", "retrieval"):
+    if model.answer_kind in ("classes", "retrieval", "text"):
         return values[""].cast(pa.string())
     numbers = [labels_to_float(model, value) for value in values.values()]
     if model.answer_kind != "values":

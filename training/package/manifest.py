@@ -27,6 +27,8 @@ SUPPORTED_FORMATS = (1, 2, 3, 4)
 Format 2 adds multi-value outputs, categories and text, which earlier releases would misread. Format
 3 adds custom code and the catch-all category. Format 4 adds columns that read the keys of a map.
 """
+ADAPTER_FORMAT = 5
+"""The format of a fine-tuned language model's package, which ``training.language`` reads."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,6 +123,11 @@ _STRING_FIELDS = (
 
 def parse_manifest(data: Mapping[str, Any]) -> Manifest:
     """Parses the result of ``Manifest.data``. Raises DamagedData if it is invalid."""
+    if isinstance(data, Mapping) and data.get("format") == ADAPTER_FORMAT:
+        raise DamagedData(
+            f"this is not possible with {data.get('family')}, which is a language model",
+            "The gateway serves it as an Adapter, and `tondo llm batch` answers tables with it.",
+        )
     if not isinstance(data, Mapping) or data.get("format") not in SUPPORTED_FORMATS:
         raise DamagedData(
             "unsupported package manifest format",

@@ -166,6 +166,10 @@ def local_trainer(framework: str, device: str = CPU) -> ResumableTrainer:
         from tondo.training.trainers.text import TextTrainer
 
         return TextTrainer(device)
+    if framework == "language":
+        from tondo.training.language.trainer import LanguageTrainer
+
+        return LanguageTrainer(device)
     if framework == "lightgbm":
         from tondo.training.trainers.lightgbm import LightGBMTrainer
 

@@ -44,7 +44,7 @@ def resolve_network_settings(
         if parameter not in defaults:
             hint = did_you_mean(parameter, defaults, "parameters")
             raise BadInput(f"{name}: unknown neural network parameter {parameter!r}", hint)
-        if problem := _describe_type_mismatch(value, defaults[parameter]):
+        if problem := describe_type_mismatch(value, defaults[parameter]):
             raise BadInput(f"{name}: {parameter}={value!r} must be {problem}", "Correct the value.")
     if overrides.get("pretrained", defaults.get("pretrained")) == "":
         raise BadInput(
@@ -58,7 +58,7 @@ def resolve_network_settings(
     return {**defaults, **overrides}
 
 
-def _describe_type_mismatch(value: Any, default: Any) -> str:
+def describe_type_mismatch(value: Any, default: Any) -> str:
     """Describes the expected type if ``value`` is invalid; otherwise returns ""."""
     if isinstance(default, str):
         return "" if isinstance(value, str) else "a string"
@@ -69,7 +69,7 @@ def _describe_type_mismatch(value: Any, default: Any) -> str:
         return "" if is_name_list else "a list of names"
     if isinstance(default, tuple):
         is_width_list = isinstance(value, list | tuple) and not any(
-            _describe_type_mismatch(n, 1) for n in value
+            describe_type_mismatch(n, 1) for n in value
         )
         return "" if is_width_list else "a list of positive integers"
     if isinstance(default, int):

@@ -26,6 +26,8 @@ def packages_with_key(scope: ErasureScope) -> Iterator[str]:
             ):
                 continue
             for version in registry.list(family):
+                if version.framework == "language":  # an adapter has only weights and a template
+                    continue
                 try:
                     name = (family, version.version)
                     package = load_version_package(platform.artifacts(), registry, name)

@@ -55,6 +55,11 @@ def export_version(
             raise Conflict(message, "Wait for the run to finish.")
         failure = gate_failure_reason(catalog, version)
     check_not_pruned(version)
+    if version.framework == "language":
+        raise Conflict(
+            f"{version.name} cannot be exported, because it is a language model",
+            "Train it in the other installation.",
+        )
     paths = {name: platform.artifacts().path(digest) for name, digest in _artifact_digests(version)}
     with tempfile.TemporaryDirectory(prefix=f".{out.name}.", dir=out.absolute().parent) as folder:
         file = Path(folder, "version")

@@ -71,6 +71,11 @@ def restore_run_inputs(platform: Platform, version: ModelVersion) -> Iterator[Re
     version was imported.
     """
     lineage = version.lineage
+    if version.framework == "language":
+        raise BadInput(
+            f"this is not possible with {version.name}, which is a language model",
+            f"Train a new version: tondo train {version.family}",
+        )
     if "imported" in lineage.parameters:
         raise BadInput(
             f"{version.name} cannot be rebuilt because it was imported from "

@@ -80,9 +80,9 @@ from tondo.training.package import Package, load_package
 from tondo.training.package.mlflow import unpack_model
 from tondo.training.parameters import check_parameters
 from tondo.training.progress import Progress
-from tondo.training.promotion import Promote
+from tondo.training.promotion import Decision, Promote
 from tondo.training.provenance import CodeState
-from tondo.training.run import RunInputs, RunPorts, RunResult, run_model, run_steps
+from tondo.training.run import RunInputs, RunPorts, run_model, run_steps
 from tondo.training.spine import spine_columns
 from tondo.training.stepping import CacheContext
 from tondo.training.trainers.port import LazyTrainer, Trainer
@@ -279,7 +279,7 @@ class Run:
         if self.request.search is not None:
             add_to_report(result.report)
         previous_champion = aliases_of(gallery.history(model.family)).get(CHAMPION)
-        is_promoted = self._promote_if_requested(result, gallery)
+        is_promoted = self._promote_if_requested(result.version, result.decision, gallery)
         # Another version may have become champion while this one was trained.
         if (
             is_promoted
@@ -432,13 +432,15 @@ class Run:
             StepCache(self.platform.home.steps, max_bytes), project, self.request.first
         )
 
-    def _promote_if_requested(self, result: RunResult, gallery: Gallery) -> bool:
-        if not self.request.promote or not isinstance(result.decision, Promote):
+    def _promote_if_requested(
+        self, version: ModelVersion, decision: Decision, gallery: Gallery
+    ) -> bool:
+        if not self.request.promote or not isinstance(decision, Promote):
             return False
-        family, number = result.version.family, result.version.version
+        family, number = version.family, version.version
         current_champion = aliases_of(gallery.history(family)).get(CHAMPION)
         if current_champion != number:
-            reason = f"{result.decision.why}; requested by {self.request.by or whoami()}"
+            reason = f"{decision.why}; requested by {self.request.by or whoami()}"
             actor = f"run {self.request.run_id}"
             gallery.move_alias(
                 family, CHAMPION, number, current_champion, actor=actor, reason=reason

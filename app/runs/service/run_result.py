@@ -73,7 +73,20 @@ def partial_result(model: CanvasModel, stepper: Stepper, sample: str) -> Trainin
     metrics = {} if evaluation is None else evaluation.value.numbers()
     train_output = stepper.outputs.get("train")
     return {
-        "run": stepper.context.run_id,
+        **unregistered_result(stepper.context.run_id, model, metrics),
+        "why": reason,
+        "trainingSeconds": 0.0 if train_output is None else train_output.value.seconds,
+        "cached": [step.name for step in stepper.done if step.cached],
+        "remarks": list(stepper.remarks),
+    }
+
+
+def unregistered_result(
+    run_id: str, model: CanvasModel, metrics: dict[str, float | None]
+) -> TrainingResult:
+    """Builds a result that has metrics, but no version."""
+    return {
+        "run": run_id,
         "family": model.family,
         "version": None,
         "digest": "",
@@ -83,16 +96,16 @@ def partial_result(model: CanvasModel, stepper: Stepper, sample: str) -> Trainin
         "baselines": {},
         "champion": None,
         "promotable": False,
-        "why": reason,
+        "why": "",
         "promoted": False,
         "leftOut": [],
-        "trainingSeconds": 0.0 if train_output is None else train_output.value.seconds,
+        "trainingSeconds": 0.0,
         "report": "",
         "page": "",
         "plot": "",
         "noPlot": "",
-        "cached": [step.name for step in stepper.done if step.cached],
-        "remarks": list(stepper.remarks),
+        "cached": [],
+        "remarks": [],
         "toMaterialize": [],
     }
 

@@ -55,7 +55,7 @@ from tondo.app.runs.service.trainers import with_import_metadata
 from tondo.app.runs.service.training_quota import check_training_quota, training_slot
 from tondo.app.runs.service.training_slots import admission_lock
 from tondo.features.system.progress import ProgressCallback
-from tondo.training.canvas import Resources
+from tondo.training.canvas import CanvasModel, Resources
 
 _MAX_LOCAL_ROWS = 1_000_000
 _TRIALS_FILE, _RESULT_FILE = "search/trials.jsonl", "result.json"
@@ -167,6 +167,8 @@ def local_training_reason(platform: Platform, request: RunRequest) -> str:
     model = load_project_model(platform, model_file(platform, request.family, request.project))
     if platform.cluster() is None:
         return "the platform is down"
+    if model.framework == "language":  # only a job can resume from its checkpoints
+        return ""
     rows = sum(size.rows for size in platform.table_sizes().values())
     if rows > _MAX_LOCAL_ROWS or model.resources != Resources() or model.step_resources:
         return ""
@@ -245,14 +247,18 @@ def run_in_process(
         control(platform, f"tondo train {request.family}") as control_service,
     ):
         save_run_request(folder, request)
-        run = _run_type(request)(
+        run = _run_type(request, model)(
             platform, request, model, file, cluster, control_service, advance, code
         )
         with run_folder.hold_run_lock(folder):
             return run.recorded()
 
 
-def _run_type(request: RunRequest) -> type[Run]:
+def _run_type(request: RunRequest, model: CanvasModel) -> type[Run]:
+    if model.framework == "language":
+        from tondo.app.runs.service.language.run import LanguageRun
+
+        return LanguageRun
     if request.backtest is None:
         return Run
     from tondo.app.runs.service.backtesting.run import BacktestRun

@@ -1,4 +1,4 @@
-"""The files of a backtest. They are in its run's folder, where erasure finds them."""
+"""The files of backtests and fine-tunings. They are in a run's folder, where erasure finds them."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from pathlib import Path
 from tondo.app.runs.service.run_folder import is_run_active
 
 PREDICTIONS_FILE = "backtest-predictions.parquet"
+ANSWERS_FILE = "language-answers.parquet"
 _WORK_FOLDER = "backtest-work"
 _KEEP_PREDICTIONS_S = 86_400
 
@@ -31,10 +32,13 @@ def remove_backtest_leftovers(runs_folder: Path, *, all_predictions: bool = Fals
     """Deletes the rows that killed backtests left behind, and predictions older than a day.
 
     An erasure deletes ``all_predictions``, since a key can also be a label or the name of a class.
+    It also deletes the answers of language models, which can mention anyone.
     """
     for folder in list(runs_folder.glob(f"*/{_WORK_FOLDER}")):
         if not is_run_active(folder.parent):
             shutil.rmtree(folder, ignore_errors=True)
+    for path in runs_folder.glob(f"*/{ANSWERS_FILE}") if all_predictions else ():
+        path.unlink(missing_ok=True)
     for path in runs_folder.glob(f"*/{PREDICTIONS_FILE}"):
         with suppress(FileNotFoundError):
             if all_predictions or path.stat().st_mtime < time.time() - _KEEP_PREDICTIONS_S:

@@ -1,0 +1,1 @@
+"""Runs the fine-tuning of a language model."""

@@ -1,0 +1,115 @@
+"""Evaluates an adapter, its base model and the champion on the test rows."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.app.errors import BadInput, DamagedData, NotFound
+from tondo.app.runs.service.language.prompts import render_prompts
+from tondo.features.definitions.plan import ServicePlan
+from tondo.training.canvas import CanvasModel
+from tondo.training.comparison import FeatureJoiner, join_champion_features
+from tondo.training.language.gates import ChampionComparison, Outcomes
+from tondo.training.language.package import CONFIG_FILE, WEIGHTS_FILE, read_adapter_manifest
+from tondo.training.language.scoring import Scores, ScoringJob
+from tondo.training.language.tokens import ChatTokenizer
+from tondo.training.learned_rows import SeenRows, row_identity_keys
+from tondo.training.package.package import read_json
+from tondo.training.spine import LABEL
+
+Scorer = Callable[[ScoringJob], list[Scores]]
+_EXTRA_TOKENS = 8
+"""An answer that is longer than any expected one cannot match, so it is cut off soon after."""
+
+
+@dataclass(frozen=True, slots=True)
+class Evaluated:
+    """A model's outcomes on the test rows, and the answers that it wrote for some of them."""
+
+    outcomes: Outcomes
+    answers: Sequence[str]
+
+
+class Evaluator:
+    """Scores packages on the test ``rows``. ``generated`` has those that are answered in full."""
+
+    def __init__(
+        self, model: CanvasModel, rows: pa.Table, generated_count: int, score: Scorer
+    ) -> None:
+        self._model, self._rows, self._score = model, rows, score
+        self.expected: list[str] = rows[LABEL].to_pylist()
+        order = np.random.default_rng(model.seed % 2**64).permutation(rows.num_rows)
+        self.generated: list[int] = sorted(order[:generated_count].tolist())
+        self._units = np.arange(rows.num_rows)
+        if columns := model.split.columns or model.spine.entity_columns:
+            self._units = (
+                row_identity_keys(rows, columns)
+                .combine_chunks()
+                .dictionary_encode()
+                .indices.to_numpy()
+            )
+
+    def evaluate(
+        self, package: Path, rows: pa.Table, *, includes_base: bool = False
+    ) -> list[Evaluated]:
+        """Evaluates an adapter, and then its base. ``rows`` have the adapter's own features."""
+        manifest, config = read_adapter_manifest(package), read_json(package / CONFIG_FILE)
+        tokenizer = ChatTokenizer(manifest.base)
+        prompts = render_prompts(manifest.family, manifest.prompt, rows)
+        examples = [*map(tokenizer.example, prompts, self.expected)]
+        job = ScoringJob(
+            base=manifest.base,
+            rank=config["r"],
+            alpha=config["lora_alpha"],
+            weights=(package / WEIGHTS_FILE).read_bytes(),
+            examples=examples,
+            generated=self.generated,
+            limit=max(len(examples[row].answer) for row in self.generated) + _EXTRA_TOKENS,
+            threads=self._model.resources.cpus,
+            includes_base=includes_base,
+        )
+        tokens, results = np.array([len(each.answer) for each in examples], np.float64), []
+        for scores in self._score(job):
+            answers, matches = (
+                [*map(tokenizer.decode, scores.answers)],
+                np.full(len(tokens), np.nan),
+            )
+            for row, answer in zip(self.generated, answers, strict=True):
+                matches[row] = answer.strip() == self.expected[row].strip()
+            outcomes = Outcomes(np.array(scores.losses), tokens, matches, self._units)
+            results.append(Evaluated(outcomes, answers))
+        return results
+
+    def compare(
+        self,
+        candidate: Outcomes,
+        champion: Callable[[], Path],
+        seen: SeenRows,
+        plan: ServicePlan,
+        join: FeatureJoiner,
+    ) -> ChampionComparison | str:
+        """Gives the champion its own prompt and features. Returns the reason if that fails."""
+        is_seen, is_certain = seen.seen_mask(self._model, self._rows)
+        unseen = np.flatnonzero(~is_seen).tolist()
+        if not unseen or not is_certain:
+            return "it may have been trained on the test rows"
+        try:
+            package = champion()
+            rows = join_champion_features(
+                self._rows, plan, read_adapter_manifest(package).plan, join
+            )
+            (evaluated,) = self.evaluate(package, rows)
+        except (BadInput, DamagedData, NotFound) as error:
+            return error.what
+        outcomes = replace(evaluated.outcomes, tokens=candidate.tokens).take(unseen)
+        if outcomes.metrics()[self._model.metric] is None:
+            return "it was trained on all of the test rows that were answered"
+        description = f"the {len(unseen):,} test rows that it was not trained on"
+        return ChampionComparison(
+            candidate.take(unseen), outcomes, description if is_seen.any() else "the same rows"
+        )
