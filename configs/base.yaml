@@ -146,6 +146,10 @@ training:
 models:
   trusted_keys: ""              # comma-separated keys of installations whose exports are accepted
 
+llm:
+  llama_server: llama-server    # llama.cpp's server, for hosted language models without GPUs
+  vllm: vllm                    # vLLM's command, for those with GPUs
+
 bench:
   feast_python: ""              # an interpreter with feast[duckdb,redis]
   litellm_python: ""            # an interpreter with litellm[proxy]

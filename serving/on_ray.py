@@ -38,6 +38,7 @@ from tondo.serving.capacity.cpu_affinity import pin_event_loop, unpin_thread
 from tondo.serving.capacity.dedicated_replicas import (
     DEDICATED_PREFIX,
     DEFAULT_LIMITS,
+    LANGUAGE_MODEL_PREFIX,
     NO_RESOURCES,
     SHARED_GROUP,
     DedicatedAppStatus,
@@ -290,6 +291,7 @@ def describe_unhealthy_apps() -> str:
         name
         for name, application in get_serve_applications().items()
         if is_platform_app(name)
+        and not name.startswith(LANGUAGE_MODEL_PREFIX)  # these have alerts of their own
         and any(
             deployment["status"] == "UNHEALTHY"
             for deployment in application["deployments"].values()

@@ -24,6 +24,7 @@ def find_dependents(resource: Resource, others: Iterable[Resource]) -> list[str]
         or uses_as_fallback(other, resource)
         or experiment_uses_deployment(other, resource)
         or chain_uses_deployment(other, resource)
+        or (other.kind == "Adapter" and resource.address == f"LanguageModel/{other.spec['base']}")
     )
 
 
@@ -72,6 +73,7 @@ def reference_field(resource: Resource) -> tuple[str, str]:
 
 
 REFERENCE_FIELDS = {
+    "Adapter": ("ModelFamily", "family"),
     "Deployment": ("ModelFamily", "family"),
     "ModelFamily": ("FeatureService", "service"),
     "Monitor": ("ModelFamily", "family"),

@@ -6,12 +6,14 @@ from tondo.app.errors import BadInput
 from tondo.features.values.naming import did_you_mean
 
 KINDS = (
+    "Adapter",
     "Chain",
     "Deployment",
     "Entity",
     "Experiment",
     "FeatureService",
     "FeatureView",
+    "LanguageModel",
     "ModelFamily",
     "Monitor",
     "Project",

@@ -64,6 +64,7 @@ __all__ = [
 STORED = "*"
 """A placeholder project that turns off name resolution: names are used as stored."""
 _REFERENCE_FIELDS: Mapping[str, Mapping[str, str]] = {
+    "Adapter": {"family": "ModelFamily"},
     "Deployment": {"family": "ModelFamily"},
     "Experiment": {"model": MODEL},
     "ModelFamily": {"service": "FeatureService"},

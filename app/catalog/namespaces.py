@@ -14,7 +14,7 @@ from tondo.app.catalog.visibility import Visibility
 
 LAYER, MODEL, STREAM, TABLE, VIEW = "layer", "model", "stream", "table", "view"
 """Namespaces that are not resource kinds. ``MODEL`` contains the model names used in URLs."""
-GLOBAL_KINDS = ("Project", "Quota", "Run")
+GLOBAL_KINDS = ("LanguageModel", "Project", "Quota", "Run")
 """Resource kinds whose names are global rather than project-scoped."""
 _PREDICTION_LOG = "prediction log"
 _VIEW_KINDS = ("FeatureView", "RequestView")

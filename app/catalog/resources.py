@@ -32,7 +32,8 @@ DEFINITIONS: Mapping[str, type] = {
     "Source": Source,
 }
 YAML_KINDS = (
-    *("Chain", "Deployment", "Experiment", "Monitor", "Project", "Quota", "Rule", "Schedule"),
+    *("Adapter", "Chain", "Deployment", "Experiment", "LanguageModel", "Monitor", "Project"),
+    *("Quota", "Rule", "Schedule"),
 )
 _YAML_KINDS_HINT = f"Use one of these kinds: {', '.join(YAML_KINDS)}."
 _NAME_PATTERN = re.compile(r"[A-Za-z0-9]([A-Za-z0-9_.-]*[A-Za-z0-9])?")

@@ -240,7 +240,7 @@ class QuotaSpec(Spec):
 class ModelFamilySpec(Spec):
     """A group of model versions for one prediction task, defined in ``models/*/model.py``.
 
-    ``answer`` is the output kind for multi-output models, and "" for scalar models.
+    ``answer`` is the output kind for multi-output and language models, and "" for scalar models.
     ``label_delay`` is the time from a prediction until its label is complete, if that is declared.
     ``label_sources`` has the columns that its ``Label`` and regular rows read, by source.
     """
@@ -838,10 +838,88 @@ class RunSpec(Spec):
     why: str = ""
 
 
+_HUB_MODEL_PATTERN = re.compile(r"\w[\w.-]*/\w[\w.-]*(:[\w./-]+)?(@\w[\w./-]*)?")
+
+
+class LanguageModelSpec(Spec):
+    """Runs an open language model as a route of the gateway: on vLLM with GPUs, or on llama.cpp.
+
+    Attributes:
+        model: ``OWNER/NAME[:FILE][@REVISION]`` on Hugging Face, or an absolute path.
+        context_tokens: The most tokens of a prompt and its answer. By default, up to 4,096.
+        concurrency: The requests that a replica answers at once.
+        cpus: The CPUs that a replica reserves and uses. By default, it uses all but one.
+        quantization: ``8bit`` or ``none``, for a model that is converted for llama.cpp.
+        tool_parser: vLLM's name for the format of the model's tool calls.
+        policy: The gateway's guardrail policy. The default is ``standard``, if that exists.
+    """
+
+    model: Annotated[str, Field(max_length=1_000)]
+    min_replicas: Annotated[int, Field(ge=0, le=_MAX_REPLICAS)] = 1
+    max_replicas: Annotated[int, Field(ge=1, le=_MAX_REPLICAS)] | None = None
+    scale_down_after: Annotated[Duration, Field(ge=10 * SECOND)] = minutes(5)
+    context_tokens: Annotated[int, Field(ge=64, le=2**24)] | None = None
+    concurrency: Annotated[int, Field(ge=1, le=256)] = 4
+    cpus: Annotated[int, Field(ge=1, le=1_024)] | None = None
+    gpus: Annotated[int, Field(ge=0, le=64)] = 0
+    gpu_type: str = ""
+    node_pool: Annotated[str, Field(pattern=f"^({_LABEL_PATTERN.pattern})?$")] = ""
+    quantization: Literal["8bit", "none"] | None = None
+    tool_parser: Annotated[str, Field(pattern=r"^(\w[\w-]*)?$")] = ""
+    policy: str = ""
+
+    @field_validator("model")
+    @classmethod
+    def _validate_model(cls, model: str) -> str:
+        if not (model.startswith("/") or _HUB_MODEL_PATTERN.fullmatch(model)):
+            raise Refused(
+                f"{model!r} is neither a name on Hugging Face nor an absolute path",
+                "For example: HuggingFaceTB/SmolLM2-135M-Instruct",
+            )
+        return model
+
+    @model_validator(mode="after")
+    def _validate_combination(self) -> LanguageModelSpec:
+        if self.min_replicas > self.replica_limit:
+            raise ValueError(f"min_replicas exceeds max_replicas ({self.replica_limit})")
+        if not self.gpus and (self.gpu_type or self.tool_parser):
+            raise ValueError("gpu_type and tool_parser apply only to vLLM: add gpus: 1")
+        if self.gpus and self.quantization == "8bit":
+            raise ValueError("quantization applies only to llama.cpp: name a quantized model")
+        return self
+
+    @property
+    def replica_limit(self) -> int:
+        """The maximum number of replicas."""
+        return self.max_replicas or max(self.min_replicas, 1)
+
+
+class AdapterSpec(Spec):
+    """Serves a fine-tuned language model as a route of the gateway.
+
+    Attributes:
+        base: The ``LanguageModel`` that has the weights on which it was trained.
+        version: A version number, or an alias for the route to follow.
+        policy: The gateway's guardrail policy. The default is that of ``base``.
+    """
+
+    family: Name
+    base: Name
+    version: Annotated[int | str, BeforeValidator(validate_version)] = CHAMPION
+    policy: str = ""
+
+    @property
+    def reference(self) -> int | str:
+        """The version number, or the alias without its ``@``."""
+        return parse_version_reference(self.version)
+
+
 SPEC_TYPES: Mapping[str, type[Spec]] = {
+    "Adapter": AdapterSpec,
     "Chain": ChainSpec,
     "Deployment": DeploymentSpec,
     "Experiment": ExperimentSpec,
+    "LanguageModel": LanguageModelSpec,
     "ModelFamily": ModelFamilySpec,
     "Monitor": MonitorSpec,
     "Project": ProjectSpec,

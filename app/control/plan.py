@@ -13,6 +13,7 @@ from tondo.app.catalog.definitions import build_library
 from tondo.app.catalog.dependents import direct_dependencies, find_dependents
 from tondo.app.catalog.derivations import check_refresh_schedules
 from tondo.app.catalog.experiment_status import has_stopped
+from tondo.app.catalog.language_models import check_language_models
 from tondo.app.catalog.namespaces import STREAM, TABLE, defined_names
 from tondo.app.catalog.resources import Resource, StoredResource, is_default_monitor
 from tondo.app.catalog.results import (
@@ -202,6 +203,7 @@ def _validate_resources(
     library = build_library(resources, old_versions)
     check_fallbacks(resources, library)
     check_chains(resources)
+    check_language_models(resources)
     check_refresh_schedules(resources, library)
     check_rollouts(resources, library)
     check_node_pools(resources)
@@ -238,6 +240,7 @@ def _with_dependencies(
     """Returns the visible resources and their transitive dependencies."""
     resources_by_address = {each.address: each for each in resources}
     included_addresses = resources_by_address.keys() - hidden_addresses
+    included_addresses |= {r.address for r in resources if r.kind == "LanguageModel"}  # for all
     visible_resources = [resources_by_address[address] for address in included_addresses]
     deployments = (r for r in resources if r.kind == "Deployment" and r.address in hidden_addresses)
     callers = [each for each in visible_resources if each.kind in ("Chain", "Deployment")]

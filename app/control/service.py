@@ -27,13 +27,20 @@ from tondo.app.catalog.experiment_status import (
     stored_experiment_state,
     to_experiment_status,
 )
-from tondo.app.catalog.resources import DEFINITIONS, Resource, Status, StatusCondition
+from tondo.app.catalog.language_models import adapter_state
+from tondo.app.catalog.resources import (
+    DEFINITIONS,
+    Resource,
+    Status,
+    StatusCondition,
+    StoredResource,
+)
 from tondo.app.catalog.results import (
     ChangeSet,
     ResourceDocument,
 )
 from tondo.app.catalog.run_status import save_run
-from tondo.app.catalog.specs import DRIFT, DeploymentSpec
+from tondo.app.catalog.specs import DRIFT, AdapterSpec, DeploymentSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.catalog.view_versions import view_version_consumers
 from tondo.app.control.concurrent_changes import plan_against_catalog, reject_stale_plan
@@ -198,19 +205,39 @@ class ControlService:
         result: UndoneRollout = {"from": progress.target.version, "to": last_good_version.version}
         audit_data = {"order": "undo", "reason": reason}
         self.catalog.order("Deployment", name, lambda status, _: status, actor, audit_data)
-        if isinstance(spec.reference, str):
-            alias_move = (
-                spec.family,
-                spec.reference,
-                last_good_version.version,
-                progress.target.version,
-            )
-            self.gallery.move_alias(*alias_move, actor=actor, reason=reason)
-        else:
-            pinned_spec = {**deployment.resource.spec, "version": last_good_version.version}
-            new_resource = replace(deployment.resource, spec=pinned_spec)
-            self.catalog.write([Put(new_resource, deployment.version)], actor, reason)
+        self._revert(deployment, spec.reference, result["from"], result["to"], actor, reason)
         return result
+
+    def undo_adapter(self, name: str, reason: str, actor: str = "") -> UndoneRollout:
+        """Rolls back a fine-tuned language model, as ``undo_rollout`` does a deployment."""
+        adapter = self.catalog.get("Adapter", name)
+        spec, state = AdapterSpec.model_validate(adapter.resource.spec), adapter_state(adapter)
+        current = self.gallery.get(spec.family, spec.reference).version
+        is_serving = state.serving is not None and state.serving.version == current
+        if (last_good := state.previous if is_serving else state.serving) is None:
+            raise Conflict(f"Adapter/{name} has no previous version", "Nothing was changed.")
+        audit_data = {"order": "undo", "reason": reason}
+        self.catalog.order("Adapter", name, lambda status, _: status, actor, audit_data)
+        self._revert(adapter, spec.reference, current, last_good.version, actor, reason)
+        return {"from": current, "to": last_good.version}
+
+    def _revert(
+        self,
+        stored: StoredResource,
+        reference: int | str,
+        current: int,
+        version: int,
+        actor: str,
+        reason: str,
+    ) -> None:
+        """Moves the alias that a resource follows, or changes the version that it pins."""
+        resource = stored.resource
+        if isinstance(reference, str):
+            family = resource.spec["family"]
+            self.gallery.move_alias(family, reference, version, current, actor=actor, reason=reason)
+        else:
+            pinned = replace(resource, spec={**resource.spec, "version": version})
+            self.catalog.write([Put(pinned, stored.version)], actor, reason)
 
     def end_experiment(
         self, name: str, why: str, data: Mapping[str, Any], actor: str = ""

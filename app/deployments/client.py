@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Literal, overload
 
 from tondo.app.client.arguments import to_json_row
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import as_result
+from tondo.app.errors import BadInput, NotFound
 from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
@@ -19,9 +21,11 @@ if TYPE_CHECKING:
         RolloutStatus,
         UndoneRollout,
     )
+    from tondo.app.resources import operations as resource_operations
     from tondo.serving.results import PredictionResponse
 else:
     operations = lazy_module("tondo.app.deployments.operations")
+    resource_operations = lazy_module("tondo.app.resources.operations")
 
 
 class DeploymentMethods(OperationClient):
@@ -52,17 +56,28 @@ class DeploymentMethods(OperationClient):
         """Returns a rollout's status, or controls the rollout.
 
         Args:
-            deployment: The deployment's name.
+            deployment: The deployment's name. For ``undo``, it can also be an adapter's.
             order: ``pause``, ``resume``, ``promote``, ``abort``, or ``undo`` to return to the
                 previous version. Omit it to get the status.
             reason: The reason, for the audit log. Required for all actions except ``resume``.
         """
         if not order:
             return as_result(self._run_operation(operations.rollout, deployment=deployment))
+        if order == "undo" and self._is_adapter(deployment):
+            undo, body = operations.undo_adapter, {"reason": reason}
+            return as_result(self._run_operation(undo, adapter=deployment, request=body))
         request = {"order": order, "reason": reason}
         return as_result(
             self._run_operation(operations.order_rollout, deployment=deployment, request=request)
         )
+
+    def _is_adapter(self, name: str) -> bool:
+        """Whether an adapter has this name, and no deployment does."""
+        for kind in ("Deployment", "Adapter"):
+            with suppress(NotFound, BadInput):  # an older platform does not know adapters
+                self._run_operation(resource_operations.show, kind=kind, name=name)
+                return kind == "Adapter"
+        return False
 
     def check_rollout(self, deployment: str) -> RolloutOutcomes:
         """Compares both versions on ground truth and rolls back the candidate if it is worse."""

@@ -11,7 +11,7 @@ from tondo.app.access.hints import adapt_hint_to_role
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.chains import chains_by_model_name
 from tondo.app.catalog.served_models import deployment_of
-from tondo.app.catalog.specs import DeploymentSpec
+from tondo.app.catalog.specs import AdapterSpec, DeploymentSpec
 from tondo.app.data.service.online import stale_service_warnings
 from tondo.app.deployments.results import (
     PredictionExample,
@@ -26,7 +26,12 @@ from tondo.app.deployments.service.examples import (
     predict_command,
 )
 from tondo.app.deployments.service.explaining import explain
-from tondo.app.deployments.service.rollouts import check_outcomes, get_rollout_status, order
+from tondo.app.deployments.service.rollouts import (
+    check_outcomes,
+    get_rollout_status,
+    order,
+    revert_adapter,
+)
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.http import post_to_service
 from tondo.app.operations.declaring import Scope, operation
@@ -48,6 +53,14 @@ class Order(BaseModel):
     model_config = ConfigDict(extra="forbid")
 
     order: Literal["pause", "resume", "promote", "abort", "undo"]
+    reason: str = ""
+
+
+class AdapterUndo(BaseModel):
+    """The reason to roll back a fine-tuned language model."""
+
+    model_config = ConfigDict(extra="forbid")
+
     reason: str = ""
 
 
@@ -75,6 +88,17 @@ def order_rollout(
     if request.order == "undo":
         check_alias_owner(platform, who, DeploymentSpec.model_validate(spec))
     return order(platform, deployment, request.order, request.reason)
+
+
+@operation("POST", "/adapters/{adapter}/undo", Role.OWNER)
+def undo_adapter(
+    platform: Platform, who: Identity, adapter: str, request: AdapterUndo
+) -> UndoneRollout:
+    """Returns a fine-tuned language model's route to its previous version."""
+    with platform.catalog() as catalog:
+        spec = catalog.get("Adapter", adapter).resource.spec
+    check_alias_owner(platform, who, AdapterSpec.model_validate(spec))
+    return revert_adapter(platform, adapter, request.reason)
 
 
 @operation("POST", "/rollouts/{deployment}/outcomes", Role.OWNER)

@@ -13,6 +13,7 @@ class LlmHome:
     def __init__(self, root: Path) -> None:
         self.root = root
         self.config = root / "gateway.yaml"
+        self.hosted_models = root / "hosted.json"
         self.keys = root / "keys.json"
         # Unused if the ledger is in Redis.
         self.ledger = root / "ledger.db"

@@ -429,6 +429,13 @@ class ModelSettings(_SettingsGroup):
         return tuple(key.strip() for key in self.trusted_keys.split(",") if key)
 
 
+class LlmSettings(_SettingsGroup):
+    """The programs that serve hosted language models, as names on the PATH or as paths."""
+
+    llama_server: Annotated[str, Field(min_length=1)]
+    vllm: Annotated[str, Field(min_length=1)]
+
+
 class BenchSettings(_SettingsGroup):
     """Python interpreter paths for benchmark baselines that run in separate environments."""
 
@@ -458,6 +465,7 @@ class Settings(_SettingsGroup):
     online: OnlineSettings
     training: TrainingSettings
     models: ModelSettings
+    llm: LlmSettings
     bench: BenchSettings
 
     @property

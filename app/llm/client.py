@@ -3,20 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
-from tondo.app.errors import BadInput
+from tondo.app.errors import BadInput, NotFound
+from tondo.app.terminal.progress import progress
 from tondo.features.durations import as_duration, is_duration
 from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
+    from tondo.app.catalog.results import ResourceDocument
     from tondo.app.llm import operations
     from tondo.app.llm.results.gateway import ListedLlmKey, LlmAccount, LlmCost, LlmModel
     from tondo.app.llm.results.prompts import ListedPrompt, PromptVersion
+    from tondo.app.projects import operations as project_operations
+    from tondo.app.resources import operations as resource_operations
 else:
     operations = lazy_module("tondo.app.llm.operations")
+    project_operations = lazy_module("tondo.app.projects.operations")
+    resource_operations = lazy_module("tondo.app.resources.operations")
 
 
 class LlmMethods(OperationClient):
@@ -25,6 +33,42 @@ class LlmMethods(OperationClient):
     def llm_models(self) -> Listing[LlmModel]:
         """Lists the gateway's models with their targets and policies."""
         return Listing(self._run_operation(operations.list_models))
+
+    def serve_llm(
+        self, model: str | Path, name: str = "", *, wait: bool = True, **fields: Any
+    ) -> ResourceDocument:
+        """Runs an open model as a route of the gateway, by applying a ``LanguageModel``.
+
+        Args:
+            model: ``OWNER/NAME[:FILE][@REVISION]`` on Hugging Face, a folder, or a GGUF file.
+            name: The route's name. The default is the last part of ``model``, in lower case.
+            wait: Wait until it answers, and raise Unavailable if it fails to start.
+            **fields: Other fields of the resource, such as ``min_replicas`` and ``gpus``.
+        """
+        from tondo.app.llm.service.hosting import serving
+
+        source = serving.model_source(model)
+        name = name or serving.default_name(source)
+
+        def fetch() -> ResourceDocument:
+            return self._run_operation(resource_operations.show, kind="LanguageModel", name=name)
+
+        try:
+            current = fetch()
+        except NotFound:
+            current = None
+        document = serving.build_document(name, {"model": source, **fields}, current)
+        self._run_operation(project_operations.apply, wanted={"resources": [document]})
+        return as_result(self._wait_for_llm(name) if wait else fetch())
+
+    def _wait_for_llm(self, name: str) -> ResourceDocument:
+        from tondo.app.llm.service.hosting.serving import wait_until_started
+
+        fetch = partial(
+            self._run_operation, resource_operations.show, kind="LanguageModel", name=name
+        )
+        with progress(name, in_logs=True) as report:
+            return wait_until_started(fetch, report)
 
     def llm_spend(self, unlimited: bool = False) -> Listing[LlmAccount]:
         """Lists each account's spending and limit.

@@ -69,11 +69,12 @@ class Promotion(BaseModel):
 
 
 @operation("GET", "/llm/models", Role.VIEWER, Scope.CHOSEN)
-def list_models(platform: Platform) -> list[LlmModel]:
+def list_models(platform: Platform, who: Identity) -> list[LlmModel]:
     """Lists the gateway's models with their targets and policies."""
-    from tondo.app.llm.service.assembly import describe_models, load_config
+    from tondo.app.llm.service.assembly import describe_models, open_route_table
 
-    return describe_models(load_config(LlmHome.of(platform).config))
+    routes = open_route_table(platform).values()
+    return describe_models(r for r in routes if not r.project or who.may(Role.VIEWER, r.project))
 
 
 @operation("GET", "/llm/spend", Role.VIEWER, Scope.CHOSEN)

@@ -17,6 +17,7 @@ from tondo.app.installation.audit_log.record import PLATFORM_KIND
 from tondo.app.installation.compose import Platform
 
 _KIND_BY_PARAMETER = {
+    "adapter": "Adapter",
     "deployment": "Deployment",
     "experiment": "Experiment",
     "key": "Key",

@@ -27,7 +27,9 @@ from tondo.serving.prediction_logs.buffer import LOG_PREFIX, base_table_name, ta
 RequiredRole = tuple[Role, str]
 """A (role, project) pair that a change requires."""
 _AUTOMATION_KINDS = frozenset({"Rule", "Schedule"})
-_OWNER_ONLY_KINDS = frozenset({"Chain", "Deployment", "Experiment", "Project", *_AUTOMATION_KINDS})
+_OWNER_ONLY_KINDS = frozenset(
+    {"Adapter", "Chain", "Deployment", "Experiment", "Project", *_AUTOMATION_KINDS}
+)
 """The kinds that only owners can change, because they affect production directly."""
 
 
@@ -48,7 +50,7 @@ class ChangePermissions:
 
     def needs(self, resource: Resource) -> Iterator[RequiredRole]:
         """Yields the (role, project) pairs required to change a resource, its own project first."""
-        is_global = resource.kind == "Quota"
+        is_global = resource.kind in ("LanguageModel", "Quota")
         yield (
             required_role_for_kind(resource.kind),
             ALL_PROJECTS if is_global else resource_project(resource, {}),
@@ -65,6 +67,9 @@ class ChangePermissions:
             yield from self._monitor_roles(resource)
         elif resource.kind == "Deployment":
             yield from self._deployment_roles(DeploymentSpec.model_validate(resource.spec))
+        elif resource.kind == "Adapter":  # its answers can reveal the rows that it has learned
+            family = f"ModelFamily/{resource.spec['family']}"
+            yield Role.OWNER, self._project_by_address.get(family, ALL_PROJECTS)
         elif resource.kind == "Chain":
             for part in resource.spec["parts"]:
                 yield from (
@@ -222,6 +227,8 @@ class ChangePermissions:
 def required_role_for_kind(kind: str) -> Role:
     """Returns the role required to change a resource of this kind in its own project."""
     if kind in ("Quota", "Run"):  # runs record quota usage and gate decisions
+        return Role.OPERATOR
+    if kind == "LanguageModel":  # it reads the nodes' files, and no quota limits its memory
         return Role.OPERATOR
     return Role.OWNER if kind in _OWNER_ONLY_KINDS else Role.DEVELOPER
 

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import TypeVar
 
 from tondo.app.access.roles import ALL_PROJECTS, KEY_PREFIX, Identity, Role
-from tondo.app.catalog.specs import DeploymentSpec
+from tondo.app.catalog.specs import AdapterSpec, DeploymentSpec
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.project_lookup import (
@@ -135,7 +135,9 @@ def filter_visible(
     return [row for row in rows if identity.may(Role.VIEWER, get_project(row))]
 
 
-def check_alias_owner(platform: Platform, identity: Identity, spec: DeploymentSpec) -> None:
+def check_alias_owner(
+    platform: Platform, identity: Identity, spec: AdapterSpec | DeploymentSpec
+) -> None:
     """Requires the owner role in the model's project if the deployment tracks an alias.
 
     Raises Forbidden if the caller lacks that role.

@@ -128,6 +128,7 @@ def resolve_path_names(platform: Platform, path_params: Mapping[str, str]) -> di
 ESCAPED_SLASH = "%2F"
 """The escape for the slash in ``project/name``. It is URL-encoded again in API paths."""
 _KIND_BY_PARAMETER: Mapping[str, str] = {
+    "adapter": "Adapter",
     "deployment": "Deployment",
     "experiment": "Experiment",
     "family": "ModelFamily",
@@ -147,6 +148,7 @@ _NOUN_BY_PARAMETER = {
 }
 
 PROJECT_LOOKUPS: Mapping[str, ProjectLookup] = {
+    "adapter": _resource_lookup("Adapter", "adapter"),
     "deployment": _resource_lookup("Deployment", "deployment"),
     "experiment": _resource_lookup("Experiment", "experiment"),
     "family": _family_lookup("family"),

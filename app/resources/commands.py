@@ -166,7 +166,7 @@ def _format_explanation(explanation: ResourceExplanation) -> str:
 
 
 def _missing_status_text(kind: str) -> str:
-    if kind in ("Deployment", "Monitor", "Rule", "Schedule"):
+    if kind in ("Adapter", "Deployment", "LanguageModel", "Monitor", "Rule", "Schedule"):
         return (
             "no status yet. The platform must be running to reconcile this resource. Run: tondo up"
         )

@@ -46,6 +46,8 @@ def tier_path_prefix(group: ReplicaGroup) -> str:
 
 DEDICATED_PREFIX = "tondo-own-"
 """The prefix of the names of Serve applications for one model."""
+LANGUAGE_MODEL_PREFIX = "tondo-lm-"
+"""The prefix for hosted language models, whose replicas serve no predictions."""
 DELETING = "DELETING"
 _READY_STATE = "RUNNING"
 _FAILED_STATES = ("DEPLOY_FAILED", "UNHEALTHY")

@@ -54,7 +54,7 @@ class Alert:
         AlertKind
         | OutageKind
         | AutomationKind
-        | Literal["check", "erasure", "follower", "job", "region", "rule"]
+        | Literal["check", "erasure", "follower", "job", "language", "region", "rule"]
     )
     text: str
     hint: str = ""

@@ -15,6 +15,7 @@ from tondo.app.alerts.policy.findings import (
     budget_alerts,
     drift_alerts,
 )
+from tondo.app.alerts.policy.language_models import language_model_alerts
 from tondo.app.alerts.policy.outages import (
     ComponentProblems,
     component_findings,
@@ -99,6 +100,7 @@ class Alerting:
             "training": partial(training_alerts, catalog, now),
             "materialization": partial(refresh_alerts, catalog, "materialization", now),
             "derivation": partial(refresh_alerts, catalog, "derivation", now),
+            "language": lambda: language_model_alerts(catalog.list("Adapter", "LanguageModel")),
             "follower": partial(follower_alerts, self._home, self._started_at, now),
             "region": list,  # these checks run only in the primary region
             "job": partial(job_alerts, self._home),

@@ -114,10 +114,8 @@ def llm(request: Request, platform: PlatformDep, who: Caller) -> HTMLResponse:
     )
     if not config.exists():
         return render_page("llm", who, models=[])
-    from tondo.app.llm.service.assembly import describe_models, load_config  # needs the llm extra
-
     models, spend = (
-        describe_models(load_config(config)),
+        llm_operations.list_models(platform, who),
         llm_operations.spend(platform, who, unlimited=True),
     )
     costs = llm_operations.costs(platform, who)

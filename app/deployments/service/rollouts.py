@@ -58,10 +58,8 @@ def order(platform: Platform, name: str, action: str, reason: str) -> RolloutSta
 
     Raises Conflict if the action is not possible in the current phase.
     """
-    if action != "resume" and not reason.strip():
-        raise BadInput(
-            f"tondo rollout {action} needs a reason for the audit log", "Add --reason TEXT."
-        )
+    if action != "resume":
+        _require_reason(action, reason)
     name = platform.resolve_name("Deployment", name)
     arguments = {"name": name, "reason": reason, "actor": whoami()}
     with control(platform, "tondo rollout") as control_service:
@@ -70,6 +68,22 @@ def order(platform: Platform, name: str, action: str, reason: str) -> RolloutSta
             return result
         control_service.ask("rollout", {**arguments, "order": action})
     return get_rollout_status(platform, name)
+
+
+def revert_adapter(platform: Platform, name: str, reason: str) -> UndoneRollout:
+    """Undoes the last change of an adapter's version. Raises Conflict if there was none."""
+    _require_reason(UNDO, reason)
+    arguments = {"name": platform.resolve_name("Adapter", name), "reason": reason}
+    with control(platform, "tondo rollout") as control_service:
+        result: UndoneRollout = control_service.ask("undo_adapter", arguments | {"actor": whoami()})
+    return result
+
+
+def _require_reason(action: str, reason: str) -> None:
+    if not reason.strip():
+        raise BadInput(
+            f"tondo rollout {action} needs a reason for the audit log", "Add --reason TEXT."
+        )
 
 
 def check_outcomes(platform: Platform, name: str) -> RolloutOutcomes:

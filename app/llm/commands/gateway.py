@@ -79,6 +79,56 @@ def start() -> None:
 
 
 @app.command()
+def serve(
+    model: Annotated[
+        str,
+        typer.Argument(
+            help="OWNER/NAME[:FILE][@REVISION] on Hugging Face, a folder or a GGUF file."
+        ),
+    ],
+    name: Annotated[str, typer.Option(help="The route's name. Default: from the model's.")] = "",
+    min_replicas: Annotated[
+        int | None, typer.Option(help="With 0, it stops when idle. Default: 1.")
+    ] = None,
+    max_replicas: Annotated[int | None, typer.Option(help="Default: the minimum, or 1.")] = None,
+    cpus: Annotated[
+        int | None, typer.Option(help="CPUs per replica. Default: all but one.")
+    ] = None,
+    gpus: Annotated[int | None, typer.Option(help="GPUs per replica, for vLLM.")] = None,
+    context_tokens: Annotated[
+        int | None, typer.Option(help="The limit of a prompt and its answer. Default: 4096.")
+    ] = None,
+    concurrency: Annotated[
+        int | None, typer.Option(help="Requests that a replica answers at once. Default: 4.")
+    ] = None,
+    quantization: Annotated[
+        str | None, typer.Option(help="8bit (default) or none, when converting for llama.cpp.")
+    ] = None,
+    wait: Annotated[bool, typer.Option(help="Wait until the model answers.")] = True,
+) -> None:
+    """Run an open model as a route of the gateway, and start the gateway if necessary."""
+    from tondo.app.client.local import Store
+    from tondo.app.installation.services import GATEWAY, enabled_services
+
+    client = current_client()
+    if isinstance(client, Store) and platform().cluster() is None:
+        raise Unavailable("the platform is not running", "Start it: tondo up")
+    options = {"min_replicas": min_replicas, "max_replicas": max_replicas, "cpus": cpus}
+    options |= {"gpus": gpus, "context_tokens": context_tokens, "concurrency": concurrency}
+    fields = {n: v for n, v in {**options, "quantization": quantization}.items() if v is not None}
+    name = client.serve_llm(model, name, wait=False, **fields)["metadata"]["name"]
+    if isinstance(client, Store) and GATEWAY not in enabled_services(platform().home):
+        start()  # while the model starts
+    if not wait:
+        echo(f"{name} is starting. To follow it, run: tondo why LanguageModel/{name}")
+        return
+    (condition,) = client._wait_for_llm(name)["status"]["conditions"]
+    if condition["hint"]:
+        print_note(f"Warning: {condition['message']}. {condition['hint']}")
+    echo(f"the gateway serves {name}")
+
+
+@app.command()
 def stop() -> None:
     """Stop the gateway. The ledger, keys, prompts and audit log are preserved."""
     from tondo.app.installation.service_switch import stop_service

@@ -202,7 +202,7 @@ def batch(
         )
     if embed and prompt:
         raise Usage("--embed cannot be used with --prompt", "Set --model and --column.")
-    template = _load_template(prompt) if prompt else None
+    template = (_adapter_template(prompt) or _load_template(prompt)) if prompt else None
     request = RowRequest(model=model, column=column, embeds=embed)
     if template:
         request = RowRequest(
@@ -218,6 +218,14 @@ def batch(
     echo(f"wrote {row_count} rows to {out}, {failed_count} of them with an error")
     if row_count and failed_count == row_count:
         raise AppError("all rows failed", f"See the 'error' column in {out}.")
+
+
+def _adapter_template(name: str) -> PromptTemplate | None:
+    """Returns the template of a fine-tuned model, unless a stored prompt hides it."""
+    from tondo.app.llm.service.assembly import open_prompt_store, open_route_table
+
+    template = open_route_table(platform()).prompt(name, None)
+    return None if open_prompt_store(platform()).has(name, None) else template
 
 
 def _load_template(reference: str) -> PromptTemplate:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -27,6 +28,8 @@ from tondo.genai_gateway.assembly import GatewayParts, open_gateway
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.config import FeaturesConfig, GatewayConfig, read_config
 from tondo.genai_gateway.errors import ConfigurationError
+from tondo.genai_gateway.hosting.backend import Relay, no_relay
+from tondo.genai_gateway.hosting.routes import RouteTable
 from tondo.genai_gateway.http import GatewayApp
 from tondo.genai_gateway.keys import Caller, FileKeyStore, KeyAuthenticator
 from tondo.genai_gateway.money.ledger import Ledger
@@ -35,6 +38,7 @@ from tondo.genai_gateway.prompts.store import PromptStore
 from tondo.genai_gateway.records.audit import AuditFile
 from tondo.genai_gateway.records.metrics import MetricsRecorder, MetricsSink
 from tondo.genai_gateway.records.spans import SpanRecorder, open_tracer, otel_provider_name
+from tondo.genai_gateway.upstreams.routing import Route
 
 _DEFAULT_CONFIG_FILE = CONFIG_DIR / "llm.yaml"
 
@@ -63,6 +67,7 @@ def write_default_config(home: LlmHome) -> bool:
 
 def build_gateway(home: str, replica: str) -> GatewayApp:
     """Builds a gateway for the installation at ``home``; Serve calls this in each replica."""
+    from tondo.app.llm.service.hosting.relay import ServeRelay
     from tondo.app.llm.service.ledger import open_ledger
     from tondo.features.system.ray_internals import bind_to_node_address
     from tondo.genai_gateway.on_ray import RayMetricsSink
@@ -72,14 +77,15 @@ def build_gateway(home: str, replica: str) -> GatewayApp:
     bind_to_node_address()
     platform = open_primary_platform(home)
     load_provider_secrets(platform.home.provider_secrets)
-    app = create_gateway_app(platform, replica, open_ledger(platform.settings), RayMetricsSink())
+    ledger = open_ledger(platform.settings)
+    app = create_gateway_app(platform, replica, ledger, RayMetricsSink(), ServeRelay())
     enable_write_coalescing()
     FastPathMiddleware.open(app)
     return app
 
 
 def create_gateway_app(
-    platform: Platform, replica: str, ledger: Ledger, meters: MetricsSink
+    platform: Platform, replica: str, ledger: Ledger, meters: MetricsSink, relay: Relay = no_relay
 ) -> GatewayApp:
     """Builds the gateway app from the platform's configuration and the given ledger and meters."""
     files, clock = LlmHome.of(platform), SystemClock()
@@ -103,6 +109,8 @@ def create_gateway_app(
         clock=clock,
         every_second=(metrics.flush,),
         prompts=open_prompt_store(platform),
+        hosted_models=files.hosted_models,
+        relay=relay,
     )
     return open_gateway(config, parts)
 
@@ -121,13 +129,19 @@ def open_prompt_store(platform: Platform) -> PromptStore:
     return PromptStore(LlmHome.of(platform).prompts)
 
 
+def open_route_table(platform: Platform) -> RouteTable:
+    """Reads the configured routes and the hosted models."""
+    files = LlmHome.of(platform)
+    return RouteTable(load_config(files.config), files.hosted_models)
+
+
 def open_run_store(platform: Platform) -> EvaluationRunStore:
     """Opens the store of evaluation runs."""
     return EvaluationRunStore(LlmHome.of(platform).evaluations)
 
 
-def describe_models(config: GatewayConfig) -> list[LlmModel]:
-    """Returns a summary of each configured model."""
+def describe_models(routes: Iterable[Route]) -> list[LlmModel]:
+    """Returns a summary of each route."""
     return [
         {
             "model": route.name,
@@ -135,7 +149,7 @@ def describe_models(config: GatewayConfig) -> list[LlmModel]:
             "policy": route.policy,
             "cacheSeconds": route.cache_s,
         }
-        for route in config.routes.values()
+        for route in routes
     ]
 
 

@@ -37,7 +37,7 @@ from tondo.training.metric_names import parse_top_k
 
 FieldPath = tuple[str | int, ...]
 _CHECKED_KINDS = ("Chain", "Deployment", "Experiment", "Project", "Quota", "Rule", "Schedule")
-_FRAMEWORKS = ("xgboost", "lightgbm", "torch", "text", "onnx", "python")
+_FRAMEWORKS = ("xgboost", "lightgbm", "torch", "text", "language", "onnx", "python")
 _STANDARD_METRICS = sorted({metric for kind in OUTPUT_KINDS.values() for metric in kind.metrics})
 
 

@@ -206,13 +206,20 @@ def _models(target: Target, exported: Path) -> list[Change]:
 def _running(target: Target) -> list[Change]:
     """Without a control loop no rollout or experiment has begun, so orders to them fail."""
     deployment, experiment = target.name("returns"), target.name("trial")
-    address = f"Deployment/{deployment}"
+    address, adapter = f"Deployment/{deployment}", target.name("writer")
     return [
         Change(
             deployment_operations.order_rollout,
             {"deployment": deployment, "request": {"order": "undo", "reason": "worse"}},
             lambda remote: remote.rollout(deployment, "undo", reason="worse"),
             f"rollout undo {deployment} --reason worse",
+            FAILED,
+        ),
+        Change(
+            deployment_operations.undo_adapter,
+            {"adapter": adapter, "request": {"reason": "worse"}},
+            lambda remote: remote.rollout(adapter, "undo", reason="worse"),
+            f"rollout undo {adapter} --reason worse",
             FAILED,
         ),
         Change(

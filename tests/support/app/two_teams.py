@@ -15,6 +15,7 @@ from tondo.app.alerts.service.alert_store import AlertStore
 from tondo.app.catalog.documents import to_resource_document
 from tondo.app.catalog.run_status import RUNNING, build_run_status, save_run
 from tondo.app.cli import run
+from tondo.app.client.local import Store
 from tondo.app.data.operations import features as feature_operations
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.keys import operations as key_operations
@@ -30,6 +31,16 @@ TEAM = "bob"
 FIRST, LAST = "zebra", "yak"
 """The other teams. The first has the short stored names, and the last has prefixed ones."""
 PROMPT = {"model": "small", "messages": [{"role": "user", "content": "Hello"}]}
+_WRITER = """
+from tondo.features import days
+from tondo.training import CanvasModel, RollingSplit, Spine
+
+MODEL = CanvasModel(
+    "TEAM.writer", "return_risk", Spine("lake.orders", time="ordered_at", label="order_id"),
+    RollingSplit(days(9), days(1), days(1)), framework="language",
+    parameters={"base": "owner/model", "prompt": "{{customer_id}}"},
+)
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +93,7 @@ def resource(kind: str, name: str, project: str, **spec: Any) -> dict[str, Any]:
 
 def build(folder: Path) -> None:
     """Fills the installation in TONDO_HOME, from projects that it creates in a folder."""
+    Store(open_platform()).serve_llm("owner/model", "base", wait=False)
     for team in (FIRST, TEAM, LAST):
         _add_team(folder / team, Target(team, f"{team}/"))
     _tondo("models", "export", f"{TEAM}.returns:1", "--out", folder / "exported.tondo")
@@ -90,12 +102,15 @@ def build(folder: Path) -> None:
 def _add_team(folder: Path, target: Target) -> None:
     team, family = target.project, target.family
     _tondo("init", folder)
+    (folder / "models" / "writer").mkdir()
+    (folder / "models" / "writer" / "model.py").write_text(_WRITER.replace("TEAM", team))
     arms = [{"name": "control"}, {"name": "new", "version": 2}]
     for window in ("30d", "7d"):  # so that the monitor has a change to undo
         more = [
             resource("Monitor", "watch", team, family=family, window=window),
             resource("Schedule", "weekly", team, family=family, cron="0 3 * * 1"),
             resource("Experiment", "trial", team, model="returns", arms=arms),
+            resource("Adapter", "writer", team, family=f"{team}.writer", base="base"),
         ]
         (folder / "more.yaml").write_text(yaml.safe_dump_all(more))
         _tondo("apply", folder, "--yes")

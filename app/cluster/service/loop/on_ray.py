@@ -74,6 +74,8 @@ from tondo.app.installation.other_nodes import (
     withdraw_cluster,
 )
 from tondo.app.installation.settings import Settings
+from tondo.app.llm.service.hosting.loop import host_language_models
+from tondo.app.llm.service.hosting.on_ray import forget_deployments
 from tondo.app.monitoring.service.regular_checks import PeriodicChecks
 from tondo.app.monitoring.service.served_check import consistency_gate
 from tondo.app.monitoring.service.served_rows import collect_input_histograms
@@ -226,6 +228,7 @@ def _build_chores(
             "KeepInputs": (5 * MINUTE, partial(collect_input_histograms, platform)),
             "RemoveOldWork": (HOUR, OperationStore(platform.home.work).remove_expired),
             "NoteOutages": (3 * SECOND, partial(alerting.record_outages, outage_detector)),
+            "HostModels": (1, host_language_models(platform, catalog, registry)),  # every step
             "NoteAlerts": (_CHORE_INTERVAL, alerting),
             "ApplyRules": (_CHORE_INTERVAL, rule_engine),
             "SpreadReplicas": (_CHORE_INTERVAL, partial(spread_replicas, platform)),
@@ -631,6 +634,7 @@ def prepare_restart(ray_client: Any, platform: Platform) -> None:
     flush_and_stop(ray_client, platform.settings.serving.places, remove=False)
     _kill_actors(ray_client)
     _stop_forwarding(platform)
+    forget_deployments()  # so that the language models' replicas are replaced too
     replicas = RayDedicatedReplicas(platform)
     for model, app in (replicas.list_replicas() or {}).items():
         replicas.move(model, ReplicaStage.THERE, app.needs, app.limits)

@@ -425,7 +425,7 @@ def _family_resource(file: Path, module: ModuleType) -> Resource:
         "owner": model.owner,
         "label_delay": Duration(model.spine.delay),
     }
-    if model.answers_several:
+    if model.answers_several or model.answer_kind == "text":
         spec["answer"] = model.answer_kind
     spec["label_sources"] = label_source_columns(model.spine)
     metadata = {"owner": model.owner, "description": model.description, "origin": str(file)}

@@ -1,0 +1,1 @@
+"""Runs the resources ``LanguageModel`` and ``Adapter``."""
