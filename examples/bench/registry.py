@@ -18,6 +18,7 @@ BASELINES = {
     "gallery": "a bare SQLite table; MLflow",
     "gateway": "a Ray Serve echo app; the LiteLLM proxy",
     "growth": "the first load; the same work with less history",
+    "hosting": "llama.cpp's server alone; a plain peft loop",
     "ingest": "reading and rewriting the same file with pyarrow",
     "joined": "DuckDB with two ASOF joins; the same stream without a join",
     "language": "equivalent SQL in DuckDB; a service with one ordinary window",
