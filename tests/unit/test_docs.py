@@ -83,7 +83,16 @@ def test_the_reference_is_up_to_date(name: str) -> None:
 def test_every_page_with_commands_is_run() -> None:
     """With the other guides, or in a folder of its own."""
     pages = {page.stem for page in PAGES if "```sh" in page.read_text()}
-    assert pages <= {*GUIDES, "backtests", "data", "edge", "feature-store", "your-code", "README"}
+    assert pages <= {
+        *GUIDES,
+        "backtests",
+        "data",
+        "edge",
+        "feature-store",
+        "language-models",
+        "your-code",
+        "README",
+    }
 
 
 @pytest.mark.parametrize(
