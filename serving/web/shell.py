@@ -77,7 +77,7 @@ class BoundedEventSink:
         """Forwards events to the sink. Raises Overloaded if too many are in flight."""
         if self._sink is None:
             message = "this service does not accept events"
-            raise NotFound(message, "Start the platform with tondo up.")
+            raise NotFound(message, "Send them to the platform, which tondo up starts.")
         if (
             self._in_flight_requests >= MAX_CONCURRENT_PUSHES
             or self._in_flight_bytes + len(body) > MAX_PUSHED_BYTES

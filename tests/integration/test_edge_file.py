@@ -8,6 +8,7 @@ import zipfile
 from concurrent.futures import ThreadPoolExecutor
 
 import numpy as np
+import pyarrow as pa
 import pyarrow.compute as pc
 import pytest
 
@@ -19,7 +20,8 @@ from tondo.app.edge.service.embedded import LocalModel
 from tondo.app.edge.service.model_file import ModelFile
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound, TondoError, Usage
 from tondo.app.models.service.exchange import export_version
-from tondo.app.models.service.exported_features import FeatureChoice
+from tondo.app.models.service.exported_features import FeatureChoice, _select_entities
+from tondo.features.definitions.library import resolve
 from tondo.features.durations import DAY, HOUR
 
 pytestmark = pytest.mark.thorough
@@ -213,3 +215,14 @@ def test_threads_share_a_model_until_it_is_closed(shop, file):
     assert not model_file.folder.exists()
     with pytest.raises(Usage, match="closed"):
         model.predict_raw(ROWS[0])
+
+
+def test_a_second_role_does_not_turn_a_table_of_keys_into_all_entities(tmp_path):
+    shop, keys = EdgeShop(tmp_path), {"customer_id": 3}
+    role = 'buying.as_("peer", key={"customer_id": "peer_id"})'
+    shop.store.apply(shop.changed(("[buying, basket]", f"[buying, {role}, basket]")))
+    plans = [resolve(shop.platform.library(), "risk")]
+    with pytest.raises(BadInput, match="buying is also looked up by peer_id"):
+        _select_entities(plans, pa.Table.from_pylist([keys]))
+    selections = _select_entities(plans, pa.Table.from_pylist([keys | {"peer_id": 4}]))
+    assert [names for _, names in selections.values()] == [["customer_id", "peer_id"]]

@@ -127,8 +127,8 @@ def _check_some_key_matches(views: Sequence[ExportedView]) -> None:
     for columns, entity_count in by_columns.items():
         if columns and not entity_count:
             raise BadInput(
-                f"the online store has none of the keys in {', '.join(columns)}",
-                "Check the table's values, or leave the column out.",
+                f"the online store has none of the keys in {' with '.join(columns)}",
+                "Check the table's values, or leave a column out.",
             )
 
 
@@ -171,7 +171,7 @@ def _read_keys(path: Path, plans: Sequence[ServicePlan]) -> pa.Table:
 def _select_entities(
     plans: Sequence[ServicePlan], keys: pa.Table
 ) -> Mapping[str, tuple[Selection, list[str]]]:
-    """Returns the selection and its columns for each view that the table restricts in all roles."""
+    """Returns the selection and its columns for each view that the table restricts."""
     lookups = defaultdict[str, list[ViewPlan]](list)
     for lookup in (view for plan in plans for view in plan.views):
         lookups[view_id(lookup.view)].append(lookup)
@@ -187,6 +187,13 @@ def _select_entities(
                 values[tuple(columns)] |= frozenset(_encode_keys(keys, [*columns.values()]))
             names = sorted({name for columns in columns_by_role for name in columns.values()})
             selections[view] = Selection(len(roles[0].key_columns), dict(values)), names
+        elif any(columns_by_role):
+            role = roles[columns_by_role.index({})]
+            raise BadInput(
+                f"{role.view.name} is also looked up by {', '.join(role.key_columns)}, so all of "
+                "its entities would be exported",
+                "Add that column to the table, if requests send it. Or use --features all.",
+            )
     if lookups and not selections:
         raise BadInput(
             f"no view can be restricted by {', '.join(keys.column_names)} alone",
