@@ -47,7 +47,7 @@ class Outbox(SpoolSink):
         if self.used_bytes + size > self._max_bytes:
             raise Unavailable(
                 f"the unsent predictions have reached their limit of {self._max_bytes:,} bytes",
-                "Restore the connection to the platform, or raise --log-limit.",
+                "Raise --log-limit, or restore the connection to the platform if it is lost.",
             )
         super().write(table, fingerprint, batch)
         with self._size_lock:

@@ -6,6 +6,7 @@ import errno
 import io
 import shutil
 from contextlib import ExitStack
+from dataclasses import replace
 
 import httpx
 import orjson
@@ -21,6 +22,7 @@ from tests.support.app.edge_shop import (
 )
 from tests.support.app.replay_shop import FAMILY, orders
 from tondo.app.alerts.service.follower_alerts import follower_alerts
+from tondo.app.catalog.changes import Put
 from tondo.app.edge.service.following import follower as follower_module
 from tondo.app.edge.service.following import record as record_module
 from tondo.app.edge.service.following.features import CopiedFeatures
@@ -306,6 +308,31 @@ def test_a_full_log_drops_and_counts_new_predictions(world):
     world.started()
     assert world.logged() == [(f"r{number}", 0) for number in range(5)]
     assert world.listed()["store-1"]["droppedPredictions"] == 3
+
+
+def test_recent_drops_are_a_problem_even_if_it_is_connected(world):
+    follower = world.started(log_bytes=4_096)
+    for number in range(2):
+        follower.predict(ROWS[:1], f"r{number}")
+        follower.replica.log.flush()
+    follower.step()
+    assert world.listed()["store-1"]["problems"] == ["predictions were dropped from the log"]
+    world.shop.clock.advance(11 * MINUTE)
+    follower.step()
+    assert world.listed()["store-1"]["problems"] == []
+
+
+def test_features_still_arrive_while_another_followed_deployment_is_missing(world):
+    key = world.shop.store.create_key("wider", only=["follow/returns", "follow/gone"])
+    with world.shop.platform.catalog_writer("a test") as catalog:
+        spec = catalog.get("Deployment", "returns").resource
+        catalog.write([Put(replace(spec, name="gone"), 0)], "a test", "")
+    follower = world.started(key=key, deployments=("returns", "gone"), name="store-2")
+    world.shop.store.delete("Deployment", "gone")
+    world.next_day()
+    follower.step()
+    assert follower.answers() == world.shop.answers()
+    assert world.listed()["store-2"]["problems"] == ["deployment gone not found"]
 
 
 def test_keys_and_their_revocation_reach_it(world):

@@ -35,6 +35,8 @@ _DELIVERY_INTERVAL_S = 30.0
 _SPLIT_TIMEOUT = MINUTE
 _SLOW_UPDATE = MINUTE
 _SAVE_INTERVAL = MINUTE
+_DROP_MEMORY = 10 * MINUTE
+"""How long dropped predictions count as a problem. It exceeds the default delay of the alert."""
 _FINAL_DELIVERY_S = 10.0
 _MAX_PROBLEMS, _MAX_PROBLEM_LENGTH = 20, 1_000
 _log = logging.getLogger("tondo.follower")
@@ -97,6 +99,7 @@ class Follower:
         self._keys = self._pending = ""
         self._purged = self._confirmed = frozenset[str]()
         self._damaged_batches = 0
+        self._known_drops, self._dropped_at = 0, 0
         self._delivery_lock, self._erasure_lock = threading.Lock(), threading.Lock()
         self._stop = threading.Event()
         self._wake = {task: threading.Event() for task in ("heartbeat", "update", "deliver")}
@@ -216,6 +219,8 @@ class Follower:
             problems.append("an update has been running for more than a minute")
         if damaged_count := self._damaged_batches + self._outbox.damaged_files:
             problems.append(f"batches of predictions that were damaged on disk: {damaged_count:,}")
+        if self._has_dropped_recently():
+            problems.append("predictions were dropped from the log")
         return {
             "name": self._record.record.name,
             "deployments": list(self._options.deployments),
@@ -230,6 +235,11 @@ class Follower:
             "problems": [text[:_MAX_PROBLEM_LENGTH] for text in problems[:_MAX_PROBLEMS]],
             "confirmed": sorted(self._confirmed),
         }
+
+    def _has_dropped_recently(self) -> bool:
+        if (count := self._replica.log.counts().dropped) > self._known_drops:
+            self._known_drops, self._dropped_at = count, self._clock.now()
+        return count > 0 and self._clock.now() - self._dropped_at < _DROP_MEMORY
 
     def _update_duration(self) -> int:
         now = self._clock.now()
