@@ -24,8 +24,10 @@ from tondo.genai_gateway.hosting.spec import HostingError
 HOST = "127.0.0.1"
 # The server is the first to be killed when memory runs out, and yields the CPU to predictions. When
 # the pipe on its standard input closes, as it does if this process dies, its whole group is killed.
+# Linux may share the CPU by session first, which is what the autogroup's niceness is for.
 _LAUNCHER = """
 { echo 1000 > /proc/self/oom_score_adj; } 2> /dev/null
+{ echo 10 > /proc/self/autogroup; } 2> /dev/null
 exec 3<&0
 { read -r _ <&3; kill -9 0; } > /dev/null 2>&1 &
 exec nice -n 10 "$@" < /dev/null 3<&-

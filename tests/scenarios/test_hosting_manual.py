@@ -1,23 +1,22 @@
-"""The manual's page works as printed, and its routes survive promotions, kills and restarts."""
+"""The manual's page works as printed, and its routes survive a promotion and a kill."""
 
 from __future__ import annotations
 
 import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import replace
 
-import psutil
 import pyarrow.parquet as pq
 import pytest
 
 from tests.servers import llama
+from tests.support.app.hosted_models import CHAT_PATH, servers, state
 from tests.support.app.installation import assert_eventually, installed, wait_until
 from tests.support.app.manual import Reader, blocks, is_shown
 
 pytestmark = [pytest.mark.thorough, pytest.mark.cluster, pytest.mark.timeout(1800)]
-PATH = "/llm/v1/chat/completions"
 VARIABLES = {"customer_id": "c0", "text": "Where is my parcel 7?"}
 QUESTION = {"model": "smol", "max_tokens": 3, "messages": [{"role": "user", "content": "Hi"}]}
 
@@ -46,22 +45,9 @@ def client(platform):
 def triage(client, **variables):
     """Returns the answer, and the version that gave it."""
     body = {"prompt": {"id": "triage", "variables": VARIABLES | variables}, "max_tokens": 12}
-    response = client.post(PATH, json=body)
+    response = client.post(CHAT_PATH, json=body)
     assert response.is_success, response.text
     return response.json()["choices"][0]["message"]["content"], response.headers["x-tondo-model"]
-
-
-def state(platform, address):
-    status = platform.data("get", address)["status"]
-    return f"{status['phase']}: {status['conditions'][0]['message']}"
-
-
-def servers(platform):
-    found = []
-    for replica in platform.processes():
-        with suppress(psutil.Error):
-            found += [each for each in replica.children() if each.name() == "llama-server"]
-    return [each for each in found if each.status() != "zombie"]
 
 
 @contextmanager
@@ -109,7 +95,7 @@ def test_a_promotion_and_its_undo_fail_no_request(platform, client):
 
 def test_a_killed_server_is_reported_and_returns(platform, client):
     with client.stream(
-        "POST", PATH, json={**QUESTION, "stream": True, "max_tokens": 999, "ignore_eos": True}
+        "POST", CHAT_PATH, json={**QUESTION, "stream": True, "max_tokens": 999, "ignore_eos": True}
     ) as stream:
         lines = stream.iter_lines()
         next(lines)
@@ -120,49 +106,3 @@ def test_a_killed_server_is_reported_and_returns(platform, client):
     assert triage(client)[0] == "shipping, urgent"
     wait_until(lambda: "was killed" in platform.tondo("alerts", "list"), 90, "the alert")
     assert state(platform, "LanguageModel/smol").startswith("Degraded: llama-server was killed")
-
-
-def test_a_model_that_does_not_fit_harms_no_prediction(platform, client):
-    platform.tondo("init", "shop")
-    shop = replace(platform, folder=platform.folder / "shop")
-    project = shop.folder / "project.yaml"
-    project.write_text(project.read_text().replace("tier: 3", "tier: 1"))
-    shop.tondo("deploy")
-    assert platform.data("get", "Project/shop")["spec"]["tier"] == 1
-    body = {"entities": {"customer_id": "c7"}, "request": {"amount": 120.0, "items": 3}}
-    options = "--name", "huge", "--concurrency", "256", "--context-tokens", "8192"
-    with ThreadPoolExecutor(1) as pool:
-        start = pool.submit(platform.run, "tondo", "llm", "serve", llama.MODEL, *options)
-        servers(platform)[0].kill()
-        while not start.done():
-            answer = client.post("/v1/models/returns/predict", json=body)
-            assert (answer.status_code, answer.json()["degradation"]["level"]) == (200, 0)
-            threading.Event().wait(0.05)
-    assert start.result().returncode == 1
-    assert "huge needs 48.9 GB of memory" in start.result().stderr
-    refusal = client.post(PATH, json={**QUESTION, "model": "huge"})
-    assert (refusal.status_code, "of memory" in refusal.text) == (503, True)
-    platform.tondo("delete", "LanguageModel/huge", "--yes")
-
-
-def test_a_model_scales_to_zero_and_returns_after_a_restart(platform, client):
-    (platform.folder / "smol.yaml").write_text(
-        "apiVersion: tondo/v1\nkind: LanguageModel\nmetadata: {name: smol}\n"
-        f"spec: {{model: {llama.MODEL}, min_replicas: 0, scale_down_after: 10s}}"
-    )
-    platform.tondo("apply", "smol.yaml", "--yes")
-    wait_until(
-        lambda: platform.data("get", "LanguageModel/smol")["status"]["observedGeneration"] == 2,
-        60,
-        "it",
-    )
-    wait_until(
-        lambda: platform.data("get", "LanguageModel/smol")["status"]["phase"] != "Starting",
-        120,
-        "it",
-    )
-    wait_until(lambda: not servers(platform), 120, "the last replica stops")
-    assert triage(client)[0] == "shipping, urgent"
-    platform.tondo("down")
-    platform.tondo("up")
-    assert triage(client) == ("shipping, urgent", "cluster/triage:1")
