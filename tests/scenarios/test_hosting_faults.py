@@ -40,7 +40,7 @@ def platform(tmp_path_factory):
         platform.tondo("apply", "desk", "--yes")
         platform.tondo("features", "ingest", "tickets", "tickets.parquet")
         platform.tondo("features", "materialize", "history")
-        assert "exact_match 1 " in platform.tondo(
+        assert "promoted to champion" in platform.tondo(
             "train", FAMILY, "--promote", "--set", f"base={base}"
         )
         platform.tondo("wait", "Adapter/triage", "--for", "Ready")

@@ -48,11 +48,13 @@ metadata: {name: weekly}
 spec: {family: shop.fraud, cron: "0 3 * * 1"}
 """
 NAMES = {
+    "adapter": "writer",
     "alias": "champion",
     "deployment": "fraud",
     "experiment": "deeper-trees",
     "family": "shop.fraud",
     "file": "0" * 32,
+    "follower": "store-1",
     "id": "0",
     "key": "somebody",
     "kind": "Deployment",
@@ -93,6 +95,8 @@ BODIES: dict[tuple[str, str], dict[str, Any]] = {
     ("POST", "/models/prune"): {},
     ("POST", "/rollouts/{deployment}"): {"order": "pause", "reason": "lunch"},
     ("POST", "/experiments/{experiment}/decision"): {"arm": "control", "reason": "better"},
+    ("POST", "/adapters/{adapter}/undo"): {"reason": "worse"},
+    ("POST", "/models/{reference}/export-with-features"): {},
     ("POST", "/runs"): {"family": "shop.fraud"},
     ("POST", "/joins"): {"features": "spending:*", "from": "2013-01-01Z", "until": "2013-01-02Z"},
     ("POST", "/models/{reference}/predictions"): {"rows": "0" * 32},
@@ -120,6 +124,12 @@ BODIES: dict[tuple[str, str], dict[str, Any]] = {
     ("POST", "/keys"): {"name": "another"},
     ("POST", "/mcp"): {"jsonrpc": "2.0", "id": 1, "method": "tools/list"},
 }
+FOLLOWING = (
+    *(("POST", path) for path in ("heartbeats", "features", "refusals")),
+    ("GET", "packages/{digest}"),
+    ("PUT", "predictions/{log}/{digest}"),
+)
+"""These need a key for ``follow/DEPLOYMENT`` instead of a role."""
 Key = Callable[..., dict[str, str]]
 
 
@@ -177,11 +187,30 @@ def test_no_route_is_open_by_mistake(platform: Platform) -> None:
     served = {(method.upper(), path) for path, methods in document.items() for method in methods}
     needs = {(method, f"/api/v1{path}") for method, path in ROUTES}
     needs |= {(method, f"/api{path}") for method, path in ray_jobs.routes.needs}
+    needs |= {(method, f"/api/v1/following/{{follower}}/{path}") for method, path in FOLLOWING}
     assert served - needs == {("GET", "/api/v1/sign-on")}
 
 
-def test_each_route_needs_its_role(client: TestClient, key: Key) -> None:
+def test_the_routes_of_followers_need_a_key_that_may_follow(client, key):
+    owner = key("owner")
+    heartbeat = {"name": "a", "deployments": ["fraud"], "release": "1", "features": "copy"}
+    bodies = {"heartbeats": heartbeat | {"alert_after": 10**9}, "features": {"view": "spending"}}
+    for method, path in FOLLOWING:
+        url = f"/api/v1/following/{'0' * 32}/{path.format(log='predictions_a', digest='0' * 64)}"
+        body = bodies.get(path, {"refusals": []})
+        assert client.request(method, url, json=body).status_code == 401, path
+        answer = client.request(method, url, json=body, headers=owner)
+        assert answer.status_code in (403, 404), (path, answer.text)
+
+
+def test_each_route_needs_its_role(client: TestClient, key: Key, platform: Platform) -> None:
     """Strangers are not identified, and a lower role than needed is refused."""
+    with platform.catalog_writer("a test") as catalog:
+        deployment = catalog.get("Deployment", "fraud").resource
+        spec = {"family": "shop.fraud", "base": "smol"}
+        catalog.write(
+            [Put(replace(deployment, kind="Adapter", name="writer", spec=spec), 0)], "", ""
+        )
     keys = {"": key(), **{role.word: key(role.word) for role in Role}}
     for route, needs in ROUTES.items():
         assert ask(client, route, {}).status_code == 401, route

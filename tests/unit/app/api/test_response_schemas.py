@@ -59,6 +59,8 @@ def test_files_pages_and_empty_responses_do_not_claim_json(schemas: dict[str, An
         "GET /api/packages/{protocol}/{package}",
         "PUT /api/packages/{protocol}/{package}",
         "GET /api/v1/files/{file}",
+        "GET /api/v1/following/{follower}/packages/{digest}",
+        "POST /api/v1/following/{follower}/features",
         "GET /api/v1/models/{reference}/report",
     }
 

@@ -140,6 +140,7 @@ SELF_RECORDING = {
     "silence",
     "train",
     "undo",
+    "undo_adapter",
 }
 """Operations whose success is a resource, a version or an entry by itself."""
 
