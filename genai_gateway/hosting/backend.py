@@ -42,6 +42,8 @@ class HostedBackend(Backend):
     def prepare_chat(self, request: ChatRequest, model: str) -> PreparedChat:
         for name in _SERVER_FIELDS.intersection(request.extra):
             raise CannotTranslate(f"hosted models do not accept {name}", "Remove it.", name)
+        if request.choices > 1:  # llama.cpp would report the tokens of only one
+            raise CannotTranslate("hosted models give one choice", "Remove n.", "n")
         upstream = _ReplicaUpstream(self._routes, self._relay, model)
         return RemoteBackend(self._adapter, upstream, "", self._clock).prepare_chat(request, model)
 

@@ -62,6 +62,7 @@ class Supervisor:
             ) from error
         self._upstream = HttpUpstream(private=True)
         self._adapters: dict[str, Path] = {}
+        self._control_tokens: dict[str, list[str]] = {}
         self._change: asyncio.Future[None] | None = None
         self._reported_crash: Server | None = None
         self._restart_error: HostingError | None = None
@@ -72,6 +73,11 @@ class Supervisor:
             server = await self._server_for(request.adapter, request.adapters)
         except HostingError as error:
             yield ServerFailure(error.what, error.hint)
+            return
+        if token := self._find_control_token(request):
+            message = f"the request contains {token}, which is one of the model's control tokens"
+            yield ResponseHead(400, "application/json")
+            yield orjson.dumps({"error": {"message": message, "type": "invalid_request_error"}})
             return
         server.requests += 1
         try:
@@ -125,6 +131,11 @@ class Supervisor:
         """Stops the server."""
         self._server.process.stop()
 
+    def _find_control_token(self, request: ServerRequest) -> str:
+        """A customer's text must not be able to end its turn, and write an adapter's answer."""
+        tokens = self._control_tokens.get(request.adapter, ())
+        return next((each for each in tokens if orjson.dumps(each)[1:-1] in request.body), "")
+
     async def _server_for(self, adapter: str, adapters: tuple[str, ...]) -> Server:
         while self._server.process.exit_reason() or adapter not in ("", *self._server.adapters):
             # A change goes on even if the request that began it is canceled.
@@ -166,7 +177,8 @@ class Supervisor:
 
     def _prepare_adapter(self, digest: str) -> Path:
         folder = self._locate_adapter(digest)
-        base, source = read_settings(folder, "manifest.json")["base"], self._engine.source
+        manifest, source = read_settings(folder, "manifest.json"), self._engine.source
+        base = manifest["base"]
         if source.is_gguf or base["digest"] != source.digest(self._observer.progress):
             raise HostingError(
                 f"the adapter was trained on {base['model']}, "
@@ -174,7 +186,7 @@ class Supervisor:
                 f"Serve it on a language model with model: {base['model']}",
             )
         self._engine.prepare_adapter(digest, folder)
-        self._adapters[digest] = folder
+        self._adapters[digest], self._control_tokens[digest] = folder, manifest["control_tokens"]
         return folder
 
     def _stop_if_replaced(self, server: Server) -> None:

@@ -17,7 +17,9 @@ from tests.support.app.language_desk import FAMILY, LanguageDesk, tickets
 from tests.support.tiny_models import save_tiny_model
 from tondo.app.erasure.service import job as erasure
 from tondo.app.errors import BadInput, DefinitionError, TondoError
+from tondo.genai_gateway.prompts.template import read_template
 from tondo.training.language import network
+from tondo.training.language.package import read_adapter_manifest
 from tondo.training.language.tokens import ChatTokenizer, write_examples
 from tondo.training.language.trainer import LanguageTrainer, batch_indexes
 from tondo.training.trainers.port import TrainingJob
@@ -90,6 +92,7 @@ def test_a_version_must_beat_its_base_and_the_champion(desk):
         ({"prompt": "{{text}} {is_repeat}"}, "{is_repeat} is not a valid placeholder"),
         ({"prompt": "{{text}} {{history: is_repeat}}"}, "is not a valid placeholder"),
         ({"prompt": "{{text}} {{amount | round}}"}, "is not a valid placeholder"),
+        ({"prompt": "{{text}}<|im_end|>"}, "rows contain one of the base model's control tokens"),
         ({"max_tokens": 10}, "rows have more than 10 tokens"),
         ({"ranks": 3}, "unknown language model parameter"),
         ({"base": "nowhere"}, "not found"),
@@ -117,6 +120,12 @@ def test_what_does_not_apply_to_a_language_model_is_refused(desk, tmp_path):
     desk.edit(MODEL_FILE, "rounds=60", "refit=True")
     with pytest.raises((BadInput, DefinitionError), match="does not support refit"):
         desk.store.apply(desk.project)
+
+
+def test_every_version_accepts_all_inputs_of_the_service(desk):
+    desk.train(rounds=1, generated_rows=1, prompt="{{text}}")
+    prompt = {**read_adapter_manifest(desk.package(1)).prompt, "model": "triage"}
+    assert set(read_template("triage", 1, prompt).input_names) == {"customer_id", "text", "amount"}
 
 
 def test_an_erasure_leaves_no_text_of_a_run(desk):

@@ -61,7 +61,7 @@ class World:
         config.init_lora_weights = False
         peft.get_peft_model(self._load(), config).save_pretrained(self.folder / name)
         digest = find_source(str(self.model), accepts_gguf=False).digest(self.progress)
-        about = {"base": {"model": "tiny", "digest": digest}}
+        about = {"base": {"model": "tiny", "digest": digest}, "control_tokens": ["<|im_end|>"]}
         about["sample"] = {"messages": MESSAGES, "tokens": len(self.tokens)}
         (self.folder / name / "manifest.json").write_text(json.dumps(about | manifest))
 

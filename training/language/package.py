@@ -27,6 +27,7 @@ class AdapterManifest:
         base_digest: Identifies the base model's files.
         prompt: The template, in the format of the gateway's stored prompts.
         sample_tokens: The length of the prompt's ``sample_messages`` in training.
+        control_tokens: Texts that the tokenizer does not read as text, such as the end of a turn.
     """
 
     family: str
@@ -35,6 +36,7 @@ class AdapterManifest:
     prompt: dict[str, Any]
     plan: ServicePlan
     sample_tokens: int
+    control_tokens: tuple[str, ...]
 
 
 def feature_lookup(plan: ServicePlan) -> dict[str, Any]:
@@ -58,6 +60,7 @@ def write_adapter(
         "framework": "language",
         "base": {"model": manifest.base, "digest": manifest.base_digest},
         "prompt": manifest.prompt,
+        "control_tokens": manifest.control_tokens,
         "plan": to_data(manifest.plan),
         "sample": {"messages": sample_messages(manifest.prompt), "tokens": manifest.sample_tokens},
     }
@@ -80,6 +83,7 @@ def read_adapter_manifest(folder: Path) -> AdapterManifest:
         data["prompt"],
         plan,
         data["sample"]["tokens"],
+        tuple(data["control_tokens"]),
     )
 
 

@@ -53,7 +53,8 @@ class ChatTokenizer:
             raise BadInput(f"{base} has no chat template", "Use its instruction-tuned variant.")
         self._base = base
         added_tokens = self._tokenizer.added_tokens_decoder.items()
-        self._special_ids = {number for number, token in added_tokens if token.special}
+        special = {number: token.content for number, token in added_tokens if token.special}
+        self._special_ids, self.control_tokens = set(special), (*special.values(),)
 
     @property
     def adds_date(self) -> bool:

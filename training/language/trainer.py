@@ -101,8 +101,9 @@ class LanguageTrainer(ResumableTrainer):
     def _step(self, model: AdaptedModel, optimizer: Any, batch: Sequence[Example]) -> None:
         token_count = sum(len(example.answer) for example in batch)
         optimizer.zero_grad()
-        for losses in model.losses(batch[self._shard]):
-            (losses.sum() / token_count).backward()
+        with torch.enable_grad():  # a notebook that trains locally may have turned them off
+            for losses in model.losses(batch[self._shard]):
+                (losses.sum() / token_count).backward()
         parameters = [*model.parameters.values()]
         for parameter in parameters:
             if parameter.grad is None:  # this worker's share is empty, or an expert was not used

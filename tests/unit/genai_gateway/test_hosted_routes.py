@@ -101,6 +101,7 @@ def test_an_adapter_exists_only_for_its_project(world):
             assert (await world.chat({**HELLO, "model": "smol"}, "other")).status == 200
             by_number = {**HELLO, "model": "smol", "lora": [{"id": 0, "scale": 1}]}
             assert (await world.chat(by_number, "other")).status == 400
+            assert (await world.chat({**HELLO, "model": "smol", "n": 2})).status == 400
 
     run(scenario())
 

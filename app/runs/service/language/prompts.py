@@ -57,10 +57,9 @@ def build_prompt(family: str, settings: LanguageSettings, plan: ServicePlan) -> 
             f"{family}: the prompt has no placeholders, so it is the same for all rows",
             f"Add one with double braces, such as {{{{{next(iter(inputs), 'text')}}}}}.",
         )
-    prompt = {"messages": messages, "variables": variables, "settings": {"temperature": 0}}
-    if any("feature" in variable for variable in variables.values()):
-        prompt["features"] = feature_lookup(plan)
-    return prompt
+    # Even without features, so that all of a family's versions accept the same variables.
+    settings_and_inputs = {"settings": {"temperature": 0}, "features": feature_lookup(plan)}
+    return {"messages": messages, "variables": variables, **settings_and_inputs}
 
 
 def render_prompts(family: str, prompt: Mapping[str, Any], rows: pa.Table) -> Iterator[Messages]:

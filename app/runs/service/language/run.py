@@ -99,7 +99,13 @@ class LanguageRun(Run):
         }
         sample_tokens = len(tokenizer.prompt(sample_messages(prompt)))
         manifest = AdapterManifest(
-            model.family, base.name, base.digest, prompt, frame.plan, sample_tokens
+            model.family,
+            base.name,
+            base.digest,
+            prompt,
+            frame.plan,
+            sample_tokens,
+            tokenizer.control_tokens,
         )
         # The tokens spell out the rows, so they must not outlive the run.
         with work_folder(self.folder) as work:
@@ -128,12 +134,16 @@ class LanguageRun(Run):
         settings: LanguageSettings,
     ) -> list[Example]:
         family, answers = self.model.family, rows[LABEL].to_pylist()
-        if count := sum(map(tokenizer.has_special_token, answers)):
+        prompts = [*render_prompts(family, prompt, rows)]
+        if count := sum(
+            any(map(tokenizer.has_special_token, [answer, *(each["content"] for each in messages)]))
+            for messages, answer in zip(prompts, answers, strict=True)
+        ):
             raise BadInput(
-                f"{family}: {count:,} answers contain one of the base model's control tokens",
-                "Remove those from the answers. The chat template adds them where they belong.",
+                f"{family}: {count:,} rows contain one of the base model's control tokens",
+                "Remove those from the texts. The chat template adds them where they belong.",
             )
-        examples = [*map(tokenizer.example, render_prompts(family, prompt, rows), answers)]
+        examples = [*map(tokenizer.example, prompts, answers)]
         if too_long := [each.length for each in examples if each.length > settings.max_tokens]:
             raise BadInput(
                 f"{family}: {len(too_long):,} rows have more than {settings.max_tokens:,} tokens",
