@@ -38,3 +38,9 @@ GenAI Gateway:
   tondo_llm_excess_nano_usd_total: {by: [project], unit: short, says: Cost above the reservations}
   tondo_llm_findings_total: {by: [policy, action], unit: ops, says: Guardrail findings}
   tondo_llm_retries_total: {by: [model], unit: ops, says: Retries}
+
+Followers and served files:
+  tondo_features_age_s: {by: [instance], unit: s, says: Time since the features were known to be current}
+  tondo_follower_silence_s: {by: [instance], unit: s, says: Time since the platform last responded}
+  tondo_follower_unsent_bytes: {by: [instance], unit: bytes, says: Predictions that wait on disk}
+  tondo_follower_dropped_predictions: {by: [instance], unit: short, says: Predictions that were never logged}

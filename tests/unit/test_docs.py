@@ -20,7 +20,7 @@ from tondo.app.cli import app
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md"))]
 SHELLS = ("console", "sh", "bash")
 _BLOCK = re.compile(r"^```(\w+)[^\n]*\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-_ENDS = re.compile(r"\s(?:&&|\|\||[|;>#])\s.*")
+_ENDS = re.compile(r"\s(?:&&|\|\||2>|[|;>#])\s.*")
 
 
 def _commands(page: Path) -> list[str]:
