@@ -147,6 +147,9 @@ class Fence:
     def _renew(self) -> None:
         started_at = self._clock.now()
         records = self._read_records(self._lost)
+        record = newest_record(records)
+        if record and record.data_center == self._home and set(self._lost) - set(record.lost):
+            records = self._read_records(record.lost)  # one that was skipped counts again
         self._refusal = refusal(records, self._home, self._names, started_at)
         record = newest_record(records)
         self._lost = record.lost if record and record.data_center == self._home else ()

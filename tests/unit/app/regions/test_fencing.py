@@ -199,3 +199,20 @@ def test_a_missed_answer_is_asked_for_again_but_an_outage_is_not_waited_for():
     misses[0] = 99
     assert (set(reader(())), len(pauses)) == ({"west"}, 5)
     assert (set(reader(())), len(pauses)) == ({"west"}, 5)
+
+
+def test_an_idle_process_may_write_at_once_after_a_lost_region_has_rejoined():
+    clock, records = ManualClock(0), dict.fromkeys(NAMES, PrimaryRecord(2, "west", 0, ("east",)))
+
+    def read(skipped):
+        return {name: record for name, record in records.items() if name not in skipped}
+
+    fence = Fence(read, "west", NAMES, clock)
+    fence.check()
+    records |= dict.fromkeys(NAMES, PrimaryRecord(3, "west", 0))
+    clock.advance(2 * LEASE)
+    fence.check()
+    del records["east"]
+    clock.advance(2 * LEASE)
+    with pytest.raises(Unavailable, match="east does not respond"):
+        fence.check()
