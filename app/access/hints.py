@@ -10,14 +10,14 @@ ASK_OPERATOR_HINT = "Ask an operator to fix this."
 _COMMANDS_BY_ROLE = {
     Role.OPERATOR: (
         "up|down|restart|backup|restore|transfer|mlflow|alerts test|audit verify|metrics export"
-        "|features (?:erase|snapshot)|lake (?:maintain|publish)|models prune"
-        "|llm (?:init|start|stop|keys (?:create|revoke))|monitor check \\S+ --act"
-        "|(?:delete|undo) (?:Quota|Run)"
+        "|features (?:erase|snapshot)|lake (?:maintain|publish)|models prune|followers remove"
+        "|llm (?:init|serve|start|stop|keys (?:create|revoke))|monitor check \\S+ --act"
+        "|(?:delete|undo) (?:LanguageModel|Quota|Run)"
     ),
     Role.OWNER: (
         "keys|llm keys|alerts silence|models promote|experiment (?:adapt|decide)"
         "|rollout (?:pause|resume|promote|abort|undo)|train \\S+ --promote"
-        "|(?:delete|undo) (?:Chain|Deployment|Experiment|Project|Rule|Schedule)"
+        "|(?:delete|undo) (?:Adapter|Chain|Deployment|Experiment|Project|Rule|Schedule)"
     ),
     Role.DEVELOPER: (
         "apply|undo|delete|train|tune|runs cancel|features (?:ingest|materialize)"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import inspect
 import re
 from collections.abc import Collection
 from dataclasses import astuple, dataclass
@@ -88,9 +89,12 @@ class ModelSource:
 
             report(step := f"downloading {file.name}", 0, file.size)
             bar = _progress_bar(lambda done: report(step, done, file.size))
+            # Older releases of the client cannot report their progress.
+            has_progress = "tqdm_class" in inspect.signature(hf_hub_download).parameters
+            options = {"tqdm_class": bar} if has_progress else {}
             try:
                 download = hf_hub_download(
-                    self.location, file.name, revision=self.commit, tqdm_class=bar
+                    self.location, file.name, revision=self.commit, **options
                 )
             except Exception as error:  # the client raises errors from several libraries
                 raise HostingError(

@@ -20,6 +20,7 @@ from tondo.app.data.operations import loading as loading_operations
 from tondo.app.deployments import operations as deployment_operations
 from tondo.app.derived import operations as derived_operations
 from tondo.app.experiments import operations as experiment_operations
+from tondo.app.followers import operations as follower_operations
 from tondo.app.keys import operations as key_operations
 from tondo.app.llm import operations as llm_operations
 from tondo.app.models import operations as model_operations
@@ -75,6 +76,13 @@ def platform_changes() -> list[Change]:
             lake_operations.maintain, {"request": {}}, Remote.maintain, "lake maintain", REFUSED
         ),
         Change(lake_operations.publish, {}, Remote.publish, "lake publish", REFUSED),
+        Change(
+            follower_operations.remove_follower,
+            {"follower": "store-1"},
+            lambda remote: remote.remove_follower("store-1"),
+            "followers remove store-1",
+            REFUSED,
+        ),
         Change(alert_operations.test_alerts, {}, Remote.test_alerts, "alerts test", REFUSED),
         Change(
             model_operations.prune_models,

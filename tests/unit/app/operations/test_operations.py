@@ -75,6 +75,7 @@ CALLS: dict[str, tuple[Any, ...]] = {
     "table_history": ("lake.payments",),
     "training_set": ("0",),
     "silence": ("Project/p", "1h"),
+    "remove_follower": ("store-1",),
     "rollout": ("d",),
     "train": ("f",),
     "tune": ("f",),
@@ -92,6 +93,7 @@ OTHERS = {
     "start_training",
     "_why_here",
     "write_report",
+    "serve_llm",
 }
 """Methods that ask for nothing by themselves, or need a real answer."""
 LOADING = {"GET /definitions"}
@@ -161,6 +163,9 @@ def test_each_operation_has_a_method_and_a_route(tondo: Tondo) -> None:
         method = getattr(recorder, name)
         method(*CALLS.get(method.__name__, ()))  # an old name is an alias
     recorder.rollout("d", "pause", reason="x")
+    recorder._is_adapter = lambda name: True
+    recorder.rollout("a", "undo", reason="x")
+    recorder.export_model("f:1", "m.tondo", features="all")
     assert recorder.asked == OPERATIONS.keys() - LOADING - SENDING - ANSWERING
     paths = build_app(open_platform()).openapi()["paths"]
     for each in OPERATIONS.values():

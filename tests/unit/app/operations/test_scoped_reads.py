@@ -64,7 +64,7 @@ def line(teams: TwoProjects, message: str, **fields: str) -> dict[str, Any]:
     return {"time": now, "level": "ERROR", "logger": "tondo", "message": message, **fields}
 
 
-def test_only_the_audit_check_needs_a_role_in_all_projects() -> None:
+def test_only_the_audit_check_and_followers_need_a_role_in_all_projects() -> None:
     """A new read-only route has to be scoped to projects, too."""
     unscoped = [
         path
@@ -74,7 +74,7 @@ def test_only_the_audit_check_needs_a_role_in_all_projects() -> None:
         and needs.scope is Scope.EVERYWHERE
         and not PROJECT_LOOKUPS.keys() & set(re.findall(r"{(\w+)}", path))
     ]
-    assert unscoped == ["/audit/verification"]
+    assert sorted(unscoped) == ["/audit/verification", "/followers"]  # both span projects
 
 
 def test_the_hint_of_a_500_finds_the_own_traceback(
