@@ -139,6 +139,29 @@ def test_python_functions_run_only_from_a_trusted_file(tmp_path):
         assert comparable(model.predict_raw({"rows": ROWS}, explain=True)) == expected
 
 
+def test_a_python_model_answers_from_a_trusted_file(tmp_path):
+    step = """
+from tondo.training import custom_model
+
+class Rule:
+    def predict(self, rows):
+        return rows["basket__amount"] / (rows["basket__amount"] + 100)
+
+def train(context, dataset):
+    return custom_model(Rule, dataset)
+
+MODEL ="""
+    shop = EdgeShop(tmp_path, ("MODEL =", step), ("rounds=12", "train=train"))
+    shop.store.export_model(VERSION, path := tmp_path / "m.tondo", features="all")
+    with pytest.raises(BadInput, match="runs Python code"):
+        tondo.load(path)
+    with load(shop, path, trust=[shop.store.signing_key()]) as model:
+        answers = comparable(model.predict_raw({"rows": ROWS}, explain=True))
+    amounts = np.array([row["request"]["amount"] for row in ROWS])
+    assert np.allclose(answers[0], amounts / (amounts + 100))
+    assert answers == shop.answers()
+
+
 def test_a_file_cannot_put_code_where_a_server_looks_for_it(file):
     model_file = ModelFile(file)
     assert not model_file.scratch_folder.is_relative_to(model_file.folder)

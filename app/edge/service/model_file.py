@@ -27,6 +27,7 @@ from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.models.slots import with_memory_estimate
 from tondo.training.package.runtimes import FILES
+from tondo.training.trainers.scratch_folder import scratch_folder
 
 
 class ModelFile:
@@ -48,7 +49,8 @@ class ModelFile:
         trusted_keys = {*map(validate_public_key, trusted)}
         if not path.is_file():
             raise NotFound(f"file {path} not found", "Create it with tondo models export.")
-        root = Path(tempfile.mkdtemp(prefix="tondo-model-"))
+        # If this process is killed, the next one removes its scratch folder.
+        root = Path(tempfile.mkdtemp(prefix="export-", dir=scratch_folder()))
         self.folder, self.scratch_folder = root / "unpacked", root / "scratch"
         self._remove = weakref.finalize(self, _remove_folder, root, os.getpid())
         try:

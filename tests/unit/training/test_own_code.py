@@ -7,7 +7,7 @@ import os
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from threading import Event
 from types import SimpleNamespace
@@ -285,6 +285,23 @@ def test_nothing_outlives_the_model(made: RunResult) -> None:
             return
         time.sleep(0.05)
     pytest.fail("a process is left")
+
+
+def test_only_the_folders_of_dead_processes_are_removed(made, tmp_path, monkeypatch):
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    kept = [f"{os.getpid()}-abcd_123", "ado85r7z", "2025-backup", "", f"{10**30}-abcd_123"]
+    for name in [*kept, "9999999-abcd_123"]:
+        (tmp_path / f"tondo-model-{name}").mkdir()
+    with closing(made.package.open_runtime()) as runtime:
+        assert runtime.predict(row(0)).size == 1
+        assert all((tmp_path / f"tondo-model-{name}").exists() for name in kept)
+        assert not (tmp_path / "tondo-model-9999999-abcd_123").exists()
+
+
+def test_loading_fails_without_a_temporary_folder(made, tmp_path, monkeypatch):
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
+    with pytest.raises((OSError, DamagedData), match="missing"):
+        made.package.open_runtime()
 
 
 def test_what_cannot_answer_is_refused(project: Path, tmp_path: Path, kind: Any) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+import re
 import shutil
 import threading
 import time
@@ -11,7 +12,7 @@ import weakref
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Future
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -38,6 +39,7 @@ _MAX_BATCH_ROWS, _TARGET_BATCH_TIME_US = 1_024, 50 * MILLISECOND
 """The maximum size and target duration of a batch that merges several requests."""
 _FAILURE_WINDOW_S = 600
 _FOLDER_PREFIX = "tondo-model-"
+_FOLDER_NAME = re.compile(rf"{_FOLDER_PREFIX}(?P<pid>[0-9]{{1,7}})-[a-z0-9_]{{8}}")
 _log = logging.getLogger("tondo.serving")
 
 
@@ -167,11 +169,11 @@ class _ModelWorker:
 
     def _serve_calls(self) -> None:
         """Loads the model and serves calls until the worker is closed."""
-        with temporary_model_folder() as path:
-            self._folder = Path(path)
+        with ExitStack() as stack:
             try:
+                self._folder = Path(stack.enter_context(temporary_model_folder()))
                 with ZipFile(self._path) as archive:
-                    archive.extractall(path)
+                    archive.extractall(self._folder)
                 self._metadata = orjson.loads((self._folder / METADATA_FILE).read_bytes())
                 self._metadata |= {"answer": self._answer.data()}
                 (self._folder / METADATA_FILE).write_bytes(orjson.dumps(self._metadata))
@@ -311,7 +313,9 @@ def _deadline_error() -> DeadlinePassed:
 def temporary_model_folder() -> Iterator[str]:
     """Yields a temporary folder, after removing those left behind by killed processes."""
     for leftover in Path(gettempdir()).glob(f"{_FOLDER_PREFIX}*"):
-        if not psutil.pid_exists(int(leftover.name.split("-")[2])):
+        # Other programs write to this folder too, so a similar name proves nothing.
+        owner = _FOLDER_NAME.fullmatch(leftover.name)
+        if owner and not psutil.pid_exists(int(owner["pid"])):
             shutil.rmtree(leftover, ignore_errors=True)
     with TemporaryDirectory(
         prefix=f"{_FOLDER_PREFIX}{os.getpid()}-", ignore_cleanup_errors=True
