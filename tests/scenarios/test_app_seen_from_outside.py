@@ -37,8 +37,8 @@ from tondo.app.diagnostics.service.dashboards import load_metric_descriptions
 SAMPLE = re.compile(r"^(?:ray_)?((?:tondo|serve)_\w+)(?:\{(.*)\})? (\S+)$", re.MULTILINE)
 LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 PARTS = re.compile(r"_(bucket|sum|count)$")
-RARE = re.compile(r"tondo_(llm_|refused_|degraded_|fallbacks_|function_|haproxy_)")
-"""Metrics of language models, which have tests of their own, and of what should not happen."""
+RARE = re.compile(r"tondo_(llm_|follower_|refused_|degraded_|fallbacks_|function_|haproxy_)")
+"""Metrics of language models and followers, which have their own tests, and of rare faults."""
 RAYS = {"Component", "NodeAddress", "SessionName", "Version", "WorkerId"}
 RAYS |= {f"otel_scope_{name}" for name in ("name", "schema_url", "version")}
 OURS = {"route", "status", "state", "outcome", "action", "event", "level", "reason", "le"}

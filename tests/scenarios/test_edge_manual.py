@@ -104,6 +104,8 @@ def test_a_follower_that_was_cut_off_and_killed_catches_up(platform, tmp_path):
             send(client, 50)
             counter = 'ray_tondo_requests_total{route="predict",status="200"}'
             wait_until(lambda: counter in client.get("/metrics").text, 30, "its metrics")
+            for name in ("silence_s", "unsent_bytes", "dropped_predictions"):
+                assert f"ray_tondo_follower_{name}" in client.get("/metrics").text
             spool = tmp_path / "follower" / "run" / "predictions"
             last_id = sent[-1].encode()
             wait_until(

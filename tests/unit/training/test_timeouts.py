@@ -38,7 +38,7 @@ def test_a_training_retries_a_validation_that_times_out(tmp_path: Path, monkeypa
         runner.run(MODEL, "damaged")
     errors[:] = [Unfinished("too slow")] * 2
     champion = runner.run(MODEL, "patient").package
-    monkeypatch.setattr("tondo.training.comparison._join_champion_features", unreachable)
+    monkeypatch.setattr("tondo.training.comparison.join_champion_features", unreachable)
     with pytest.raises(Unavailable, match="the champion could not be evaluated"):
         runner.run(MODEL, "challenger", champion)
     assert len(runner.ports.gallery.list()) == 1
