@@ -39,6 +39,8 @@ class LlmMethods(OperationClient):
     ) -> ResourceDocument:
         """Runs an open model as a route of the gateway, by applying a ``LanguageModel``.
 
+        Unlike ``tondo llm serve``, this does not start the gateway. Run ``tondo llm start`` once.
+
         Args:
             model: ``OWNER/NAME[:FILE][@REVISION]`` on Hugging Face, a folder, or a GGUF file.
             name: The route's name. The default is the last part of ``model``, in lower case.

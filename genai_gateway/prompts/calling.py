@@ -71,8 +71,8 @@ class FeatureServiceClient:
             raise _unavailable_error(service, type(error).__name__) from None
         if status == 400:
             raise BadRequest(
-                f"feature service {service} rejected the entity keys: {data.get('detail', '')}",
-                "Pass the service's entity keys in prompt.variables.",
+                f"feature service {service} rejected the request: {data.get('detail', '')}",
+                "Pass the service's entity keys and request fields in prompt.variables.",
                 "prompt.variables",
             )
         if status != 200:
