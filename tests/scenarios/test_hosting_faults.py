@@ -60,7 +60,7 @@ def test_a_model_that_does_not_fit_and_a_killed_server_harm_no_prediction(platfo
     platform.tondo("init", "shop")
     shop = replace(platform, folder=platform.folder / "shop")
     project = shop.folder / "project.yaml"
-    project.write_text(project.read_text().replace("tier: 3", "tier: 1"))
+    project.write_text(project.read_text() + "spec: {tier: 1}\n")
     shop.tondo("deploy")
     assert platform.data("get", "Project", "shop")["spec"]["tier"] == 1
     body = {"entities": {"customer_id": "c7"}, "request": {"amount": 120.0, "items": 3}}
