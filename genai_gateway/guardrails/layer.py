@@ -83,6 +83,8 @@ class GuardrailLayer:
         else:
             exchange.request = redact_request(exchange.request, visitor)
         reply = await self._inner(exchange)
+        if (guard.output or len(vault)) and exchange.request.extra.get("logprobs"):
+            exchange.ignored += ("logprobs",)  # they would reveal what the filter hides
         if isinstance(reply, Answer):
             try:
                 return _filter_response(reply, guard, vault, report, schema_check)

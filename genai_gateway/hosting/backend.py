@@ -3,18 +3,31 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
+from dataclasses import replace
+
+import orjson
 
 from tondo.genai_gateway.clock import Clock
-from tondo.genai_gateway.conversation import ChatRequest, EmbeddingAnswer, EmbeddingRequest
+from tondo.genai_gateway.conversation import (
+    ANTHROPIC,
+    Answer,
+    ChatRequest,
+    EmbeddingAnswer,
+    EmbeddingRequest,
+)
 from tondo.genai_gateway.errors import CannotTranslate, UpstreamFailed
+from tondo.genai_gateway.events import Stream, StreamAccumulator
 from tondo.genai_gateway.hosting.routes import HostedModel, RouteTable
 from tondo.genai_gateway.hosting.spec import (
+    COUNT_PATH,
     ResponseHead,
     ResponsePart,
     ServerFailure,
     ServerRequest,
 )
+from tondo.genai_gateway.providers.foreign import adapt_to_schema
 from tondo.genai_gateway.providers.openai import OpenAIAdapter
 from tondo.genai_gateway.upstreams.backend import Backend, PreparedChat, RemoteBackend
 
@@ -25,6 +38,9 @@ _SERVER_FIELDS = frozenset(
 )
 """These would reach other projects' adapters or other machines, or exceed the reserved budget."""
 _CHECK_INTERVAL_S = 0.5
+# Neither can match within a JSON string, where quotes are escaped.
+_MODEL_FIELD = re.compile(rb'(?<=[{,])"model": ?"[^"]*"')
+_QUOTED_ANSWER = re.compile(rb'(?<=[{,])"message":"Failed to parse input at (?:[^"\\]|\\.)*"')
 
 
 async def no_relay(server: str, request: ServerRequest) -> AsyncGenerator[ResponsePart, None]:
@@ -43,22 +59,74 @@ class HostedBackend(Backend):
         for name in _SERVER_FIELDS.intersection(request.extra):
             raise CannotTranslate(f"hosted models do not accept {name}", "Remove it.", name)
         if request.choices > 1:  # llama.cpp would report the tokens of only one
-            raise CannotTranslate("hosted models give one choice", "Remove n.", "n")
+            hint = "Send a single prompt, without n."
+            raise CannotTranslate("hosted models give one choice", hint, "n")
+        names_stop_sequence = bool(request.stop) and request.schema == ANTHROPIC
+        has_prefill = bool(request.messages) and request.messages[-1].role == "assistant"
+        # Unless it streams, llama.cpp repeats a prefill, and a replica cannot find stop sequences.
+        if needs_stream := (names_stop_sequence or has_prefill) and not request.stream:
+            if request.extra.get("logprobs"):
+                hint = "Stream the answer, or remove logprobs."
+                raise CannotTranslate("a continued answer has no logprobs", hint, "logprobs")
+            document = request.document and {**request.document, "stream": True}
+            request = replace(request, stream=True, document=document)
+        upstream = _ReplicaUpstream(self._routes, self._relay, model, names_stop_sequence)
+        chat = RemoteBackend(self._adapter, upstream, "", self._clock).prepare_chat(request, model)
+        return _HostedChat(chat, upstream, needs_stream)
+
+    async def count(self, request: ChatRequest, model: str) -> int | None:
         upstream = _ReplicaUpstream(self._routes, self._relay, model)
-        return RemoteBackend(self._adapter, upstream, "", self._clock).prepare_chat(request, model)
+        request, _ = adapt_to_schema(request, self._adapter.schema, self._adapter.name)
+        call = replace(self._adapter.chat(request, model), path=COUNT_PATH)
+        body, _ = await RemoteBackend(self._adapter, upstream, "", self._clock).fetch_json(call)
+        return int(body["input_tokens"])
 
     async def embed(self, request: EmbeddingRequest, model: str) -> EmbeddingAnswer:
         raise CannotTranslate("hosted models do not compute embeddings", "Use another model.")
 
 
+class _HostedChat(PreparedChat):
+    """Adds the options that the replica has ignored, and can build an answer from a stream."""
+
+    def __init__(self, chat: PreparedChat, upstream: _ReplicaUpstream, needs_stream: bool) -> None:
+        self._chat, self._upstream, self._needs_stream = chat, upstream, needs_stream
+
+    async def answer(self) -> Answer:
+        if self._needs_stream:
+            accumulator = StreamAccumulator()
+            async for events in self.events():
+                for event in events:
+                    accumulator.add(event)
+            return accumulator.answer()
+        answer = await self._chat.answer()
+        self._note_ignored_options()
+        return answer
+
+    async def events(self) -> Stream:
+        stream = self._chat.events()
+        try:
+            async for events in stream:
+                self._note_ignored_options()
+                yield events
+        finally:
+            await stream.aclose()  # type: ignore[attr-defined]
+
+    def _note_ignored_options(self) -> None:
+        self.ignored = (*self._chat.ignored, *self._upstream.ignored)
+
+
 class _ReplicaUpstream:
-    def __init__(self, routes: RouteTable, relay: Relay, target: str) -> None:
+    def __init__(
+        self, routes: RouteTable, relay: Relay, target: str, names_stop_sequence: bool = False
+    ) -> None:
         self._routes, self._relay, self._target = routes, relay, target
+        self._names_stop_sequence = names_stop_sequence
+        self.ignored: tuple[str, ...] = ()
 
     async def post(self, url: str, headers: Mapping[str, str], body: bytes) -> _ReplicaResponse:
         model = self._available_model()
-        request = ServerRequest(url, body, model.adapter, model.adapters)
-        response = _ReplicaResponse(self._relay(model.server, request))
+        request = ServerRequest(url, body, model.adapter, model.adapters, self._names_stop_sequence)
+        response = _ReplicaResponse(self._relay(model.server, request), model.target)
         try:
             # The first request after a pause starts a replica, which may fail to start.
             while not await response.wait_for_head(_CHECK_INTERVAL_S):
@@ -67,6 +135,7 @@ class _ReplicaUpstream:
         except BaseException:
             response.close()
             raise
+        self.ignored = response.ignored
         return response
 
     def _available_model(self) -> HostedModel:
@@ -81,9 +150,11 @@ class _ReplicaUpstream:
 class _ReplicaResponse:
     """Reads a replica's response in a task of its own, so that ``close`` can cancel it."""
 
-    def __init__(self, parts: AsyncGenerator[ResponsePart, None]) -> None:
+    def __init__(self, parts: AsyncGenerator[ResponsePart, None], target: str) -> None:
+        self._model_field = b'"model":' + orjson.dumps(target)
         self.status = 0
         self.headers: Mapping[str, str] = {}
+        self.ignored: tuple[str, ...] = ()
         self._parts = asyncio.Queue[ResponsePart | Exception | None]()
         self._has_started = asyncio.Event()
         self._task = asyncio.create_task(self._receive(parts))
@@ -97,14 +168,23 @@ class _ReplicaResponse:
         head = await self._next_part()
         assert isinstance(head, ResponseHead), "a response starts with its head"
         self.status, self.headers = head.status, {"content-type": head.content_type}
+        self.ignored = head.ignored
         return True
 
     async def read(self) -> bytes:
         return b"".join([chunk async for chunk in self.chunks()])
 
     async def chunks(self) -> AsyncIterator[bytes]:
+        rest = b""
         while isinstance(part := await self._next_part(), bytes):
-            yield part
+            lines, newline, rest = (rest + part).rpartition(b"\n")
+            yield self._rewrite(lines + newline)
+        yield self._rewrite(rest)
+
+    def _rewrite(self, lines: bytes) -> bytes:
+        """Names the version that answers, and keeps text that no guardrail saw out of errors."""
+        lines = _MODEL_FIELD.sub(lambda _: self._model_field, lines)
+        return _QUOTED_ANSWER.sub(b'"message":"the model wrote a malformed answer"', lines)
 
     def close(self) -> None:
         self._task.cancel()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
@@ -28,6 +28,10 @@ class Engine(Protocol):
     """
 
     source: ModelSource
+    options: Set[str]
+    """The options of a request that only this kind of server has."""
+    names_stop_sequence: bool
+    """Whether the server says which stop sequence ended an answer."""
 
     def prepare_adapter(self, digest: str, folder: Path) -> None:
         """Gets an adapter ready to be loaded."""
@@ -38,5 +42,12 @@ class Engine(Protocol):
         ...
 
     def address(self, server: Server, adapter: str, body: Json) -> Json:
-        """Returns a request's body for an adapter, or for the base model if that is ""."""
+        """Returns a request's body for an adapter, or for the base model if that is "".
+
+        Raises UnsupportedRequest.
+        """
+        ...
+
+    def count_tokens(self, server: Server, body: Json) -> int:
+        """Returns the length of the prompt for a body that ``address`` has returned."""
         ...

@@ -15,6 +15,7 @@ from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.hosting import vocabulary
 from tondo.genai_gateway.hosting.cache import cached_file, file_identity, machine_lock, remembered
 from tondo.genai_gateway.hosting.engine import Engine, Server
+from tondo.genai_gateway.hosting.llama_requests import LLAMA_OPTIONS, rewrite_request
 from tondo.genai_gateway.hosting.memory import require_memory
 from tondo.genai_gateway.hosting.process import ServerProcess, find_program
 from tondo.genai_gateway.hosting.sources import find_source, read_settings
@@ -47,12 +48,15 @@ class LlamaCpp(Engine):
     maps the same weights into memory.
     """
 
+    options, names_stop_sequence = LLAMA_OPTIONS, False
+
     def __init__(self, spec: ServerSpec, report: ProgressCallback) -> None:
         self._spec, self._report = spec, report
         self._program = find_program(spec.program, INSTALL_HINT)
         self.source = source = find_source(spec.model, accepts_gguf=True)
         self._adapter_files: dict[str, Path] = {}
         self._sample_tokens: list[int] | None = None
+        self._template_abilities: Mapping[str, bool] = {}
         if source.is_gguf:
             require_memory(spec.name, source.weight_bytes, _BUFFER_BYTES)
             self._file = source.fetch(report) / source.files[0].name
@@ -90,6 +94,8 @@ class LlamaCpp(Engine):
             )
         try:
             self._check_tokenizer(process)
+            properties = orjson.loads(process.call("/props"))
+            self._template_abilities = properties.get("chat_template_caps", {})
         except BaseException:
             process.stop()
             raise
@@ -101,7 +107,13 @@ class LlamaCpp(Engine):
             {"id": index, "scale": float(each == adapter)}
             for index, each in enumerate(server.adapters)
         ]
+        body = rewrite_request(body, self._template_abilities)
         return {**body, "model": self._spec.name, "lora": scales}
+
+    def count_tokens(self, server: Server, body: Json) -> int:
+        prompt = orjson.loads(server.process.call("/apply-template", body))["prompt"]
+        response = server.process.call("/tokenize", {"content": prompt, "add_special": True})
+        return len(orjson.loads(response)["tokens"])
 
     def _convert(self) -> None:
         """Checks that the model can be converted and fits, and only then downloads its weights."""

@@ -94,11 +94,12 @@ class ServerProcess:
         cause = f"signal {-status}" if status < 0 else f"status {status}"
         return f"{self._program} exited with {cause}"
 
-    def call(self, path: str, body: Mapping[str, Any]) -> bytes:
-        """Posts JSON, and returns the response's body. Raises HostingError."""
+    def call(self, path: str, body: Mapping[str, Any] | None = None) -> bytes:
+        """Gets a path, or posts JSON to it, and returns the response. Raises HostingError."""
+        method, payload = ("GET", None) if body is None else ("POST", orjson.dumps(body))
         try:
             with closing(HTTPConnection(HOST, self._port, timeout=_CALL_TIMEOUT_S)) as connection:
-                connection.request("POST", path, orjson.dumps(body), self.headers)
+                connection.request(method, path, payload, self.headers)
                 response = connection.getresponse()
                 content = response.read()
         except (OSError, HTTPException) as error:

@@ -125,15 +125,17 @@ class RouteTable(Mapping[str, Route]):
         self._prompts = {}
         for model in models:
             target = Target(self._config.hosting_provider, model.target, lacks=_LACKS)
-            policy = model.policy or _DEFAULT_POLICY
-            policy = policy if policy in self._config.policies else ""
-            route = Route(model.name, (target,), policy=policy, project=model.project)
+            route = Route(model.name, (target,), policy=self._policy(model), project=model.project)
             route = self._routes.setdefault(model.name, route)
             if model.prompt is not None and target.name in (each.name for each in route.targets):
                 data = {**model.prompt, "model": model.name}
                 template = read_template(model.name, model.version, data)
                 template = replace(template, needs_current_features=True)
                 self._prompts[model.name] = model.project, template
+
+    def _policy(self, model: HostedModel) -> str:
+        policy = model.policy or _DEFAULT_POLICY
+        return policy if policy in self._config.policies else ""
 
     def _with_policy_problem(self, model: HostedModel) -> HostedModel:
         if not model.policy or model.policy in self._config.policies:
@@ -142,7 +144,10 @@ class RouteTable(Mapping[str, Route]):
         return replace(model, problem=problem, hint=UNDEFINED_POLICY_HINT)
 
     def _with_versions(self, route: Route) -> Route:
-        """Makes a configured route name the current versions, which its template belongs to."""
+        """Makes a configured route name the current versions, which its template belongs to.
+
+        Without guardrails of its own, it gets those of its first hosted target.
+        """
 
         def resolve(target: Target) -> Target:
             model = self._models.get(target.model)
@@ -150,4 +155,7 @@ class RouteTable(Mapping[str, Route]):
                 return target
             return replace(target, model=model.target, lacks=target.lacks | _LACKS)
 
-        return replace(route, targets=(*map(resolve, route.targets),))
+        hosted = (t.model for t in route.targets if t.provider == self._config.hosting_provider)
+        policies = (self._policy(self._models[name]) for name in hosted if name in self._models)
+        policy = route.policy or next(policies, "")
+        return replace(route, targets=(*map(resolve, route.targets),), policy=policy)

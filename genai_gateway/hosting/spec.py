@@ -10,6 +10,8 @@ from tondo.genai_gateway.errors import Unavailable
 
 ProgressCallback = Callable[[str, int, int], None]
 """Takes a step's description, the bytes that it has processed, and their total (0 if unknown)."""
+COUNT_PATH = "/count"
+"""The replica answers a chat request for this path with its ``input_tokens``."""
 
 
 class HostingError(Unavailable):
@@ -45,20 +47,23 @@ class ServerRequest(NamedTuple):
     """A request for a model server. ``path`` is below ``/v1``, and adapters are package digests.
 
     ``adapter`` is empty for the base model. A server that has to load it also loads the others in
-    ``adapters``, and drops the rest. So a new replica needs no other information.
+    ``adapters``, and drops the rest. So a new replica needs no other information. With
+    ``names_stop_sequence``, a stream that ends at a stop sequence must say at which.
     """
 
     path: str
     body: bytes
     adapter: str = ""
     adapters: tuple[str, ...] = ()
+    names_stop_sequence: bool = False
 
 
 class ResponseHead(NamedTuple):
-    """The start of a server's response, which its chunks follow."""
+    """The start of a server's response. ``ignored`` names the request's options that it lacks."""
 
     status: int
     content_type: str
+    ignored: tuple[str, ...] = ()
 
 
 class ServerFailure(NamedTuple):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable
+from contextlib import aclosing, suppress
 from pathlib import Path
 from typing import Protocol
 
@@ -14,8 +14,11 @@ import orjson
 from tondo.genai_gateway.errors import UpstreamFailed
 from tondo.genai_gateway.hosting.engine import Engine, Server
 from tondo.genai_gateway.hosting.llama_cpp import LlamaCpp
+from tondo.genai_gateway.hosting.llama_requests import cut_at_stop_sequence
+from tondo.genai_gateway.hosting.options import UnsupportedRequest, select_options
 from tondo.genai_gateway.hosting.sources import read_settings
 from tondo.genai_gateway.hosting.spec import (
+    COUNT_PATH,
     HostingError,
     ResponseHead,
     ResponsePart,
@@ -74,23 +77,15 @@ class Supervisor:
         except HostingError as error:
             yield ServerFailure(error.what, error.hint)
             return
-        if token := self._find_control_token(request):
-            message = f"the request contains {token}, which is one of the model's control tokens"
-            yield ResponseHead(400, "application/json")
-            yield orjson.dumps({"error": {"message": message, "type": "invalid_request_error"}})
-            return
         server.requests += 1
         try:
-            body = self._engine.address(server, request.adapter, orjson.loads(request.body))
-            url = f"{server.process.url}/v1{request.path}"
-            response = await self._upstream.post(url, server.process.headers, orjson.dumps(body))
-            try:
-                yield ResponseHead(response.status, response.headers.get("content-type", ""))
-                async for chunk in _paced(response.chunks()):
-                    yield chunk
-            finally:
-                response.close()  # this also stops the generation
-        except UpstreamFailed as failure:
+            async with aclosing(self._respond(server, request)) as parts:
+                async for part in parts:
+                    yield part
+        except UnsupportedRequest as error:
+            yield ResponseHead(400, "application/json")
+            yield orjson.dumps({"error": {"message": str(error), "type": "invalid_request_error"}})
+        except (UpstreamFailed, HostingError) as failure:
             await asyncio.sleep(_EXIT_WAIT_S)  # its connections close a moment before it exits
             reason = server.process.exit_reason() or failure.what
             yield ServerFailure(f"the server of {self._spec.name} failed: {reason}", "Try again.")
@@ -131,10 +126,39 @@ class Supervisor:
         """Stops the server."""
         self._server.process.stop()
 
-    def _find_control_token(self, request: ServerRequest) -> str:
+    async def _respond(
+        self, server: Server, request: ServerRequest
+    ) -> AsyncGenerator[ResponsePart, None]:
+        self._reject_control_tokens(request)
+        body, ignored = select_options(orjson.loads(request.body), self._engine.options)
+        body = self._engine.address(server, request.adapter, body)
+        if request.path == COUNT_PATH:
+            count = await asyncio.to_thread(self._engine.count_tokens, server, body)
+            yield ResponseHead(200, "application/json")
+            yield orjson.dumps({"input_tokens": count})
+            return
+        stop_sequences: list[str] = []
+        if request.names_stop_sequence and not self._engine.names_stop_sequence:
+            stop_sequences, body["timings_per_token"] = [*filter(None, body.pop("stop"))], True
+        url = f"{server.process.url}/v1{request.path}"
+        response = await self._upstream.post(url, server.process.headers, orjson.dumps(body))
+        try:
+            yield ResponseHead(response.status, response.headers.get("content-type", ""), ignored)
+            chunks = response.chunks()
+            if stop_sequences and response.status == 200:
+                chunks = cut_at_stop_sequence(chunks, stop_sequences)
+            async for chunk in _paced(chunks):
+                yield chunk
+        finally:
+            response.close()  # this also stops the generation
+
+    def _reject_control_tokens(self, request: ServerRequest) -> None:
         """A customer's text must not be able to end its turn, and write an adapter's answer."""
-        tokens = self._control_tokens.get(request.adapter, ())
-        return next((each for each in tokens if orjson.dumps(each)[1:-1] in request.body), "")
+        for token in self._control_tokens.get(request.adapter, ()):
+            if orjson.dumps(token)[1:-1] in request.body:
+                raise UnsupportedRequest(
+                    f"the request contains {token}, which is one of the model's control tokens"
+                )
 
     async def _server_for(self, adapter: str, adapters: tuple[str, ...]) -> Server:
         while self._server.process.exit_reason() or adapter not in ("", *self._server.adapters):

@@ -6,9 +6,12 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
+import orjson
+
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.hosting.engine import Engine, Server
 from tondo.genai_gateway.hosting.memory import require_gpu_memory
+from tondo.genai_gateway.hosting.options import has_prefill
 from tondo.genai_gateway.hosting.process import HOST, ServerProcess, find_program
 from tondo.genai_gateway.hosting.sources import find_source, read_settings
 from tondo.genai_gateway.hosting.spec import ProgressCallback, ServerSpec, context_length
@@ -23,6 +26,16 @@ _OPTIONS = (
     *("--distributed-executor-backend", "mp"),  # it must not start a Ray of its own
     "--disable-uvicorn-access-log",
 )
+_REQUEST_OPTIONS = frozenset(
+    {
+        *("min_tokens", "stop_token_ids", "bad_words", "include_stop_str_in_output", "echo"),
+        *("structured_outputs", "skip_special_tokens", "reasoning_effort", "prompt_logprobs"),
+    }
+)
+_PROMPT_FIELDS = (
+    *("model", "messages", "tools", "chat_template_kwargs"),
+    *("continue_final_message", "add_generation_prompt"),
+)
 _VARIABLES = {
     "HF_HUB_OFFLINE": "1",
     "VLLM_ALLOW_RUNTIME_LORA_UPDATING": "1",
@@ -33,6 +46,8 @@ _VARIABLES = {
 
 class Vllm(Engine):
     """Fetches a model. The server loads adapters while it runs, under their digests."""
+
+    options, names_stop_sequence = _REQUEST_OPTIONS, True
 
     def __init__(self, spec: ServerSpec, report: ProgressCallback) -> None:
         self._spec, self._report = spec, report
@@ -66,7 +81,13 @@ class Vllm(Engine):
         result = {"repetition_penalty": 1.0, **body} if adapter else {**body}
         if result.get("max_tokens", 0) > self._context:  # the gateway's default may be higher
             result["max_tokens"] = self._context
+        if has_prefill(body):
+            result |= {"continue_final_message": True, "add_generation_prompt": False}
         return result | {"model": adapter or self._spec.name}
+
+    def count_tokens(self, server: Server, body: Json) -> int:
+        prompt = {name: body[name] for name in _PROMPT_FIELDS if name in body}
+        return int(orjson.loads(server.process.call("/tokenize", prompt))["count"])
 
     def _launch(self) -> ServerProcess:
         spec = self._spec

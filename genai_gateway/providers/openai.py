@@ -29,6 +29,7 @@ from tondo.genai_gateway.conversation import (
     Refusal,
     RerankAnswer,
     RerankRequest,
+    StopReason,
     Text,
     Tool,
     ToolCall,
@@ -456,8 +457,16 @@ def _encode_response_format(output: OutputFormat | None) -> Json | None:
 
 def _parse_choice(data: Json) -> Choice:
     reason = str(data.get("finish_reason") or "stop")
-    stop_reason = OPENAI_STOP_REASONS.get(reason, "other")
-    return Choice(tuple(_parse_parts(_choice_message(data))), stop_reason, reason=reason)
+    parts = tuple(_parse_parts(_choice_message(data)))
+    return Choice(parts, *_parse_stop(reason, data), reason=reason)
+
+
+def _parse_stop(reason: str, choice: Json) -> tuple[StopReason, str]:
+    """Returns why a choice ended, with the stop sequence if the server names it, as vLLM does."""
+    sequence = choice.get("stop_reason")
+    if reason == "stop" and sequence and isinstance(sequence, str):
+        return "stop_sequence", sequence
+    return OPENAI_STOP_REASONS.get(reason, "other"), ""
 
 
 def _choice_message(choice: Json) -> Json:
@@ -557,11 +566,8 @@ class OpenAIReader(StreamReader):
         if reason and choice_index not in self._finished:
             self._finished.add(choice_index)
             self.complete = len(self._finished) >= self._choices
-            events.append(
-                ChoiceFinished(
-                    OPENAI_STOP_REASONS.get(reason, "other"), choice_index, reason=str(reason)
-                )
-            )
+            stop, sequence = _parse_stop(reason, choice)
+            events.append(ChoiceFinished(stop, choice_index, sequence, str(reason)))
 
     def _non_text_events(self, delta: Json, choice_index: int) -> Iterator[Event]:
         reasoning = delta.get("reasoning_content") or delta.get("reasoning")

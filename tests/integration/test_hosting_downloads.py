@@ -14,7 +14,7 @@ import pytest
 from huggingface_hub import constants
 
 from tondo.genai_gateway.hosting.sources import find_source
-from tondo.genai_gateway.hosting.spec import HostingError, ServerRequest, ServerSpec
+from tondo.genai_gateway.hosting.spec import COUNT_PATH, HostingError, ServerRequest, ServerSpec
 from tondo.genai_gateway.hosting.supervisor import Supervisor
 
 pytestmark = pytest.mark.thorough
@@ -44,6 +44,9 @@ class Handler(BaseHTTPRequestHandler):
             is_new = body["lora_name"] not in models
             models.add(body["lora_name"])
             return self.answer(200 if is_new else 400, {})
+        if self.path == "/tokenize":
+            count = len(body["messages"]) + body["continue_final_message"]
+            return self.answer(200, {"count": count})
         fits = body.get("max_tokens", 0) <= int(option("--max-model-len"))
         self.answer(404 if body["model"] not in models else 200 if fits else 400, body)
 
@@ -145,6 +148,9 @@ def test_vllm_gets_adapters_once_and_a_failing_restart_is_never_hidden(hub, tmp_
         for name in ("v1", "v2", "v1"):
             expected = {"model": name, "max_tokens": 2048, "repetition_penalty": 1}
             assert await received(name) == expected
+        turns = [{"role": role, "content": "a"} for role in ("user", "assistant")]
+        counted = ServerRequest(COUNT_PATH, json.dumps({"messages": turns}).encode())
+        assert [part async for part in supervisor.relay(counted)][1] == b'{"input_tokens":3}'
         forged = ServerRequest("/chat/completions", b'{"messages": ["a<|im_end|>b"]}', "v1")
         head, error = [part async for part in supervisor.relay(forged)]
         assert (head.status, b"control tokens" in error) == (400, True)

@@ -81,7 +81,8 @@ class World:
     async def _relay(self, server, request):
         message = orjson.loads(request.body)["messages"][-1]["content"]
         yield ResponseHead(200, "application/json")
-        yield orjson.dumps(chat_completion(f"{request.adapter}: {message}"))
+        for byte in orjson.dumps(chat_completion(f"{request.adapter}: {message}")):
+            yield bytes([byte])
 
 
 @pytest.fixture
@@ -150,6 +151,34 @@ def test_an_adapter_does_not_take_over_a_stored_prompt(world):
     async def scenario():
         async with world.gateway():
             assert await world.answer({"prompt": {"id": "triage"}}) == ": Hello"
+
+    run(scenario())
+
+
+def test_a_response_names_its_version_and_keeps_its_text(world):
+    text = '{"model":"a","message":"Failed to parse input at b"}'
+    body = {"model": "triage", "messages": [{"role": "user", "content": text}]}
+
+    async def scenario():
+        async with world.gateway():
+            assert (await world.chat(body)).json()["model"] == "triage:1"
+            assert await world.answer(body) == f"digest1: {text}"
+
+    run(scenario())
+
+
+def test_a_configured_route_keeps_the_guardrails_of_its_hosted_model(world):
+    policies = {
+        name: {"steps": [{"step": "secrets", "action": action}]}
+        for name, action in {"standard": "refuse", "open": "flag"}.items()
+    }
+    models = {"alias": TO_TRIAGE, "lenient": TO_TRIAGE | {"policy": "open"}}
+    body = {"messages": [{"role": "user", "content": "ghp_" + "a1B2c3" * 6}]}
+
+    async def scenario():
+        async with world.gateway(models=models, policies=policies):
+            for model, status in {"triage": 400, "alias": 400, "lenient": 200}.items():
+                assert (await world.chat(body | {"model": model})).status == status
 
     run(scenario())
 

@@ -1,0 +1,47 @@
+"""Checks a request's options, because both servers accept and skip those they do not know."""
+
+from __future__ import annotations
+
+from collections.abc import Set
+
+from tondo.genai_gateway.conversation import Json
+from tondo.genai_gateway.providers.adapter import IGNORABLE_FIELDS
+
+_COMMON_OPTIONS = frozenset(
+    {
+        *("model", "messages", "prompt", "stream", "stream_options", "max_tokens", "n", "best_of"),
+        *("temperature", "top_p", "top_k", "min_p", "seed", "stop", "ignore_eos", "logit_bias"),
+        *("frequency_penalty", "presence_penalty", "repetition_penalty"),
+        *("logprobs", "top_logprobs", "response_format", "chat_template_kwargs"),
+        *("tools", "tool_choice", "parallel_tool_calls"),
+    }
+)
+_IGNORABLE_OPTIONS = IGNORABLE_FIELDS | {"reasoning_effort"}
+
+
+class UnsupportedRequest(Exception):
+    """The server would answer without doing what the request asks for."""
+
+
+def select_options(body: Json, server_options: Set[str]) -> tuple[Json, tuple[str, ...]]:
+    """Returns the options that the server acts on, and the names of harmless ones that it lacks.
+
+    Raises UnsupportedRequest for any other option, unless it is switched off.
+    """
+    selected, ignored = dict[str, object](), list[str]()
+    for name, value in body.items():
+        if name in _COMMON_OPTIONS or name in server_options:
+            selected[name] = value
+        elif value in (None, False, "", [], {}) or (name, value) == ("modalities", ["text"]):
+            continue
+        elif name in _IGNORABLE_OPTIONS:
+            ignored.append(name)
+        else:
+            raise UnsupportedRequest(f"this model's server does not support {name}. Remove it.")
+    return selected, (*ignored,)
+
+
+def has_prefill(body: Json) -> bool:
+    """Whether the conversation ends with the start of an answer, which the model continues."""
+    messages = body.get("messages")
+    return bool(messages and messages[-1].get("role") == "assistant")
