@@ -192,7 +192,12 @@ def batch(
     """
     from tondo.app.installation.cluster import connect
     from tondo.app.installation.other_nodes import nodes_without_home
-    from tondo.app.llm.service.batch import RowRequest, run_llm_batch
+    from tondo.app.llm.service.batch import (
+        FINISH_COLUMN,
+        RowRequest,
+        count_incomplete_answers,
+        run_llm_batch,
+    )
     from tondo.app.llm.service.gateway_client import gateway_url_and_key
 
     if bool(prompt) == bool(model and column):
@@ -218,6 +223,10 @@ def batch(
     echo(f"wrote {row_count} rows to {out}, {failed_count} of them with an error")
     if row_count and failed_count == row_count:
         raise AppError("all rows failed", f"See the 'error' column in {out}.")
+    if row_count and not request.embeds and (cut_count := count_incomplete_answers(out)):
+        print_note(
+            f"Warning: {cut_count} of the answers were cut off. See the column {FINISH_COLUMN}."
+        )
 
 
 def _adapter_template(name: str) -> PromptTemplate | None:

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.parquet as pq
 
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.llm.service.gateway_client import LlmClient
@@ -19,7 +20,8 @@ from tondo.features.reading.format import Format
 from tondo.features.reading.table import MultiFileTable
 from tondo.genai_gateway.errors import GatewayError
 
-ANSWER, ERROR_COLUMN = "answer", "error"
+ANSWER, ERROR_COLUMN, FINISH_COLUMN = "answer", "error", "answer_finish_reason"
+_INCOMPLETE_REASONS = ("length", "content_filter")
 _ROW_NUMBER_COLUMN = "__row"
 _BATCH_SIZE = 256
 # The number of inputs per embedding request.
@@ -64,7 +66,8 @@ def run_llm_batch(
 ) -> tuple[int, int]:
     """Runs a model on every input row and writes the results to ``out`` as Parquet.
 
-    The output adds ``response`` and ``error`` columns. Returns the total and failed row counts.
+    The output adds ``answer`` and ``error`` columns, and a chat's finish reason. Returns the total
+    and failed row counts.
     Repeat the call to resume after an interruption. Requires a Ray connection unless ``here`` is
     true. Raises BadInput if ``out`` exists or the input is invalid.
     """
@@ -100,6 +103,12 @@ def run_llm_batch(
         staging_dir.rename(out)
     log.remove()
     return count, sum(bool(response.error) for response in responses.values())
+
+
+def count_incomplete_answers(out: Path) -> int:
+    """Returns how many of a chat batch's answers were cut off by a limit or a provider's filter."""
+    reasons = pq.read_table(out, columns=[FINISH_COLUMN])[FINISH_COLUMN].to_pylist()
+    return sum(reason in _INCOMPLETE_REASONS for reason in reasons)
 
 
 def _run_on_ray(path: Path, row_count: int, concurrency: int, arguments: tuple[Any, ...]) -> None:
@@ -155,7 +164,9 @@ def _output_tables(
     output_type = pa.list_(pa.float32()) if is_embedding else pa.string()
     for table in _add_row_numbers(rows):
         responses = [responses_by_row[number] for number in table[_ROW_NUMBER_COLUMN].to_pylist()]
-        yield _append_responses(table.drop_columns([_ROW_NUMBER_COLUMN]), responses, output_type)
+        table = _append_responses(table.drop_columns([_ROW_NUMBER_COLUMN]), responses, output_type)
+        reasons = pa.array([each.finish_reason for each in responses], pa.string())
+        yield table if is_embedding else table.append_column(FINISH_COLUMN, reasons)
 
 
 def _append_responses(
@@ -193,7 +204,7 @@ class LlmBatchWorker:
             async def process_chunk(rows: list[dict[str, Any]]) -> None:
                 async with semaphore:
                     try:
-                        responses = [RowResponse(each) for each in await self._send(client, rows)]
+                        responses = await self._send(client, rows)
                     except (GatewayError, Unavailable) as error:
                         # Other rows' responses have been paid for, and must not be lost.
                         responses = [RowResponse(error=error.what)] * len(rows)
@@ -207,8 +218,10 @@ class LlmBatchWorker:
             chunks = (rows[start : start + chunk_size] for start in range(0, len(rows), chunk_size))
             await asyncio.gather(*map(process_chunk, chunks))
 
-    async def _send(self, client: LlmClient, rows: list[dict[str, Any]]) -> list[Any]:
+    async def _send(self, client: LlmClient, rows: list[dict[str, Any]]) -> list[RowResponse]:
         request = self._request
         if not request.embeds:
-            return [await client.ask(request.body(row)) for row in rows]
-        return await client.embed(request.model, [str(row[request.column]) for row in rows])
+            completions = [await client.complete(request.body(row)) for row in rows]
+            return [RowResponse(text, finish_reason=reason) for text, reason in completions]
+        vectors = await client.embed(request.model, [str(row[request.column]) for row in rows])
+        return [RowResponse(vector) for vector in vectors]

@@ -53,7 +53,12 @@ class LlmClient:
         Raises GatewayError if only this request fails, BadInput if all others would fail too (a
         wrong key, an unknown model or prompt), and Unavailable if the gateway is not running.
         """
-        return await self._post("chat/completions", body, _extract_text)
+        text, _ = await self.complete(body)
+        return text
+
+    async def complete(self, body: Mapping[str, Any]) -> tuple[str, str]:
+        """Like ``ask``, but returns the text with its finish reason."""
+        return await self._post("chat/completions", body, _extract_completion)
 
     async def embed(self, model: str, texts: Sequence[str]) -> list[list[float]]:
         """Returns an embedding for each string. Raises the same errors as ``ask``."""
@@ -96,8 +101,9 @@ def gateway_url_and_key(platform: Platform) -> tuple[str, str]:
     return cluster.http, path.read_text().strip() if path.exists() else ""
 
 
-def _extract_text(response: Any) -> str:
-    return str(response["choices"][0]["message"]["content"] or "")
+def _extract_completion(response: Any) -> tuple[str, str]:
+    choice = response["choices"][0]
+    return str(choice["message"]["content"] or ""), str(choice.get("finish_reason") or "")
 
 
 def _extract_embeddings(response: Any) -> list[list[float]]:

@@ -18,6 +18,7 @@ class RowResponse(NamedTuple):
 
     answer: Any = None
     error: str = ""
+    finish_reason: str = ""
 
 
 class ResponseLog:

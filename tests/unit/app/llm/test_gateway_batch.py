@@ -32,7 +32,7 @@ class Client:
     async def __aexit__(self, *error: object) -> None:
         """Closes it."""
 
-    async def ask(self, body: Any) -> str:
+    async def complete(self, body: Any) -> tuple[str, str]:
         """The answer to a chat request."""
         text: str = body["messages"][0]["content"]
         ASKED.append(text)
@@ -40,7 +40,7 @@ class Client:
             raise RuntimeError("no JSON")
         if text.endswith("7"):
             raise Unavailable("the model does not answer")
-        return text.upper()
+        return text.upper(), "length" if text == "long" else "stop"
 
     async def embed(self, model: str, texts: list[str]) -> list[list[float]]:
         """One vector per text; there is none for an empty one."""
@@ -118,7 +118,7 @@ def test_half_a_line_is_no_answer(tmp_path: Path) -> None:
     log.add(0, RowResponse(error="busy"))
     log.add(0, RowResponse("yes"))
     (tmp_path / "other.jsonl").write_bytes(b'[1,"no",""]\n[2,"ma')
-    assert log.answers() == {0: ("yes", ""), 1: ("no", "")}
+    assert log.answers() == {0: RowResponse("yes"), 1: RowResponse("no")}
 
 
 def test_texts_are_embedded_together(tmp_path: Path) -> None:
@@ -129,3 +129,15 @@ def test_texts_are_embedded_together(tmp_path: Path) -> None:
     table = pq.read_table(tmp_path / "out")
     assert table["answer"].to_pylist() == [[1, 1], [2, 1], None, [4, 1]]
     assert table["error"].to_pylist() == ["", "", "an empty text", ""]
+
+
+def test_answers_that_were_cut_off_are_marked(tmp_path):
+    assert asked(tmp_path, ["a", "long", "7"]) == (3, 1)
+    reasons = pq.read_table(tmp_path / "out")["answer_finish_reason"].to_pylist()
+    assert reasons == ["stop", "length", ""]
+    assert batch.count_incomplete_answers(tmp_path / "out") == 1
+
+
+def test_a_log_without_finish_reasons_is_read(tmp_path):
+    (tmp_path / "node-1.jsonl").write_text('[0,"A",""]\n')
+    assert ResponseLog(tmp_path).answers() == {0: RowResponse("A")}
