@@ -34,6 +34,8 @@ _CONVERTER_VERSION = 1
 _BUFFER_BYTES = 400_000_000
 """An allowance for the program itself, and for the values of the tokens in one batch."""
 _CACHE_VALUE_BYTES = 2
+_CONTEXT_STEP = 256
+"""The server rounds each request's context up to a multiple of this."""
 _Q8_BYTES_PER_WEIGHT = 34 / 32
 _OPTIONS = (
     *("--jinja", "--no-webui", "--no-slots", "--offline", "--no-warmup", "--fit", "off"),
@@ -142,7 +144,7 @@ class LlamaCpp(Engine):
 
     def _measure(self, context_limit: int, cached_values_per_token: int) -> None:
         self._context = context_length(self._spec, context_limit)
-        tokens = self._context * self._spec.concurrency
+        tokens = math.ceil(self._context / _CONTEXT_STEP) * _CONTEXT_STEP * self._spec.concurrency
         self._working_bytes = tokens * cached_values_per_token * _CACHE_VALUE_BYTES + _BUFFER_BYTES
 
     def _check_tokenizer(self, process: ServerProcess) -> None:

@@ -26,7 +26,8 @@ from tondo.serving.capacity.node_pools import replica_actor_options
 _NOMINAL_CPUS = 0.1
 _DRAIN_TIMEOUT_S = 600
 _CHECK_TIMEOUT_S = 1_800
-_PLACEMENT_TIMEOUT_S = 15
+_PLACEMENT_TIMEOUT_S = 90
+"""Serve learns a replica's node only once its process runs, which is slow on a busy machine."""
 
 
 @dataclass(frozen=True, slots=True)
