@@ -11,6 +11,7 @@ import re
 import sys
 import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -218,6 +219,23 @@ def get_serve_applications() -> Mapping[str, Any]:
 
     client = _get_global_client(raise_if_no_controller_running=False)
     return client.get_serve_details()["applications"] if client else {}
+
+
+def allow_serve_calls_in_threads() -> None:
+    """Lets several threads of this process build Serve's configurations at the same time.
+
+    For each one, Serve registers its router's module with cloudpickle, and then unregisters it.
+    When two threads overlap, the second would fail because the first has already done that.
+    """
+    from ray import cloudpickle
+
+    unregister = cloudpickle.unregister_pickle_by_value
+
+    def unregister_if_registered(module: object) -> None:
+        with suppress(ValueError, KeyError):
+            unregister(module)
+
+    cloudpickle.unregister_pickle_by_value = unregister_if_registered
 
 
 def serve_latency_buckets() -> list[float]:

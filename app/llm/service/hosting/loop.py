@@ -8,6 +8,7 @@ from collections.abc import Callable
 from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
+from tondo.features.system.ray_internals import allow_serve_calls_in_threads
 from tondo.training.gallery import Gallery
 
 _STARTING_INTERVAL_S = 0.25
@@ -40,6 +41,7 @@ def host_language_models(
         if thread.ident is None:
             # The file shows that there once were models, whose replicas may have to be removed.
             if catalog.list("LanguageModel") or LlmHome.of(platform).hosted_models.exists():
+                allow_serve_calls_in_threads()
                 thread.start()
             return
         wake.set()
