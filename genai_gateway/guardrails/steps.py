@@ -30,6 +30,7 @@ from tondo.genai_gateway.guardrails.secrets import create_secrets_detector
 from tondo.genai_gateway.guardrails.topics import TopicClassifier
 from tondo.genai_gateway.guardrails.visitor import Visitor
 
+_ANSWER_PATH = "the answer"
 _BLOCKED_HINTS = {
     "pii": "Remove personal data from the request.",
     "entities": "Remove names from the request.",
@@ -326,9 +327,8 @@ class TextChannel:
 
 def _blocked_error(policy: Policy, step: Step, kind: str, path: str) -> Blocked:
     """Builds a Blocked error with the finding's kind and path, but never its text."""
-    return Blocked(
-        f"policy {policy.label} blocked {kind} ({step.kind}) in {path}", _BLOCKED_HINTS[step.kind]
-    )
+    hint = "Rephrase the request." if path == _ANSWER_PATH else _BLOCKED_HINTS[step.kind]
+    return Blocked(f"policy {policy.label} blocked {kind} ({step.kind}) in {path}", hint)
 
 
 def _create_replacer(
@@ -337,7 +337,7 @@ def _create_replacer(
     def replace(finding: Finding, value: str) -> str:
         report.note("output", step, finding.kind)
         if step.action == "refuse":
-            raise _blocked_error(policy, step, finding.kind, "the answer")
+            raise _blocked_error(policy, step, finding.kind, _ANSWER_PATH)
         if step.action == "flag":
             return value
         # In JSON, digits may be a number, which must remain valid.

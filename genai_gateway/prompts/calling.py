@@ -21,7 +21,7 @@ from tondo.genai_gateway.conversation import (
     ChatRequest,
     Json,
 )
-from tondo.genai_gateway.errors import BadRequest, Unavailable, UpstreamFailed
+from tondo.genai_gateway.errors import BadRequest, NotFound, Unavailable, UpstreamFailed
 from tondo.genai_gateway.exchange import RequestCompleter
 from tondo.genai_gateway.keys import Caller
 from tondo.genai_gateway.prompts.store import PromptStore
@@ -99,7 +99,8 @@ class FeatureServiceClient:
 def _unavailable_error(service: str, reason: str) -> Unavailable:
     return Unavailable(
         f"feature service {service} is unavailable ({reason})",
-        "Retry, or pass the feature values in prompt.variables.",
+        "Retry, or pass the feature values in prompt.variables. A new or changed view needs "
+        "`tondo features materialize` first.",
     )
 
 
@@ -173,10 +174,9 @@ class StoredPrompts:
         if template is None or self._store.has(name, project):
             return self._store.get(name, version, project)
         if version not in (0, template.version):
-            raise BadRequest(
-                f"{name} serves only its current version, {template.version}",
-                "Remove prompt.version.",
-                "prompt.version",
+            raise NotFound(
+                f"{name} serves only version {template.version} now, not {version}",
+                "Ask for that version, or for none. A batch has to start again.",
             )
         return template
 

@@ -118,6 +118,8 @@ def test_a_promotion_never_mixes_one_versions_template_with_anothers_weights(wor
             assert await world.answer(body) == "digest2: v2 3"
             plain = {**HELLO, "model": route or "triage", "temperature": 0}
             assert await world.answer(plain) == "digest2: Hello"
+            pinned = {"prompt": BY_PROMPT["prompt"] | {"version": "1"}}
+            assert (await world.chat(pinned)).status == 404  # this stops a batch
             world.host(adapter(1))
             assert await world.answer(plain) == "digest1: Hello"
             uncached = await world.chat(plain | {"max_tokens": 5})
