@@ -45,6 +45,10 @@ class Observer(Protocol):
         """The server has exited, and is being started again."""
         ...
 
+    def adapter_failed(self, adapter: str) -> None:
+        """A request has failed, because its adapter cannot be loaded."""
+        ...
+
 
 class Supervisor:
     """Runs a model's server. Creating it blocks until that has started, or raises HostingError.
@@ -75,6 +79,8 @@ class Supervisor:
         try:
             server = await self._server_for(request.adapter, request.adapters)
         except HostingError as error:
+            if request.adapter:
+                self._observer.adapter_failed(request.adapter)
             yield ServerFailure(error.what, error.hint)
             return
         server.requests += 1
@@ -121,6 +127,11 @@ class Supervisor:
             self._begin_change("", self._server.adapters)
         if self._restart_error is not None:
             raise self._restart_error
+
+    def folder_digest(self) -> str:
+        """Identifies a folder's model, which can change between starts. It blocks."""
+        source = self._engine.source
+        return "" if source.commit or source.is_gguf else source.digest(self._observer.progress)
 
     def close(self) -> None:
         """Stops the server."""
@@ -207,7 +218,7 @@ class Supervisor:
             raise HostingError(
                 f"the adapter was trained on {base['model']}, "
                 f"but {self._spec.name} has other weights or settings",
-                f"Serve it on a language model with model: {base['model']}",
+                f"Serve it on {base['model']} as that was at the time, or train it again.",
             )
         self._engine.prepare_adapter(digest, folder)
         self._adapters[digest], self._control_tokens[digest] = folder, manifest["control_tokens"]

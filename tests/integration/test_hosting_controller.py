@@ -120,6 +120,24 @@ def test_a_route_changes_only_to_a_version_that_was_tried_and_can_be_undone(worl
     assert len(world.route()["adapters"]) == 2
 
 
+@pytest.mark.parametrize("cause", ["other weights", "a failed request"])
+def test_an_adapter_that_can_no_longer_be_loaded_is_not_ready(world, cause):
+    world.seen["folder_digest"] = "a"
+    world.add_adapter()
+    world.promote_new_version()
+    assert world.state().startswith("Ready")
+    world.refusal, world.seen["folder_digest"] = cause, None  # as after a restart
+    assert world.state().startswith("Ready")
+    if cause == "other weights":
+        world.seen["folder_digest"] = "b"
+    else:
+        world.seen["failed_adapter"] = world.route()["adapter"], 1
+    assert world.state() == f"Failed: version 1 cannot be served: {cause}"
+    world.refusal = None
+    world.desk.clock.advance(2 * MINUTE)
+    assert (world.state(), world.route()["problem"]) == ("Ready: serving version 1 on tiny", "")
+
+
 def test_a_change_of_the_prompts_service_is_reported(world):
     world.add_adapter()
     world.promote_new_version()

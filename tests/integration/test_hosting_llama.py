@@ -50,6 +50,9 @@ class World:
     def crashed(self, reason):
         self.crashes.append(reason)
 
+    def adapter_failed(self, adapter):
+        pass
+
     def start(self, **changes):
         spec = replace(self.spec, **{"is_quantized": False, **changes})
         self.supervisor = Supervisor(spec, lambda name: self.folder / name, self)

@@ -47,7 +47,7 @@ class _Base:
     spec: LanguageModelSpec
     health: Health
     weights: str = ""
-    """Changes whenever adapters need another check."""
+    """Changes whenever all adapters need another check."""
 
 
 class HostingController:
@@ -68,6 +68,8 @@ class HostingController:
         self._manifest = lru_cache(1_024)(self._read_manifest)
         self._failures: dict[str, tuple[int, int]] = {}
         """For each failed model, when it is deployed again, and the delay before that."""
+        self._adapter_failures: dict[str, int] = {}
+        """By digest, when an adapter last failed a request. That makes its check outdated."""
 
     def step(self) -> bool:
         """Runs one round, and returns whether something is starting."""
@@ -131,7 +133,12 @@ class HostingController:
         health = server_health(spec, seen, self._clock.now())
         if health.phase == STARTING and seen.progress:
             detail["progress"] = {"done": seen.progress[1], "total": seen.progress[2]}
-        weights = fingerprint_of([name, pinned, bool(spec.gpus)])
+        folder_digest = old.get("digest", "") if seen.folder_digest is None else seen.folder_digest
+        detail["digest"] = folder_digest
+        weights = fingerprint_of([name, pinned, bool(spec.gpus), folder_digest])
+        if seen.failed_adapter is not None:
+            digest, failed_at = seen.failed_adapter
+            self._adapter_failures[digest] = failed_at
         return _Base(spec.model_copy(update={"model": pinned}), health, weights), detail
 
     def _should_retry(self, name: str, seen: ServerObservation, was_edited: bool) -> bool:
@@ -154,7 +161,7 @@ class HostingController:
     ) -> tuple[AdapterState, Health]:
         """Switches to the wanted version once a replica has loaded and tried it."""
         spec, state = AdapterSpec.model_validate(stored.resource.spec), adapter_state(stored)
-        is_checked = state.serving is not None and state.checked_on == base.weights
+        is_checked = bool(state.serving and state.checked_on == self._check_id(state.serving, base))
         try:
             version = self._gallery.get(spec.family, spec.reference)
             check_not_pruned(version)
@@ -172,7 +179,8 @@ class HostingController:
         check = partial(
             self._servers.check_adapter, spec.base, base.spec.model, wanted.digest, digests
         )
-        outcome = self._attempts.outcome((wanted, base.weights), check)
+        check_id = self._check_id(wanted, base)
+        outcome = self._attempts.outcome((wanted, check_id), check)
         if outcome is None:
             return state, Health(STARTING, f"loading version {wanted.version}")
         if outcome.error is not None:
@@ -180,7 +188,10 @@ class HostingController:
             return state, Health(DEGRADED if is_checked else FAILED, message, outcome.error.hint)
         previous = state.previous if state.serving == wanted else state.serving
         health = Health(READY, f"serving version {wanted.version} on {spec.base}")
-        return AdapterState(spec.family, wanted, previous, base.weights), health
+        return AdapterState(spec.family, wanted, previous, check_id), health
+
+    def _check_id(self, version: AdapterVersion, base: _Base) -> str:
+        return f"{base.weights}{self._adapter_failures.get(version.digest, '')}"
 
     def _adapter_route(
         self, stored: StoredResource, base: _Base, state: AdapterState, health: Health

@@ -149,4 +149,6 @@ def _observe(name: str, application: Mapping[str, Any]) -> ServerObservation:
         progress=(*progress,) if progress and starting else None,
         failure=failure and (*failure,),
         crash=crash and (*crash,),
+        folder_digest=notes.read("folder"),
+        failed_adapter=(*adapter,) if (adapter := notes.read("adapter")) else None,
     )

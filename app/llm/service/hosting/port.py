@@ -20,6 +20,9 @@ class ServerObservation:
         progress: The step of a starting replica, its finished bytes, and their total.
         failure: The error and hint of the last replica to start, if it failed.
         crash: How and when (UTC µs) a server last exited by itself.
+        folder_digest: What the last replica to start found in the model's folder, "" if the model
+            is no folder, or None before any has started.
+        failed_adapter: The last adapter that could not be loaded for a request, and when (UTC µs).
     """
 
     configuration: str = ""
@@ -30,6 +33,8 @@ class ServerObservation:
     progress: tuple[str, int, int] | None = None
     failure: tuple[str, str] | None = None
     crash: tuple[str, int] | None = None
+    folder_digest: str | None = None
+    failed_adapter: tuple[str, int] | None = None
 
 
 class ModelServers(Protocol):

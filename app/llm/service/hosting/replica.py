@@ -30,7 +30,7 @@ _NICENESS = 10
 class ModelNotes:
     """What the control plane and a model's replicas tell each other, even before those run."""
 
-    FIELDS = ("configuration", "progress", "failure", "crash", "has_started")
+    FIELDS = ("configuration", "progress", "failure", "crash", "has_started", "folder", "adapter")
 
     def __init__(self, model: str) -> None:
         self._model, self._last_step, self._last_progress_at = model, "", 0.0
@@ -57,6 +57,10 @@ class ModelNotes:
         """Publishes that a server has exited."""
         self.write("crash", [reason, time.time_ns() // 1_000])
 
+    def adapter_failed(self, adapter: str) -> None:
+        """Asks the control plane to check an adapter again."""
+        self.write("adapter", [adapter, time.time_ns() // 1_000])
+
 
 class ModelReplica:
     """Gets requests only once its server has started."""
@@ -73,6 +77,7 @@ class ModelReplica:
 
         try:
             self._supervisor = await asyncio.to_thread(start)
+            notes.write("folder", await asyncio.to_thread(self._supervisor.folder_digest))
         except Exception as error:
             self._report(error)
             raise
