@@ -94,7 +94,7 @@ class FollowerRegistry:
         except sqlite3.IntegrityError:
             raise Conflict(
                 f"another follower is named {name}",
-                f"Choose another --name. If that one is gone, run: tondo followers remove {name}",
+                "Choose another --name. If that follower is gone, an operator can remove it.",
             ) from None
 
     def log_lock(self) -> AbstractContextManager[None]:

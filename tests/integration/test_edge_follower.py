@@ -406,7 +406,7 @@ def test_a_new_key_with_an_old_name_gets_only_its_own_scope(world):
 def test_two_followers_cannot_share_a_name(world):
     world.started()
     shutil.rmtree(world.shop.folder / "store-1")
-    with pytest.raises(Conflict, match="tondo followers remove store-1"):
+    with pytest.raises(Conflict, match="an operator can remove it"):
         world.follower().follower.first_update()
     world.shop.store.remove_follower("store-1")
     assert world.started().predict()

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 FamilyArgument = Annotated[str, typer.Argument(help="A model family, e.g. flights.arrival_delay.")]
 TrainingProjectOption = Annotated[
-    Path | None, typer.Option("--project", help="Project directory. Default: the applied code.")
+    Path | None, typer.Option("--project", help="Project directory. Default: the one applied.")
 ]
 PromoteOption = Annotated[
     bool, typer.Option("--promote", help="Make the new version champion if it passes its gates.")
