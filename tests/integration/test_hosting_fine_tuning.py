@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import peft
+import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 import torch
@@ -82,6 +83,10 @@ def test_a_version_must_beat_its_base_and_the_champion(desk):
         for name, day in (("train", "01"), ("validate", "05"), ("test", 10))
     }
     assert "may have been trained on the test rows" in desk.train(rounds=20, **early)["held"]
+    desk.edit(MODEL_FILE, "rounds=60,", 'rounds=60, metric="exact_match",')
+    few = desk.train(generated_rows=3)
+    assert "only 3 answered rows are new to it" in few["held"]
+    assert "metrics are rough estimates" in str(few["remarks"])
 
 
 @pytest.mark.parametrize(
@@ -101,6 +106,15 @@ def test_a_version_must_beat_its_base_and_the_champion(desk):
 def test_a_mistake_is_refused_before_training(desk, settings, text):
     with pytest.raises(TondoError, match=text):
         desk.train(**settings)
+
+
+def test_rows_that_would_be_served_differently_are_reported(desk):
+    row = tickets().to_pylist()[-1] | {"customer_id": "new", "text": "I am jane@example.com"}
+    desk.store.ingest("tickets", pa.Table.from_pylist([row]))
+    assert "1 test rows have personal data" in str(desk.train(rounds=1)["remarks"])
+    desk.store.ingest("tickets", pa.Table.from_pylist([row | {"customer_id": "x", "reply": " "}]))
+    with pytest.raises(BadInput, match="1 rows have an empty answer"):
+        desk.train(rounds=1)
 
 
 def test_what_does_not_apply_to_a_language_model_is_refused(desk, tmp_path):

@@ -13,7 +13,7 @@ from tondo.app.errors import BadInput, DamagedData, NotFound
 from tondo.app.runs.service.language.prompts import render_prompts
 from tondo.features.definitions.plan import ServicePlan
 from tondo.training.canvas import CanvasModel
-from tondo.training.comparison import FeatureJoiner, join_champion_features
+from tondo.training.comparison import MIN_UNSEEN_ROWS, FeatureJoiner, join_champion_features
 from tondo.training.language.gates import ChampionComparison, Outcomes
 from tondo.training.language.package import CONFIG_FILE, WEIGHTS_FILE, read_adapter_manifest
 from tondo.training.language.scoring import Scores, ScoringJob
@@ -80,7 +80,8 @@ class Evaluator:
                 np.full(len(tokens), np.nan),
             )
             for row, answer in zip(self.generated, answers, strict=True):
-                matches[row] = answer.strip() == self.expected[row].strip()
+                expected = tokenizer.decode(examples[row].answer[:-1])  # with composed accents
+                matches[row] = answer.strip() in (expected.strip(), self.expected[row].strip())
             outcomes = Outcomes(np.array(scores.losses), tokens, matches, self._units)
             results.append(Evaluated(outcomes, answers))
         return results
@@ -98,6 +99,13 @@ class Evaluator:
         unseen = np.flatnonzero(~is_seen).tolist()
         if not unseen or not is_certain:
             return "it may have been trained on the test rows"
+        # As for other models, a small test set is compared as a whole, but not a small part of one.
+        needed_count = min(MIN_UNSEEN_ROWS, self._rows.num_rows)
+        if len(unseen) < needed_count:
+            return f"only {len(unseen):,} test rows are new to it; test on newer rows"
+        answered_count = len({*unseen} & {*self.generated})
+        if self._model.metric == "exact_match" and answered_count < needed_count:
+            return f"only {answered_count:,} answered rows are new to it; raise generated_rows"
         try:
             package = champion()
             rows = join_champion_features(
@@ -107,8 +115,6 @@ class Evaluator:
         except (BadInput, DamagedData, NotFound) as error:
             return error.what
         outcomes = replace(evaluated.outcomes, tokens=candidate.tokens).take(unseen)
-        if outcomes.metrics()[self._model.metric] is None:
-            return "it was trained on all of the test rows that were answered"
         description = f"the {len(unseen):,} test rows that it was not trained on"
         return ChampionComparison(
             candidate.take(unseen), outcomes, description if is_seen.any() else "the same rows"

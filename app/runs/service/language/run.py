@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -32,6 +32,7 @@ from tondo.app.runs.service.trainers import create_trainer
 from tondo.features.batch.bad_value_remarks import without_tracebacks
 from tondo.features.system.extras import is_module_missing, module_install_hint
 from tondo.features.values.number_text import format_score
+from tondo.genai_gateway.guardrails.personal import create_pii_detector
 from tondo.training.dataset import TrainingFrame, split_rows
 from tondo.training.gallery import Gallery, Lineage, Metric, ModelVersion, aliases_of
 from tondo.training.language.gates import ChampionComparison, apply_gates
@@ -43,7 +44,7 @@ from tondo.training.language.package import (
 )
 from tondo.training.language.scoring import score_adapter
 from tondo.training.language.settings import FRAMEWORK, LanguageSettings, language_settings
-from tondo.training.language.tokens import ChatTokenizer, Example, write_examples
+from tondo.training.language.tokens import ChatTokenizer, Example, Messages, write_examples
 from tondo.training.learned_rows import load_seen_rows
 from tondo.training.package.devices import CPU, GPU
 from tondo.training.progress import Progress
@@ -55,6 +56,7 @@ from tondo.training.trainers.port import FittedModel, TrainingJob
 
 _MAX_VALIDATION_ROWS = 500
 """They are scored at every checkpoint, and need only rank the checkpoints."""
+_FEW_TEST_ROWS = 100
 
 _DATE_REMARK = (
     "the base model's chat template adds today's date to each prompt, so a server's prompts will "
@@ -118,6 +120,7 @@ class LanguageRun(Run):
             result = self._evaluate_and_register(package, frame, splits["test"], fitted, gallery)
         result["remarks"] = [
             *_data_remarks(examples, job.rounds * settings.batch_size),
+            *_personal_data_remarks(render_prompts(model.family, prompt, splits["test"])),
             *([_DATE_REMARK] if tokenizer.adds_date else []),
             *map(without_tracebacks, self._data_remarks(inputs)),
             *self._project_remarks(),
@@ -142,6 +145,11 @@ class LanguageRun(Run):
             raise BadInput(
                 f"{family}: {count:,} rows contain one of the base model's control tokens",
                 "Remove those from the texts. The chat template adds them where they belong.",
+            )
+        if count := sum(not answer.strip() for answer in answers):
+            raise BadInput(
+                f"{family}: {count:,} rows have an empty answer, which no route could return",
+                "Give them an answer such as none, or leave them out with where=….",
             )
         examples = [*map(tokenizer.example, prompts, answers)]
         if too_long := [each.length for each in examples if each.length > settings.max_tokens]:
@@ -323,11 +331,23 @@ def _adapted_modules(weights: bytes) -> list[str]:
     return [*{name.split(".")[-3] for name in header if ".lora_" in name}]
 
 
+def _personal_data_remarks(prompts: Iterable[Messages]) -> Iterator[str]:
+    detector = create_pii_detector()
+    if count := sum(any([*detector.find(m["content"])] for m in each) for each in prompts):
+        yield (
+            f"{count:,} test rows have personal data in their prompts. The policy standard "
+            "replaces that, so a route would prompt the model differently. To keep the prompts as "
+            "they are, give the Adapter a policy whose pii step only flags it."
+        )
+
+
 def _data_remarks(examples: Mapping[str, Sequence[Example]], learned_rows: int) -> Iterator[str]:
     def key(example: Example) -> bytes:
         return hashlib.sha256(orjson.dumps([*example])).digest()
 
     train, test = examples["train"], examples["test"]
+    if len(test) < _FEW_TEST_ROWS:
+        yield f"There are only {len(test):,} test rows, so all metrics are rough estimates."
     if learned_rows < len(train):
         yield (
             f"The training saw only {learned_rows:,} of {len(train):,} rows. "
