@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import replace
 
 import orjson
@@ -16,9 +17,17 @@ from tondo.genai_gateway.conversation import (
     ChatRequest,
     EmbeddingAnswer,
     EmbeddingRequest,
+    Usage,
 )
-from tondo.genai_gateway.errors import CannotTranslate, UpstreamFailed
+from tondo.genai_gateway.errors import (
+    Blocked,
+    CannotTranslate,
+    UnreadableAnswer,
+    UpstreamDetails,
+    UpstreamFailed,
+)
 from tondo.genai_gateway.events import Stream, StreamAccumulator
+from tondo.genai_gateway.guardrails.schema import SchemaCheck
 from tondo.genai_gateway.hosting.routes import HostedModel, RouteTable
 from tondo.genai_gateway.hosting.spec import (
     COUNT_PATH,
@@ -53,7 +62,7 @@ class HostedBackend(Backend):
 
     def __init__(self, routes: RouteTable, relay: Relay, clock: Clock) -> None:
         self._routes, self._relay, self._clock = routes, relay, clock
-        self._adapter = OpenAIAdapter(limit_field="max_tokens")
+        self._adapter = OpenAIAdapter(limit_field="max_tokens", accepts_top_k=True)
 
     def prepare_chat(self, request: ChatRequest, model: str) -> PreparedChat:
         for name in _SERVER_FIELDS.intersection(request.extra):
@@ -61,18 +70,18 @@ class HostedBackend(Backend):
         if request.choices > 1:  # llama.cpp would report the tokens of only one
             hint = "Send a single prompt, without n."
             raise CannotTranslate("hosted models give one choice", hint, "n")
-        names_stop_sequence = bool(request.stop) and request.schema == ANTHROPIC
+        needs_stop_sequence = bool(request.stop) and request.schema == ANTHROPIC
         has_prefill = bool(request.messages) and request.messages[-1].role == "assistant"
         # Unless it streams, llama.cpp repeats a prefill, and a replica cannot find stop sequences.
-        if needs_stream := (names_stop_sequence or has_prefill) and not request.stream:
+        if needs_stream := (needs_stop_sequence or has_prefill) and not request.stream:
             if request.extra.get("logprobs"):
                 hint = "Stream the answer, or remove logprobs."
                 raise CannotTranslate("a continued answer has no logprobs", hint, "logprobs")
             document = request.document and {**request.document, "stream": True}
             request = replace(request, stream=True, document=document)
-        upstream = _ReplicaUpstream(self._routes, self._relay, model, names_stop_sequence)
+        upstream = _ReplicaUpstream(self._routes, self._relay, model)
         chat = RemoteBackend(self._adapter, upstream, "", self._clock).prepare_chat(request, model)
-        return _HostedChat(chat, upstream, needs_stream)
+        return _HostedChat(chat, upstream, needs_stream, SchemaCheck.for_request(request))
 
     async def count(self, request: ChatRequest, model: str) -> int | None:
         upstream = _ReplicaUpstream(self._routes, self._relay, model)
@@ -86,10 +95,20 @@ class HostedBackend(Backend):
 
 
 class _HostedChat(PreparedChat):
-    """Adds the options that the replica has ignored, and can build an answer from a stream."""
+    """Adds the options that the replica has ignored, and can build an answer from a stream.
 
-    def __init__(self, chat: PreparedChat, upstream: _ReplicaUpstream, needs_stream: bool) -> None:
+    It also validates structured output, because servers enforce only a part of JSON Schema.
+    """
+
+    def __init__(
+        self,
+        chat: PreparedChat,
+        upstream: _ReplicaUpstream,
+        needs_stream: bool,
+        schema_check: SchemaCheck | None,
+    ) -> None:
         self._chat, self._upstream, self._needs_stream = chat, upstream, needs_stream
+        self._schema_check = schema_check
 
     async def answer(self) -> Answer:
         if self._needs_stream:
@@ -100,13 +119,18 @@ class _HostedChat(PreparedChat):
             return accumulator.answer()
         answer = await self._chat.answer()
         self._note_ignored_options()
-        return answer
+        with _violation_as_failure(answer.usage):
+            return self._schema_check.answer(answer) if self._schema_check else answer
 
     async def events(self) -> Stream:
         stream = self._chat.events()
         try:
             async for events in stream:
                 self._note_ignored_options()
+                if self._schema_check is not None:
+                    with _violation_as_failure(None):
+                        for event in events:
+                            self._schema_check.validate_event(event)
                 yield events
         finally:
             await stream.aclose()  # type: ignore[attr-defined]
@@ -115,17 +139,25 @@ class _HostedChat(PreparedChat):
         self.ignored = (*self._chat.ignored, *self._upstream.ignored)
 
 
+@contextmanager
+def _violation_as_failure(usage: Usage | None) -> Iterator[None]:
+    """Makes it the target's failure, which is charged, and lets another target answer."""
+    try:
+        yield
+    except Blocked as error:
+        raise UnreadableAnswer(
+            error.what, error.hint, details=UpstreamDetails(usage=usage)
+        ) from None
+
+
 class _ReplicaUpstream:
-    def __init__(
-        self, routes: RouteTable, relay: Relay, target: str, names_stop_sequence: bool = False
-    ) -> None:
+    def __init__(self, routes: RouteTable, relay: Relay, target: str) -> None:
         self._routes, self._relay, self._target = routes, relay, target
-        self._names_stop_sequence = names_stop_sequence
         self.ignored: tuple[str, ...] = ()
 
     async def post(self, url: str, headers: Mapping[str, str], body: bytes) -> _ReplicaResponse:
         model = self._available_model()
-        request = ServerRequest(url, body, model.adapter, model.adapters, self._names_stop_sequence)
+        request = ServerRequest(url, body, model.adapter, model.adapters)
         response = _ReplicaResponse(self._relay(model.server, request), model.target)
         try:
             # The first request after a pause starts a replica, which may fail to start.

@@ -15,7 +15,11 @@ from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.hosting import vocabulary
 from tondo.genai_gateway.hosting.cache import cached_file, file_identity, machine_lock, remembered
 from tondo.genai_gateway.hosting.engine import Engine, Server
-from tondo.genai_gateway.hosting.llama_requests import LLAMA_OPTIONS, rewrite_request
+from tondo.genai_gateway.hosting.llama_requests import (
+    LLAMA_OPTIONS,
+    normalize_texts,
+    rewrite_request,
+)
 from tondo.genai_gateway.hosting.memory import require_memory
 from tondo.genai_gateway.hosting.process import ServerProcess, find_program
 from tondo.genai_gateway.hosting.sources import find_source, read_settings
@@ -59,6 +63,7 @@ class LlamaCpp(Engine):
         self._adapter_files: dict[str, Path] = {}
         self._sample_tokens: list[int] | None = None
         self._template_abilities: Mapping[str, bool] = {}
+        self._composes_accents = False
         if source.is_gguf:
             require_memory(spec.name, source.weight_bytes, _BUFFER_BYTES)
             self._file = source.fetch(report) / source.files[0].name
@@ -110,6 +115,10 @@ class LlamaCpp(Engine):
             for index, each in enumerate(server.adapters)
         ]
         body = rewrite_request(body, self._template_abilities)
+        if self._composes_accents:
+            body |= {n: normalize_texts(body[n]) for n in ("messages", "prompt") if n in body}
+        if adapter:  # as in its evaluation, all that it writes is the answer
+            body.setdefault("reasoning_format", "none")
         return {**body, "model": self._spec.name, "lora": scales}
 
     def count_tokens(self, server: Server, body: Json) -> int:
@@ -141,6 +150,8 @@ class LlamaCpp(Engine):
         self._file = cached_file([_CONVERTER_VERSION, is_quantized, files], ".gguf", convert)
         sample = partial(vocabulary.sample_tokens, folder)
         self._sample_tokens = remembered([vocabulary.SAMPLE_TEXT, files], sample)
+        composes_accents = partial(vocabulary.composes_accents, folder)
+        self._composes_accents = remembered(["normalizer", files], composes_accents)
 
     def _measure(self, context_limit: int, cached_values_per_token: int) -> None:
         self._context = context_length(self._spec, context_limit)

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import re
+import unicodedata
 from collections.abc import AsyncIterator, Mapping, Sequence
+from typing import Any
 
 import orjson
 
@@ -26,6 +29,10 @@ def rewrite_request(body: Json, template_abilities: Mapping[str, bool]) -> Json:
     body = {**body}
     if "repetition_penalty" in body:
         body["repeat_penalty"] = body.pop("repetition_penalty")
+    if stop := body.get("stop"):  # an empty one would end every answer at once
+        body["stop"] = [*filter(None, [stop] if isinstance(stop, str) else stop)]
+    if body.get("max_tokens") == 0:
+        raise UnsupportedRequest("llama.cpp writes at least one token. Raise max_tokens.")
     if "messages" not in body:
         if body.get("logprobs") is not None:  # they would come in the format of chat completions
             raise UnsupportedRequest("llama.cpp gives logprobs only for chat completions.")
@@ -41,8 +48,38 @@ def rewrite_request(body: Json, template_abilities: Mapping[str, bool]) -> Json:
     if output.get("type") in ("json_object", "json_schema"):
         # Without a schema, or with an empty one, the server would not enforce JSON at all.
         schema = output.get("json_schema", output).get("schema") or _ANY_OBJECT
+        _check_patterns(schema)
         body["response_format"] = {"type": "json_schema", "json_schema": {"schema": schema}}
     return body
+
+
+def normalize_texts(value: Any) -> Any:
+    """Composes accents as a model's own tokenizer may, which llama.cpp's never does."""
+    if isinstance(value, str):
+        return unicodedata.normalize("NFC", value)
+    if isinstance(value, dict):
+        return {name: normalize_texts(each) for name, each in value.items()}
+    return [*map(normalize_texts, value)] if isinstance(value, list) else value
+
+
+def _check_patterns(schema: object) -> None:
+    """The gateway validates all other keywords on the answer, but runs no caller's expression."""
+    if isinstance(schema, dict):
+        if isinstance(pattern := schema.get("pattern"), str) and not _is_enforced(pattern):
+            raise UnsupportedRequest(
+                f"llama.cpp cannot enforce the pattern {pattern}. Write it between ^ and $, with "
+                "[0-9] instead of \\d and the like, and without groups that start with (?."
+            )
+        if schema.get("patternProperties"):
+            raise UnsupportedRequest("llama.cpp cannot enforce patternProperties. Remove them.")
+        schema = [*schema.values()]
+    for each in schema if isinstance(schema, list) else ():
+        _check_patterns(each)
+
+
+def _is_enforced(pattern: str) -> bool:
+    plain = re.sub(r"\\[^a-zA-Z0-9]", "", pattern)  # without escaped punctuation
+    return plain[:1] + plain[-1:] == "^$" and not re.search(r"\(\?|\\[^nrt]", plain)
 
 
 def _check_tools(body: Json, template_abilities: Mapping[str, bool]) -> None:
@@ -60,10 +97,11 @@ def _check_tools(body: Json, template_abilities: Mapping[str, bool]) -> None:
 async def cut_at_stop_sequence(
     chunks: AsyncIterator[bytes], sequences: Sequence[str]
 ) -> AsyncIterator[bytes]:
-    """Ends a chat stream at the first sequence, and names it in ``stop_reason`` as vLLM does.
+    """Ends a stream at the first sequence, and names it in ``stop_reason`` as vLLM does.
 
-    The server itself does not say whether it stopped at a sequence. The stream must have been
-    requested with ``timings_per_token``, because the server's own usage never arrives.
+    The server itself does not say whether it stopped at a sequence, and loses the end of a stream
+    that resembles one. The stream must have been requested with ``timings_per_token``, because
+    the server's own usage never arrives.
     """
     parser, held_text = EventParser(), ""
     async for chunk in chunks:
@@ -74,18 +112,20 @@ async def cut_at_stop_sequence(
                 output += encode_raw_event(name, data)
                 continue
             (choice,) = event["choices"]
-            delta = choice["delta"]
-            text = held_text + (delta.get("content") or "")
+            delta, field = (choice["delta"], "content") if "delta" in choice else (choice, "text")
+            text = held_text + (delta.get(field) or "")
             if sequence := _first_sequence(text, sequences):
-                delta["content"] = text[: text.index(sequence)]
+                delta[field] = text[: text.index(sequence)]
                 choice |= {"finish_reason": "stop", "stop_reason": sequence}
+                output += encode_data_event(orjson.dumps(event))
                 if "timings" in event:
-                    event["usage"] = _usage(event["timings"])
-                yield output + encode_data_event(orjson.dumps(event)) + encode_data_event(b"[DONE]")
+                    event |= {"choices": [], "usage": _usage(event["timings"])}
+                    output += encode_data_event(orjson.dumps(event))
+                yield output + encode_data_event(b"[DONE]")
                 return
             text_has_ended = choice["finish_reason"] or delta.get("tool_calls")
             end = len(text) if text_has_ended else _start_of_partial_match(text, sequences)
-            delta["content"], held_text = text[:end], text[end:]
+            delta[field], held_text = text[:end], text[end:]
             output += encode_data_event(orjson.dumps(event))
         yield output
 

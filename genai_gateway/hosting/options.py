@@ -45,3 +45,13 @@ def has_prefill(body: Json) -> bool:
     """Whether the conversation ends with the start of an answer, which the model continues."""
     messages = body.get("messages")
     return bool(messages and messages[-1].get("role") == "assistant")
+
+
+def without_empty_prefill(body: Json) -> Json:
+    """Drops a prefill without text, for which a server would leave out the start of the turn."""
+    if not has_prefill(body):
+        return body
+    *others, last = body["messages"]
+    content = last.get("content")
+    has_text = any(part.get("text") for part in content) if isinstance(content, list) else content
+    return body if has_text or last.get("tool_calls") else {**body, "messages": others}

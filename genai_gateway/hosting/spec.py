@@ -47,15 +47,13 @@ class ServerRequest(NamedTuple):
     """A request for a model server. ``path`` is below ``/v1``, and adapters are package digests.
 
     ``adapter`` is empty for the base model. A server that has to load it also loads the others in
-    ``adapters``, and drops the rest. So a new replica needs no other information. With
-    ``names_stop_sequence``, a stream that ends at a stop sequence must say at which.
+    ``adapters``, and drops the rest. So a new replica needs no other information.
     """
 
     path: str
     body: bytes
     adapter: str = ""
     adapters: tuple[str, ...] = ()
-    names_stop_sequence: bool = False
 
 
 class ResponseHead(NamedTuple):

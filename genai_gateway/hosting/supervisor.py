@@ -15,7 +15,11 @@ from tondo.genai_gateway.errors import UpstreamFailed
 from tondo.genai_gateway.hosting.engine import Engine, Server
 from tondo.genai_gateway.hosting.llama_cpp import LlamaCpp
 from tondo.genai_gateway.hosting.llama_requests import cut_at_stop_sequence
-from tondo.genai_gateway.hosting.options import UnsupportedRequest, select_options
+from tondo.genai_gateway.hosting.options import (
+    UnsupportedRequest,
+    select_options,
+    without_empty_prefill,
+)
 from tondo.genai_gateway.hosting.sources import read_settings
 from tondo.genai_gateway.hosting.spec import (
     COUNT_PATH,
@@ -142,15 +146,15 @@ class Supervisor:
     ) -> AsyncGenerator[ResponsePart, None]:
         self._reject_control_tokens(request)
         body, ignored = select_options(orjson.loads(request.body), self._engine.options)
-        body = self._engine.address(server, request.adapter, body)
+        body = self._engine.address(server, request.adapter, without_empty_prefill(body))
         if request.path == COUNT_PATH:
             count = await asyncio.to_thread(self._engine.count_tokens, server, body)
             yield ResponseHead(200, "application/json")
             yield orjson.dumps({"input_tokens": count})
             return
         stop_sequences: list[str] = []
-        if request.names_stop_sequence and not self._engine.names_stop_sequence:
-            stop_sequences, body["timings_per_token"] = [*filter(None, body.pop("stop"))], True
+        if body.get("stream") and body.get("stop") and not self._engine.names_stop_sequence:
+            stop_sequences, body["timings_per_token"] = body.pop("stop"), True
         url = f"{server.process.url}/v1{request.path}"
         response = await self._upstream.post(url, server.process.headers, orjson.dumps(body))
         try:

@@ -44,6 +44,15 @@ def sample_tokens(folder: Path) -> list[int]:
     return list(_load(folder).encode(SAMPLE_TEXT, add_special_tokens=False).ids)
 
 
+def composes_accents(folder: Path) -> bool:
+    """Whether the tokenizer applies NFC. Raises HostingError if it changes texts otherwise."""
+    normalizer = read_settings(folder, "tokenizer.json").get("normalizer")
+    steps = normalizer.get("normalizers", [normalizer]) if normalizer else []
+    if any(step["type"] != "NFC" for step in steps):
+        raise HostingError("llama.cpp cannot normalize texts as this tokenizer does", GGUF_HINT)
+    return bool(steps)
+
+
 def write_vocabulary(writer: Any, folder: Path, size: int) -> None:
     """Adds a model's tokenizer to a GGUF writer, padded to the ``size`` of its embeddings."""
     from gguf import TokenType

@@ -109,6 +109,7 @@ class OpenAIAdapter(Adapter):
         build_path: Builds model-specific request paths.
         accepts_token_ids: Whether to accept token IDs as embedding input. This is safe only if
             clients know the model's vocabulary.
+        accepts_top_k: Whether the server is known to have ``top_k``, which OpenAI lacks.
     """
 
     schema = OPENAI_CHAT
@@ -121,6 +122,7 @@ class OpenAIAdapter(Adapter):
         key_header: str = "authorization",
         build_path: PathBuilder | None = None,
         accepts_token_ids: bool = False,
+        accepts_top_k: bool = False,
     ) -> None:
         # Reasoning from earlier turns is sent only to servers other than OpenAI and Azure.
         self._is_openai_host = (urlsplit(base_url).hostname or "").endswith(_OPENAI_DOMAINS)
@@ -129,6 +131,7 @@ class OpenAIAdapter(Adapter):
         )
         self._use_client_limit_field = not (self._is_openai_host or limit_field)
         self._accepts_token_ids = accepts_token_ids or self._is_openai_host
+        self._accepts_top_k = accepts_top_k
         self._key_header = key_header
         self._address = build_path or (lambda operation, _: operation)
 
@@ -166,7 +169,7 @@ class OpenAIAdapter(Adapter):
             request.messages,
         )
         if not same_schema:
-            field_filter.reject("top_k", request.top_k is not None)
+            field_filter.reject("top_k", request.top_k is not None and not self._accepts_top_k)
             field_filter.ignore("thinking", request.thinking_budget)
         body: Json = {
             **field_filter.extra(request.extra),

@@ -58,5 +58,7 @@ def _requires_content(request: ChatRequest) -> bool:
     """
     if request.schema == OPENAI_COMPLETIONS or request.stop or request.max_tokens == 0:
         return False
+    if request.messages and request.messages[-1].role == "assistant":  # it may be complete
+        return False
     last_parts = request.messages[-1].parts if request.messages else ()
     return not any(isinstance(part, ToolResult) for part in last_parts)

@@ -27,7 +27,9 @@ from tondo.genai_gateway.hosting.spec import HostingError, ServerFailure, Server
 from tondo.genai_gateway.hosting.supervisor import Supervisor
 
 pytestmark = pytest.mark.thorough
-MESSAGES = [{"role": "user", "content": "Where is my parcel 12345? It's urgent. " * 6}]
+MESSAGES = [
+    {"role": "user", "content": "Where is my parcel 12345? It's urgent. " * 6 + "Cafe\u0301"}
+]
 ENDLESS = {"stream": True, "max_tokens": 100, "grammar": "root ::= [a-z]{500}"}
 
 
@@ -131,6 +133,14 @@ def test_a_converted_model_and_its_adapters_have_the_original_probabilities(worl
         await world.supervisor.check_adapter("a", ())
 
     run(world, scenario)
+
+
+def test_an_adapters_reasoning_is_part_of_its_answer(world):
+    world.add_adapter("a")
+    world.start()
+    engine, server = world.supervisor._engine, world.supervisor._server
+    assert engine.address(server, "a", {"messages": MESSAGES})["reasoning_format"] == "none"
+    assert "reasoning_format" not in engine.address(server, "", {"messages": MESSAGES})
 
 
 def test_a_gguf_file_is_served_as_it_is_but_takes_no_adapter(world):

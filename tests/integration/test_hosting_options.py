@@ -75,6 +75,11 @@ def smol(tmp_path_factory):
         yield host
 
 
+def schema(**keywords):
+    properties = {"type": "object", "properties": {"p": keywords}, "required": ["p"]}
+    return {"type": "json_schema", "json_schema": {"name": "a", "schema": properties}}
+
+
 def events(response):
     lines = response.body.splitlines()
     return [json.loads(line[6:]) for line in lines if line.startswith(b"data: {")]
@@ -89,6 +94,11 @@ def events(response):
         (CHAT, {"functions": [TOOLS[0]["function"]]}, "functions"),
         (CHAT, {"min_tokens": 5}, "support min_tokens"),
         (CHAT, {"web_search_options": {"search_context_size": "low"}}, "web_search_options"),
+        (CHAT, {"max_tokens": 0}, "max_tokens"),
+        *(
+            (CHAT, {"response_format": schema(type="string", pattern=each)}, "cannot enforce")
+            for each in ("[0-9]{5}", r"^\d{5}$", "^(?=1)[0-9]{5}$")
+        ),
         (COMPLETIONS, {"prompt": "a", "echo": True}, "support echo"),
         (COMPLETIONS, {"prompt": "a", "suffix": "b"}, "support suffix"),
         (COMPLETIONS, {"prompt": "a", "logprobs": 1}, "only for chat"),
@@ -116,6 +126,46 @@ def test_harmless_options_and_removed_logprobs_are_listed(smol, stream):
 def test_json_is_enforced_without_a_schema(smol, output):
     assert smol.text().startswith("The capital")
     assert smol.text(response_format=output).startswith("{")
+
+
+@pytest.mark.parametrize("stream", [False, True])
+def test_an_answer_that_violates_its_schema_fails(smol, stream):
+    fields = {"max_tokens": 80, "stream": stream}
+    narrow = schema(type="number", minimum=0.51234, maximum=0.51235)
+    assert b"violates the schema at p" in smol.post(response_format=narrow, **fields).body
+    valid = smol.post(response_format=schema(type="string", pattern=r"^[0-9]\.a$"), **fields)
+    assert (valid.status, b'"error"' in valid.body) == (200, False), valid.body
+
+
+@pytest.mark.parametrize("path", [CHAT, COMPLETIONS])
+@pytest.mark.parametrize("stop", ["Paris. X", ["", " is"], [""]])
+def test_a_stream_with_stop_sequences_equals_the_whole_answer(smol, path, stop):
+    def text(choice):
+        return choice.get("text") or choice.get("message", choice.get("delta", {})).get("content")
+
+    fields = {"stop": stop, "max_tokens": 7}
+    fields |= {"prompt": "Berlin is in Germany. The capital of France"} if path != CHAT else {}
+    whole = smol.post(path, **fields).json()
+    chunks = events(smol.post(path, stream=True, stream_options={"include_usage": True}, **fields))
+    choices = [choice for chunk in chunks for choice in chunk["choices"]]
+    assert "".join(filter(None, map(text, choices))) == (text(whole["choices"][0]) or "")
+    assert choices[-1]["finish_reason"] == whole["choices"][0]["finish_reason"]
+    assert chunks[-1]["usage"]["total_tokens"] == whole["usage"]["total_tokens"]
+    assert all(chunk["choices"] for chunk in events(smol.post(path, stream=True, **fields)))
+
+
+def test_anthropic_clients_can_set_top_k(smol):
+    fields = {"messages": [{"role": "user", "content": "Tell me a story."}], "max_tokens": 6}
+    smol.text(**fields)  # a prompt that is not cached yet is rounded differently
+    message = smol.post(MESSAGES, temperature=1, top_k=1, **fields).json()
+    assert message["content"][0]["text"] == smol.text(**fields)
+
+
+def test_a_prefill_can_be_empty_or_complete(smol):
+    empty, complete = ([*QUESTION, {"role": "assistant", "content": c}] for c in ("", "Paris."))
+    assert smol.text(messages=empty, max_tokens=3) == "The capital of"
+    response = smol.post(messages=complete, logit_bias={"2": 100})  # <|im_end|>
+    assert response.json()["choices"][0]["finish_reason"] == "stop"
 
 
 def test_a_repetition_penalty_has_an_effect(smol):

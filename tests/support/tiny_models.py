@@ -7,7 +7,7 @@ from pathlib import Path
 
 import torch
 import transformers
-from tokenizers import Regex, Tokenizer, decoders, models, pre_tokenizers, trainers
+from tokenizers import Regex, Tokenizer, decoders, models, normalizers, pre_tokenizers, trainers
 
 TEMPLATE = (
     "{% for m in messages %}<|im_start|>{{ m.role }}\n{{ m.content }}<|im_end|>\n{% endfor %}"
@@ -42,6 +42,8 @@ def save_tiny_model(folder: Path, family: str = "smollm", seed: int = 0) -> Path
     """Saves a model and its tokenizer as ``transformers`` does."""
     config_type, digits, settings = FAMILIES[family]
     tokenizer = _train_tokenizer(digits)
+    if family.startswith("qwen"):
+        tokenizer.normalizer = normalizers.NFC()
     config = config_type(
         vocab_size=tokenizer.get_vocab_size() + 3,  # real models pad their embeddings
         hidden_size=64,
