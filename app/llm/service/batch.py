@@ -123,7 +123,8 @@ def _run_on_ray(path: Path, row_count: int, concurrency: int, arguments: tuple[A
     # Otherwise the first workers would finish before the others start.
     ray.data.DataContext.get_current().wait_for_min_actors_s = _STARTUP_TIMEOUT_S
     size = min(_BATCH_SIZE, -(-row_count // workers))
-    ray.data.read_parquet(str(path)).repartition(-(-row_count // size)).map_batches(
+    # For even one file, read_parquet would start 32 actors to read footers.
+    ray.data.from_arrow(pq.read_table(path)).repartition(-(-row_count // size)).map_batches(
         LlmBatchWorker,
         fn_constructor_args=(*arguments, concurrency // workers),
         batch_size=None,
