@@ -131,6 +131,7 @@ class ResponsesSurface(Surface):
         choice = answer.choices[0]
         tools = ClientTools(request.document)
         output = [tools.item(item) for item in _output_items(choice, answer.id)]
+        output[-1:] = [_as_last_item(item, choice.stop) for item in output[-1:]]
         base_response = _initial_response(answer.id, answer.model, answer.created_s, request)
         return {**base_response, **_final_fields(choice.stop, choice.reason, output, answer.usage)}
 
@@ -323,6 +324,12 @@ def _final_fields(
         "output": list(output),
         "usage": format_openai_usage(usage, RESPONSES_USAGE_PATHS) if usage is not None else None,
     }
+
+
+def _as_last_item(item: Json, stop_reason: StopReason) -> Json:
+    """Marks the item that was being written if a limit or a filter ended the response."""
+    is_cut_off = stop_reason in _INCOMPLETE_REASONS and "status" in item
+    return {**item, "status": "incomplete"} if is_cut_off else item
 
 
 def _output_items(choice: Choice, response_id: str) -> list[Json]:
@@ -613,7 +620,10 @@ class ResponsesWriter(StreamWriter):
         self._calls = {}
 
     def _finish_item(self, item: _OutputItem) -> bytes:
-        self._completed_items[item.index] = self._tools.item(item.data())
+        finished_item = self._tools.item(item.data())
+        if item is self._items[-1]:
+            finished_item = _as_last_item(finished_item, self._finished.stop)
+        self._completed_items[item.index] = finished_item
         data = {"output_index": item.index, "item": self._completed_items[item.index]}
         return self._event("response.output_item.done", data)
 

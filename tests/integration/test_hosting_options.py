@@ -154,6 +154,14 @@ def test_a_stream_with_stop_sequences_equals_the_whole_answer(smol, path, stop):
     assert all(chunk["choices"] for chunk in events(smol.post(path, stream=True, **fields)))
 
 
+def test_a_response_marks_the_item_that_was_cut_off(smol):
+    fields = {"messages": None, "max_tokens": None, "input": "Tell me a long story."}
+    whole = smol.post("/v1/responses", max_output_tokens=16, **fields).json()
+    *_, item, end = events(smol.post("/v1/responses", max_output_tokens=16, stream=True, **fields))
+    for each in (whole, whole["output"][0], item["item"], end["response"]["output"][0]):
+        assert each["status"] == "incomplete"
+
+
 def test_anthropic_clients_can_set_top_k(smol):
     fields = {"messages": [{"role": "user", "content": "Tell me a story."}], "max_tokens": 6}
     smol.text(**fields)  # a prompt that is not cached yet is rounded differently
