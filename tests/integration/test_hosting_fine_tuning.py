@@ -117,6 +117,13 @@ def test_rows_that_would_be_served_differently_are_reported(desk):
         desk.train(rounds=1)
 
 
+def test_the_remarks_count_the_rows_that_the_best_checkpoint_saw(desk):
+    assert "saw only 16 of 160 rows" in str(desk.train(rounds=2)["remarks"])
+    desk.edit(MODEL_FILE, "rounds=60,", "rounds=60, report_every=2, early_stopping=1,")
+    remarks = desk.train(learning_rate=0)["remarks"]
+    assert "at step 2 of 60, and had seen 16 of 160 rows" in str(remarks)
+
+
 def test_what_does_not_apply_to_a_language_model_is_refused(desk, tmp_path):
     desk.train(promote=True, rounds=5)
     for action in (

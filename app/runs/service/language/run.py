@@ -119,7 +119,8 @@ class LanguageRun(Run):
             write_adapter(package, manifest, fitted.model, config)
             result = self._evaluate_and_register(package, frame, splits["test"], fitted, gallery)
         result["remarks"] = [
-            *_data_remarks(examples, job.rounds * settings.batch_size),
+            *_step_remarks(len(examples["train"]), settings.batch_size, job.rounds, fitted),
+            *_data_remarks(examples),
             *_personal_data_remarks(render_prompts(model.family, prompt, splits["test"])),
             *([_DATE_REMARK] if tokenizer.adds_date else []),
             *map(without_tracebacks, self._data_remarks(inputs)),
@@ -341,18 +342,29 @@ def _personal_data_remarks(prompts: Iterable[Messages]) -> Iterator[str]:
         )
 
 
-def _data_remarks(examples: Mapping[str, Sequence[Example]], learned_rows: int) -> Iterator[str]:
+def _step_remarks(
+    row_count: int, batch_size: int, planned_steps: int, fitted: FittedModel
+) -> Iterator[str]:
+    learned_count = min(fitted.best_round * batch_size, row_count)
+    if fitted.best_round < planned_steps:
+        yield (
+            f"The best checkpoint was at step {fitted.best_round:,} of {planned_steps:,}, and had "
+            f"seen {learned_count:,} of {row_count:,} rows. Later steps did not improve on it."
+        )
+    elif learned_count < row_count:
+        yield (
+            f"The training saw only {learned_count:,} of {row_count:,} rows. "
+            "To use all of them, add --set epochs=1."
+        )
+
+
+def _data_remarks(examples: Mapping[str, Sequence[Example]]) -> Iterator[str]:
     def key(example: Example) -> bytes:
         return hashlib.sha256(orjson.dumps([*example])).digest()
 
     train, test = examples["train"], examples["test"]
     if len(test) < _FEW_TEST_ROWS:
         yield f"There are only {len(test):,} test rows, so all metrics are rough estimates."
-    if learned_rows < len(train):
-        yield (
-            f"The training saw only {learned_rows:,} of {len(train):,} rows. "
-            "To use all of them, add --set epochs=1."
-        )
     learned = {*map(key, train)}
     if repeated := sum(key(example) in learned for example in test):
         yield (
