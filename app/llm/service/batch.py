@@ -124,14 +124,18 @@ def _run_on_ray(path: Path, row_count: int, concurrency: int, arguments: tuple[A
     ray.data.DataContext.get_current().wait_for_min_actors_s = _STARTUP_TIMEOUT_S
     size = min(_BATCH_SIZE, -(-row_count // workers))
     # For even one file, read_parquet would start 32 actors to read footers.
-    ray.data.from_arrow(pq.read_table(path)).repartition(-(-row_count // size)).map_batches(
-        LlmBatchWorker,
+    blocks = ray.data.from_arrow(pq.read_table(path)).repartition(-(-row_count // size))
+    outcomes = blocks.map_batches(
+        _RayBatchWorker,
         fn_constructor_args=(*arguments, concurrency // workers),
         batch_size=None,
         batch_format="pyarrow",
         compute=ray.data.ActorPoolStrategy(size=workers, max_tasks_in_flight_per_actor=1),
         num_cpus=0.1,
-    ).materialize()
+    )
+    for outcome in outcomes.iter_rows():
+        if outcome["error"]:
+            raise BadInput(outcome["error"], outcome["hint"])
 
 
 def _fingerprint(source: Path) -> list[Any]:
@@ -226,3 +230,14 @@ class LlmBatchWorker:
             return [RowResponse(text, finish_reason=reason) for text, reason in completions]
         vectors = await client.embed(request.model, [str(row[request.column]) for row in rows])
         return [RowResponse(vector) for vector in vectors]
+
+
+class _RayBatchWorker(LlmBatchWorker):
+    """Returns the error that ends a batch, which Ray would bury in a traceback."""
+
+    def __call__(self, batch: pa.Table) -> pa.Table:
+        try:
+            super().__call__(batch)
+        except BadInput as error:
+            return pa.table({"error": [error.what], "hint": [error.hint]})
+        return pa.table({"error": [""], "hint": [""]})

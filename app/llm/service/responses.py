@@ -40,7 +40,8 @@ class ResponseLog:
             if not all(response.error for response in log.answers().values()):
                 raise BadInput(
                     f"{log.folder} contains an unfinished batch with different input or options",
-                    "Rerun the original command to finish that batch, or remove the folder.",
+                    "Rerun the original command to finish that batch. If its prompt or adapter has "
+                    "a new version, remove the folder and start again.",
                 )
             log.remove()  # every request failed, for example because the model's name was wrong
         log.folder.mkdir(exist_ok=True)
