@@ -20,7 +20,7 @@ from tondo.genai_gateway.hosting.options import (
     select_options,
     without_empty_prefill,
 )
-from tondo.genai_gateway.hosting.sources import read_settings
+from tondo.genai_gateway.hosting.sources import HUB_NAME_PATTERN, find_source, read_settings
 from tondo.genai_gateway.hosting.spec import (
     COUNT_PATH,
     HostingError,
@@ -57,7 +57,8 @@ class Observer(Protocol):
 class Supervisor:
     """Runs a model's server. Creating it blocks until that has started, or raises HostingError.
 
-    ``locate_adapter`` returns the verified folder of the package with a digest.
+    ``locate_adapter`` returns the verified folder of the package with a digest. A model's own
+    folder can change at any time, so ``folder_digest`` identifies what was loaded from it.
     """
 
     def __init__(
@@ -65,8 +66,10 @@ class Supervisor:
     ) -> None:
         self._spec, self._locate_adapter, self._observer = spec, locate_adapter, observer
         try:
+            self.folder_digest = self._read_folder_digest()
             self._engine: Engine = (Vllm if spec.gpus else LlamaCpp)(spec, observer.progress)
             self._server = self._engine.start({}, None)
+            self._stop_if_folder_changed(self._server)
         except OSError as error:
             raise HostingError(
                 f"{spec.model} cannot be prepared: {error}", "Check the free disk space."
@@ -132,14 +135,24 @@ class Supervisor:
         if self._restart_error is not None:
             raise self._restart_error
 
-    def folder_digest(self) -> str:
-        """Identifies a folder's model, which can change between starts. It blocks."""
-        source = self._engine.source
-        return "" if source.commit or source.is_gguf else source.digest(self._observer.progress)
-
     def close(self) -> None:
         """Stops the server."""
         self._server.process.stop()
+
+    def _read_folder_digest(self) -> str:
+        """Returns "" for a model from the hub, which cannot change, and for a GGUF file."""
+        if HUB_NAME_PATTERN.fullmatch(self._spec.model):
+            return ""
+        source = find_source(self._spec.model, accepts_gguf=not self._spec.gpus)
+        return "" if source.is_gguf else source.digest(self._observer.progress)
+
+    def _stop_if_folder_changed(self, server: Server) -> None:
+        try:
+            if self._read_folder_digest() != self.folder_digest:
+                raise HostingError(f"{self._spec.model} has changed", "Wait for a new replica.")
+        except BaseException:
+            server.process.stop()
+            raise
 
     async def _respond(
         self, server: Server, request: ServerRequest
@@ -203,7 +216,10 @@ class Supervisor:
             for digest in others:
                 with suppress(HostingError):  # its own requests report that
                     adapters[digest] = self._prepare_adapter(digest)
-            return self._engine.start(adapters, None if reason else old)
+            server = self._engine.start(adapters, None if reason else old)
+            if reason and self._spec.gpus:  # vLLM has read the folder again
+                self._stop_if_folder_changed(server)
+            return server
 
         try:
             self._server, self._restart_error = await asyncio.to_thread(start), None
@@ -218,11 +234,14 @@ class Supervisor:
         folder = self._locate_adapter(digest)
         manifest, source = read_settings(folder, "manifest.json"), self._engine.source
         base = manifest["base"]
-        if source.is_gguf or base["digest"] != source.digest(self._observer.progress):
+        if source.is_gguf or base["digest"] != (
+            self.folder_digest or source.digest(self._observer.progress)
+        ):
             raise HostingError(
                 f"the adapter was trained on {base['model']}, "
                 f"but {self._spec.name} has other weights or settings",
-                f"Serve it on {base['model']} as that was at the time, or train it again.",
+                f"Serve it on {base['model']} as that was at the time, or train it again. "
+                "To load a folder that has changed, run: tondo restart",
             )
         self._engine.prepare_adapter(digest, folder)
         self._adapters[digest], self._control_tokens[digest] = folder, manifest["control_tokens"]

@@ -117,6 +117,15 @@ def test_rows_that_would_be_served_differently_are_reported(desk):
         desk.train(rounds=1)
 
 
+def test_a_champion_is_not_scored_on_other_weights(desk):
+    desk.train(promote=True, rounds=20)
+    save_tiny_model(desk.base, seed=1)
+    result = desk.train(promote=True, rounds=20)
+    assert ("has changed since" in result["held"], result["champion"]) == (True, None)
+    save_tiny_model(desk.base)
+    assert desk.train(rounds=20)["champion"] is not None
+
+
 def test_the_remarks_count_the_rows_that_the_best_checkpoint_saw(desk):
     assert "saw only 16 of 160 rows" in str(desk.train(rounds=2)["remarks"])
     desk.edit(MODEL_FILE, "rounds=60,", "rounds=60, report_every=2, early_stopping=1,")

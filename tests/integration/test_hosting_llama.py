@@ -143,6 +143,22 @@ def test_an_adapters_reasoning_is_part_of_its_answer(world):
     assert "reasoning_format" not in engine.address(server, "", {"messages": MESSAGES})
 
 
+def test_an_adapter_must_match_the_loaded_weights_whatever_the_folder_holds(world):
+    world.add_adapter("old")
+    world.start()
+    expected = world.expected("old")
+    save_tiny_model(world.model, seed=1)
+    world.add_adapter("new")
+    world.expected = lambda _: expected
+
+    async def scenario():
+        (failure,) = [part async for part in world.relay("new")]
+        assert "has other weights" in failure.what
+        await world.assert_matches("old")
+
+    run(world, scenario)
+
+
 def test_a_gguf_file_is_served_as_it_is_but_takes_no_adapter(world):
     world.add_adapter("a")
     world.start()

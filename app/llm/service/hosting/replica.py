@@ -77,7 +77,7 @@ class ModelReplica:
 
         try:
             self._supervisor = await asyncio.to_thread(start)
-            notes.write("folder", await asyncio.to_thread(self._supervisor.folder_digest))
+            notes.write("folder", self._supervisor.folder_digest)
         except Exception as error:
             self._report(error)
             raise

@@ -34,3 +34,12 @@ def fetch_base_model(name: str, project: Path, report: ProgressReporter) -> Base
         return BaseModel(pinned_name, source.digest(report_bytes))
     except HostingError as error:
         raise BadInput(error.what, error.hint) from error
+
+
+def check_base_unchanged(base: BaseModel) -> None:
+    """Raises BadInput if the base is a folder that now holds another model."""
+    if base.name.startswith("/") and fetch_base_model(base.name, Path(), lambda _: None) != base:
+        raise BadInput(
+            f"its base model in {base.name} has changed since its training began",
+            "Keep each base model in a folder of its own.",
+        )

@@ -10,6 +10,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.app.errors import BadInput, DamagedData, NotFound
+from tondo.app.runs.service.language.base_model import BaseModel, check_base_unchanged
 from tondo.app.runs.service.language.prompts import render_prompts
 from tondo.features.definitions.plan import ServicePlan
 from tondo.training.canvas import CanvasModel
@@ -59,6 +60,7 @@ class Evaluator:
     ) -> list[Evaluated]:
         """Evaluates an adapter, and then its base. ``rows`` have the adapter's own features."""
         manifest, config = read_adapter_manifest(package), read_json(package / CONFIG_FILE)
+        check_base_unchanged(base := BaseModel(manifest.base, manifest.base_digest))
         tokenizer = ChatTokenizer(manifest.base)
         prompts = render_prompts(manifest.family, manifest.prompt, rows)
         examples = [*map(tokenizer.example, prompts, self.expected)]
@@ -84,6 +86,7 @@ class Evaluator:
                 matches[row] = answer.strip() in (expected.strip(), self.expected[row].strip())
             outcomes = Outcomes(np.array(scores.losses), tokens, matches, self._units)
             results.append(Evaluated(outcomes, answers))
+        check_base_unchanged(base)
         return results
 
     def compare(
