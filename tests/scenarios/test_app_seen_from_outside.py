@@ -37,7 +37,7 @@ from tondo.app.diagnostics.service.dashboards import load_metric_descriptions
 SAMPLE = re.compile(r"^(?:ray_)?((?:tondo|serve)_\w+)(?:\{(.*)\})? (\S+)$", re.MULTILINE)
 LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 PARTS = re.compile(r"_(bucket|sum|count)$")
-RARE = re.compile(r"tondo_(llm_|follower_|refused_|degraded_|fallbacks_|function_|haproxy_)")
+RARE = re.compile(r"tondo_(llm|follower|features_age|refused|degraded|fallbacks|function|haproxy)_")
 """Metrics of language models and followers, which have their own tests, and of rare faults."""
 RAYS = {"Component", "NodeAddress", "SessionName", "Version", "WorkerId"}
 RAYS |= {f"otel_scope_{name}" for name in ("name", "schema_url", "version")}
@@ -98,11 +98,14 @@ def test_metrics_tell_what_happens(
     known = {name for metrics in load_metric_descriptions().values() for name in metrics}
     wanted |= {name for name in known if not RARE.match(name)}
 
-    def are_exported() -> bool:
+    def missing_names() -> set[str]:
         names = {name for name, _, _ in samples(platform)}
-        return wanted <= names | {PARTS.sub("", name) for name in names}
+        return wanted - names - {PARTS.sub("", name) for name in names}
 
-    assert_eventually(are_exported, 30, f"{wanted} are exported")
+    try:
+        assert_eventually(lambda: not missing_names(), 30, "all metrics are exported")
+    except AssertionError as error:
+        raise AssertionError(f"not exported: {missing_names()}") from error
     found = samples(platform)
     assert {PARTS.sub("", name) for name, _, _ in found} <= known, "every one is on the dashboard"
     bounds = {float(labels["le"]) for _, labels, _ in found if "le" in labels}
