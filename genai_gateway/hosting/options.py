@@ -17,6 +17,7 @@ _COMMON_OPTIONS = frozenset(
     }
 )
 _IGNORABLE_OPTIONS = IGNORABLE_FIELDS | {"reasoning_effort"}
+_OFF_BY_DEFAULT = _IGNORABLE_OPTIONS | {"echo", "min_tokens"}
 
 
 class UnsupportedRequest(Exception):
@@ -26,19 +27,26 @@ class UnsupportedRequest(Exception):
 def select_options(body: Json, server_options: Set[str]) -> tuple[Json, tuple[str, ...]]:
     """Returns the options that the server acts on, and the names of harmless ones that it lacks.
 
-    Raises UnsupportedRequest for any other option, unless it is switched off.
+    Raises UnsupportedRequest for any other option, unless it is empty or known to be off.
     """
     selected, ignored = dict[str, object](), list[str]()
     for name, value in body.items():
         if name in _COMMON_OPTIONS or name in server_options:
             selected[name] = value
-        elif value in (None, False, "", [], {}) or (name, value) == ("modalities", ["text"]):
+        elif _asks_for_nothing(name, value):
             continue
         elif name in _IGNORABLE_OPTIONS:
             ignored.append(name)
         else:
             raise UnsupportedRequest(f"this model's server does not support {name}. Remove it.")
     return selected, (*ignored,)
+
+
+def _asks_for_nothing(name: str, value: object) -> bool:
+    """False and 0 can be requests too, as in ``add_generation_prompt: false``."""
+    if name in _OFF_BY_DEFAULT:
+        return not value
+    return value in (None, "", [], {}) or (name, value) == ("modalities", ["text"])
 
 
 def has_prefill(body: Json) -> bool:

@@ -92,6 +92,8 @@ def events(response):
         (CHAT, {"tools": TOOLS, "tool_choice": "required", "stream": True}, "has no tools"),
         (MESSAGES, {"tools": [{"name": "f", "input_schema": NO_ARGUMENTS}]}, "has no tools"),
         (CHAT, {"functions": [TOOLS[0]["function"]]}, "functions"),
+        (CHAT, {"add_generation_prompt": False}, "support add_generation_prompt"),
+        (CHAT, {"repetition_context_size": 0}, "support repetition_context_size"),
         (CHAT, {"min_tokens": 5}, "support min_tokens"),
         (CHAT, {"web_search_options": {"search_context_size": "low"}}, "web_search_options"),
         (CHAT, {"max_tokens": 0}, "max_tokens"),

@@ -67,9 +67,10 @@ def run_llm_batch(
     """Runs a model on every input row and writes the results to ``out`` as Parquet.
 
     The output adds ``answer`` and ``error`` columns, and a chat's finish reason. Returns the total
-    and failed row counts.
-    Repeat the call to resume after an interruption. Requires a Ray connection unless ``here`` is
-    true. Raises BadInput if ``out`` exists or the input is invalid.
+    and failed row counts. Repeat the call to resume after an interruption. Requires a Ray
+    connection unless ``here`` is true.
+
+    Raises BadInput if ``out`` exists or the input is invalid.
     """
     if out.exists():
         raise BadInput(
