@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.raw_columns import RawColumn
+from tondo.app.starter.service.draft.text_patterns import match_texts
 from tondo.features.reading.column import BadColumn
 from tondo.features.reading.numbers import NULL_MARKERS, PLACEHOLDERS
 from tondo.features.values.dtypes import DType
@@ -112,7 +113,7 @@ class ValueCounts:
 
     def share(self, pattern: str) -> float:
         """Returns the fraction of rows that match a regular expression."""
-        rows = pc.sum(self.counts.filter(pc.match_substring_regex(self.texts, pattern))).as_py()
+        rows = pc.sum(self.counts.filter(match_texts(self.texts, pattern))).as_py()
         return (rows or 0) / max(1, self.rows)
 
     def values_excluding(self, texts: Iterable[str]) -> pa.Array:

@@ -19,6 +19,7 @@ from tondo.app.starter.service.draft.findings import (
     ValueCounts,
 )
 from tondo.app.starter.service.draft.raw_columns import RawColumn
+from tondo.app.starter.service.draft.text_patterns import match_texts
 from tondo.features.durations import DAY
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import AmbiguousValue, BadColumn, ColumnContext
@@ -106,9 +107,7 @@ def infer_date_order(
             and values.share(_AMBIGUOUS_DATE_PATTERN) < 1 - MIN_PARSED_FRACTION
         ):
             continue  # a few mistakes among dates of another form
-        text = values.texts.filter(pc.match_substring_regex(values.texts, _AMBIGUOUS_DATE_PATTERN))[
-            0
-        ].as_py()
+        text = values.texts.filter(match_texts(values.texts, _AMBIGUOUS_DATE_PATTERN))[0].as_py()
         example = example or (raw, text)
         if not orders & best_orders:
             raise BadInput(

@@ -14,6 +14,7 @@ import pyarrow.compute as pc
 from tondo.app.starter.service.draft.findings import MIN_PARSED_FRACTION, InferredType, ValueCounts
 from tondo.app.starter.service.draft.key_names import is_id_name
 from tondo.app.starter.service.draft.raw_columns import RawColumn
+from tondo.app.starter.service.draft.text_patterns import match_texts
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import ColumnContext
 from tondo.features.reading.format import DATE_ORDERS, MONTH_DATES
@@ -106,7 +107,7 @@ def detect_unparsed_time(raw: RawColumn) -> UnparsedTime | None:
         return None  # years and times of day are combined with other columns later
     has_date_name = _EXPLICIT_DATE_NAME.search(raw.name) and not _DURATION_NAME.search(raw.name)
     matches = strings.filter(
-        pc.match_substring_regex(strings, r"\d" if has_date_name else _EMBEDDED_DATE_PATTERN)
+        match_texts(strings, r"\d" if has_date_name else _EMBEDDED_DATE_PATTERN)
     )
     pattern = (
         f"{_PERIOD_PATTERN}|{_NUMBERED_PERIOD}"
