@@ -37,6 +37,11 @@ from tondo.features.offline.iceberg.files import (
     list_files_recursively,
     remove_files,
 )
+from tondo.features.offline.iceberg.manifests import (
+    read_entries,
+    read_live_entries,
+    read_manifest_list,
+)
 from tondo.features.offline.iceberg.metadata_store import MetadataStore
 from tondo.features.offline.lake import EraseResult, RowMatcher, StepCallback
 from tondo.features.system.lake_files import fsync_files
@@ -86,10 +91,10 @@ class RowEraser:
         """Yields the manifest entries of all snapshots, possibly with duplicates."""
         seen_paths: set[str] = set()
         for snapshot in self._table.snapshots():
-            for manifest in snapshot.manifests(self._table.io):
+            for manifest in read_manifest_list(self._table.io, snapshot.manifest_list):
                 if manifest.manifest_path not in seen_paths:
                     seen_paths.add(manifest.manifest_path)
-                    yield from manifest.fetch_manifest_entry(self._table.io, discard_deleted=False)
+                    yield from read_entries(self._table.io, manifest)
 
     def _rewrite_data_file(self, rows: pa.Table, mask: Any) -> list[DataFile]:
         remaining_rows = rows.filter(pc.invert(mask))
@@ -118,7 +123,7 @@ class RowEraser:
         return f"{self._table.location()}/metadata/{name}"
 
     def _rewrite_snapshot(self, snapshot: Snapshot) -> Snapshot:
-        old_manifests = snapshot.manifests(self._table.io)
+        old_manifests = read_manifest_list(self._table.io, snapshot.manifest_list)
         rewritten_manifests = (self._rewrite_manifest(manifest) for manifest in old_manifests)
         new_manifests = [manifest for manifest in rewritten_manifests if manifest is not None]
         if [m.manifest_path for m in new_manifests] == [m.manifest_path for m in old_manifests]:
@@ -144,7 +149,7 @@ class RowEraser:
         """Rewrites a manifest if its files changed. Returns None if no files remain."""
         path = manifest.manifest_path
         if path not in self._rewritten_manifests:
-            entries = manifest.fetch_manifest_entry(self._table.io, discard_deleted=False)
+            entries = read_entries(self._table.io, manifest)
             if any(entry.data_file.file_path in self._replacement_files for entry in entries):
                 self._rewritten_manifests[path] = self._write_manifest(manifest, entries)
             else:
@@ -194,7 +199,7 @@ class RowEraser:
         summary = snapshot.summary
         if summary is None:
             return None
-        entries = [e for m in manifests for e in m.fetch_manifest_entry(self._table.io)]
+        entries = [e for m in manifests for e in read_live_entries(self._table.io, m)]
         added_files = [
             entry.data_file
             for entry in entries

@@ -19,6 +19,10 @@ from pyiceberg.typedef import EMPTY_DICT, Properties
 from sqlalchemy.exc import SQLAlchemyError
 
 from tondo.features.errors import Conflict, Unavailable
+from tondo.features.offline.iceberg.manifests import (
+    read_entries,
+    read_manifest_list,
+)
 from tondo.features.system.lake_files import resolve_file_system
 
 
@@ -78,13 +82,15 @@ class ReferencedFileCollector:
 
     def _list_manifests(self, snapshot: Snapshot) -> Iterable[ManifestFile]:
         if snapshot.manifest_list not in self._manifests_by_list:
-            self._manifests_by_list[snapshot.manifest_list] = snapshot.manifests(self._io)
+            self._manifests_by_list[snapshot.manifest_list] = read_manifest_list(
+                self._io, snapshot.manifest_list
+            )
         return self._manifests_by_list[snapshot.manifest_list]
 
     def _manifest_files(self, manifest: ManifestFile) -> frozenset[str]:
         path = manifest.manifest_path
         if path not in self._files_by_manifest:
-            entries = manifest.fetch_manifest_entry(self._io, discard_deleted=False)
+            entries = read_entries(self._io, manifest)
             files = {entry.data_file.file_path for entry in entries}
             self._files_by_manifest[path] = frozenset({path, *files})
         return self._files_by_manifest[path]

@@ -171,7 +171,7 @@ class IcebergLake:
     def create(self, table: TableSpec) -> None:
         """Creates a table, or adds missing columns; raises Conflict if a type differs."""
         with translate_storage_errors(table.name):
-            if not self._catalog.table_exists(table.name):
+            if not self._metadata_store.exists(table.name):
                 self.place.check_writable()
                 namespace = table.name.rpartition(".")[0]
                 self._catalog.create_namespace_if_not_exists(namespace)

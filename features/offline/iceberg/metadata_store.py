@@ -12,7 +12,7 @@ import uuid
 from collections.abc import Callable
 from contextlib import suppress
 
-from pyiceberg.catalog.sql import IcebergTables, SqlCatalog
+from pyiceberg.catalog.sql import SqlCatalog
 from pyiceberg.exceptions import CommitFailedException, NoSuchTableError
 from pyiceberg.io import FileIO
 from pyiceberg.table import Table, Transaction
@@ -24,7 +24,7 @@ from pyiceberg.table.update import (
     _apply_table_update,
     _TableMetadataUpdateContext,
 )
-from sqlalchemy import ColumnElement, select, update
+from sqlalchemy import text
 
 from tondo.features.offline.iceberg.files import LakeIO, remove_files
 from tondo.features.offline.iceberg.metadata import EMPTY_LISTS, StoredMetadata
@@ -32,6 +32,18 @@ from tondo.features.offline.iceberg.metadata import EMPTY_LISTS, StoredMetadata
 MAX_PREVIOUS_VERSIONS = 20
 """The number of old metadata files to retain, because readers may still use them."""
 _MAX_CACHED_TABLES = 64
+
+# Every read of a table runs one of these. Building them with the ORM takes longer than the query.
+_ROW = "catalog_name = :catalog AND table_namespace = :namespace AND table_name = :name"
+_SELECT_LOCATION = text(f"SELECT metadata_location FROM iceberg_tables WHERE {_ROW}")
+_SELECT_ALL = text(
+    "SELECT table_namespace, table_name, metadata_location FROM iceberg_tables "
+    "WHERE catalog_name = :catalog"
+)
+_SWAP_LOCATION = text(
+    "UPDATE iceberg_tables SET metadata_location = :new, previous_metadata_location = :old "
+    f"WHERE {_ROW} AND metadata_location = :old"
+)
 
 _metadata_cache: dict[str, tuple[str, StoredMetadata]] = {}
 """The most recently used metadata file and its content, by metadata folder."""
@@ -51,13 +63,18 @@ class MetadataStore:
         location = self.location(name)
         return self._table(tuple(name.split(".")), location, self._read_cached(location))
 
+    def exists(self, name: str) -> bool:
+        """Whether the catalog has a table. Unlike PyIceberg, this does not read its metadata."""
+        try:
+            return bool(self.location(name))
+        except NoSuchTableError:
+            return False
+
     def location(self, name: str) -> str:
         """Returns a table's current metadata location. Raises NoSuchTableError."""
-        query = select(IcebergTables.metadata_location).where(
-            *self._row_filter(tuple(name.split(".")))
-        )
+        key = self._row_key(tuple(name.split(".")))
         with self._catalog.engine.connect() as connection:
-            location = connection.execute(query).scalar()
+            location = connection.execute(_SELECT_LOCATION, key).scalar()
         if location is None:
             raise NoSuchTableError(f"Table does not exist: {name}")
         return str(location)
@@ -69,10 +86,8 @@ class MetadataStore:
 
     def metadata_locations(self) -> dict[str, str]:
         """Returns each table's metadata location, which changes with every commit."""
-        row = IcebergTables
-        query = select(row.table_namespace, row.table_name, row.metadata_location)
         with self._catalog.engine.connect() as connection:
-            rows = connection.execute(query.where(row.catalog_name == self._catalog.name))
+            rows = connection.execute(_SELECT_ALL, {"catalog": self._catalog.name})
             return {f"{namespace}.{name}": location for namespace, name, location in rows}
 
     def commit(
@@ -126,21 +141,13 @@ class MetadataStore:
         return self._read_cached(table.metadata_location)
 
     def _swap_location(self, table: Table, location: str) -> bool:
-        old_location = table.metadata_location
-        statement = (
-            update(IcebergTables)
-            .where(*self._row_filter(table.name()), IcebergTables.metadata_location == old_location)
-            .values(metadata_location=location, previous_metadata_location=old_location)
-        )
+        values = self._row_key(table.name()) | {"old": table.metadata_location, "new": location}
         with self._catalog.engine.begin() as connection:
-            return bool(connection.execute(statement).rowcount)
+            return bool(connection.execute(_SWAP_LOCATION, values).rowcount)
 
-    def _row_filter(self, identifier: tuple[str, ...]) -> list[ColumnElement[bool]]:
-        return [
-            IcebergTables.catalog_name == self._catalog.name,
-            IcebergTables.table_namespace == ".".join(identifier[:-1]),
-            IcebergTables.table_name == identifier[-1],
-        ]
+    def _row_key(self, identifier: tuple[str, ...]) -> dict[str, str]:
+        namespace = ".".join(identifier[:-1])
+        return {"catalog": self._catalog.name, "namespace": namespace, "name": identifier[-1]}
 
     def _read_cached(self, location: str) -> StoredMetadata:
         """Reads a metadata file. Files are immutable, so the latest one is cached."""

@@ -10,6 +10,8 @@ from pyiceberg.io import FileIO
 from pyiceberg.manifest import DataFile, DataFileContent, ManifestEntry, ManifestFile
 from pyiceberg.table import ManifestGroupPlanner, Table
 
+from tondo.features.offline.iceberg.manifests import read_live_entries, read_manifest_list
+
 
 @dataclass(frozen=True, slots=True)
 class ManifestCache:
@@ -26,7 +28,7 @@ def plan_data_files(
     snapshot = table.snapshot_by_id(snapshot_id)
     assert snapshot is not None, snapshot_id
     if (path := snapshot.manifest_list) not in cache.lists:
-        cache.lists[path] = snapshot.manifests(table.io)
+        cache.lists[path] = read_manifest_list(table.io, path)
     manifests: list[Any] = [_CachedManifest(m, cache.entries) for m in cache.lists[path]]
     planner = ManifestGroupPlanner(table.metadata, table.io, row_filter)
     # plan_files also computes a residual filter for each file, which is slow and is not used.
@@ -50,5 +52,5 @@ class _CachedManifest:
         assert discard_deleted, "planning reads only live entries"
         path = self.manifest.manifest_path
         if path not in self.cache:
-            self.cache[path] = self.manifest.fetch_manifest_entry(io)
+            self.cache[path] = read_live_entries(io, self.manifest)
         return self.cache[path]
