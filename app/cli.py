@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import logging
 import os
 import sys
@@ -60,6 +59,8 @@ from tondo.features.system.boundary import (
     summarize_exception,
     wrap_error,
 )
+from tondo.features.system.fast_imports import collect_garbage_rarely
+from tondo.features.system.telemetry import disable_telemetry
 
 EXIT_SUCCESS, FAILED, EXIT_USAGE, EXIT_INTERRUPTED = 0, 1, 2, 130
 
@@ -165,7 +166,8 @@ app.add_typer(tracking.app, name="mlflow")
 def main() -> None:
     """Runs the CLI and exits with the command's exit code."""
     entry_point.is_command = True
-    gc.freeze()  # imported objects live until exit: the collector can skip them
+    disable_telemetry()
+    collect_garbage_rarely()
     entry_point.is_background = sys.argv[1:2] == [entry_point.BACKGROUND_FLAG]
     sys.exit(run(sys.argv[2 if entry_point.is_background else 1 :]))
 

@@ -4,6 +4,12 @@ Only the base error is exported here, so that importing one module does not load
 ``assembly.open_gateway`` builds a gateway.
 """
 
+import os
+
 from tondo.genai_gateway.errors import GatewayError
+
+# These libraries report their use by default, and read the variables when they are imported.
+os.environ.setdefault("HF_HUB_DISABLE_TELEMETRY", "1")
+os.environ.setdefault("ORT_DISABLE_TELEMETRY", "1")
 
 __all__ = ["GatewayError"]

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 from tondo.features.system.lazy import lazy_exports
+from tondo.features.system.telemetry import disable_telemetry
+
+disable_telemetry()  # before any module here imports ONNX Runtime or Hugging Face's client
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

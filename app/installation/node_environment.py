@@ -7,6 +7,7 @@ from pathlib import Path
 
 from tondo.app.errors import SettingsError
 from tondo.app.installation.settings import CONFIG_VARIABLE, Settings
+from tondo.features.system.telemetry import NO_RAY_REPORTS_ENV, NO_TELEMETRY_ENV
 
 LOCAL = "/var/tmp/tondo"
 """The node-local folder. Kept short because HAProxy socket paths are limited to 97 characters."""
@@ -24,7 +25,7 @@ def node_environment(settings: Settings) -> dict[str, str]:
         stats_port=serving_settings.haproxy_stats_port,
         ports=(serving_settings.first_replica_port, serving_settings.last_replica_port),
     )
-    return {**MULTI_NODE_ENV, **serve_variables, "RAY_USAGE_STATS_ENABLED": "0"}
+    return {**MULTI_NODE_ENV, **serve_variables, **NO_TELEMETRY_ENV, **NO_RAY_REPORTS_ENV}
 
 
 def machine_environment(settings: Settings, config: Path | None) -> dict[str, str]:

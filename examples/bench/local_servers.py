@@ -15,6 +15,7 @@ from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import LOOPBACK_ONLY_ENV
 from tondo.examples.bench.processes import HOST
 from tondo.features.system.child_process import with_tondo_on_path
+from tondo.features.system.ray_internals import start_private_ray
 
 _OBJECT_STORE_BYTES = 200_000_000
 _START_TIMEOUT_S = 30.0
@@ -23,15 +24,7 @@ _START_TIMEOUT_S = 30.0
 def start_local_ray(cpus: int) -> None:
     """Starts a Ray cluster that lasts until ``ray.shutdown``. Call this before importing Ray."""
     os.environ.update(with_tondo_on_path(os.environ) | LOOPBACK_ONLY_ENV)
-    import ray
-
-    ray.init(
-        address="local",
-        num_cpus=cpus,
-        include_dashboard=False,
-        log_to_driver=False,
-        object_store_memory=_OBJECT_STORE_BYTES,
-    )
+    start_private_ray(num_cpus=cpus, log_to_driver=False, object_store_memory=_OBJECT_STORE_BYTES)
 
 
 @contextmanager

@@ -29,6 +29,12 @@ from tondo.examples.bench.registry import BASELINES
 from tondo.examples.bench.report import Json, build_report, resolve_size
 from tondo.examples.bench.sandbox import Sandbox, assign_ports, create_sandbox
 
+_RAY_PROGRAM = """
+from ray.scripts.scripts import main
+from tondo.features.system.ray_internals import disable_usage_reports
+disable_usage_reports()
+main()
+"""
 _ROUNDS = 3
 _MODEL = "returns"
 _BODY = {"entities": {"customer_id": "c1"}, "request": {"amount": 40.0, "items": 2}}
@@ -123,7 +129,7 @@ def _start_bare_ray(sandbox: Sandbox, log_path: Path) -> tuple[subprocess.Popen[
         "max-worker-port": 0,
         "temp-dir": sandbox.folder,
     }
-    command = [sys.executable, "-m", "ray.scripts.scripts", "start", "--head", "--block"]
+    command = [sys.executable, "-c", _RAY_PROGRAM, "start", "--head", "--block"]
     with log_path.open("wb") as log:
         head = subprocess.Popen(
             [*command, "--disable-usage-stats", *(f"--{k}={v}" for k, v in options.items())],

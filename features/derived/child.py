@@ -19,6 +19,7 @@ from typing import Any
 
 from tondo.features.errors import BadInput, DefinitionError, TondoError, Unavailable
 from tondo.features.system.child_process import with_tondo_on_path
+from tondo.features.system.telemetry import NO_TELEMETRY_ENV
 
 _DEFAULT_TIMEOUT_S = 6 * 3600
 _EXIT_TIMEOUT_S = 15
@@ -45,7 +46,7 @@ class Child:
         with child_socket:
             self._process = subprocess.Popen(
                 [sys.executable, "-P", "-m", module, str(child_socket.fileno())],
-                env=with_tondo_on_path({**environment, "TZ": "UTC"}),
+                env=with_tondo_on_path({**NO_TELEMETRY_ENV, **environment, "TZ": "UTC"}),
                 pass_fds=[child_socket.fileno()],
                 stdin=subprocess.PIPE,
                 stdout=self._log,

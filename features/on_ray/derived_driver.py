@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any
 
 from tondo.features.system.fast_imports import fast_imports
+from tondo.features.system.ray_internals import disable_usage_reports
 
 with fast_imports():
     import ray
@@ -99,6 +100,7 @@ def _connect(options: Mapping[str, Any]) -> None:
     hook = f"{set_up_worker.__module__}.{set_up_worker.__name__}"
     private_options: dict[str, Any] = {}
     if folder := options.get("folder"):
+        disable_usage_reports()
         cpus = _MIN_PRIVATE_CPUS if (os.cpu_count() or 1) < _MIN_PRIVATE_CPUS else None
         private_options = {"num_cpus": cpus, "_temp_dir": folder}
     try:

@@ -2,9 +2,21 @@
 
 from __future__ import annotations
 
+import atexit
 import gc
 from collections.abc import Iterator
 from contextlib import contextmanager
+
+_ALLOCATIONS_PER_COLLECTION = 50_000
+
+
+def collect_garbage_rarely() -> None:
+    """Tunes the collector for one of Tondo's own processes that imports as it goes, then exits.
+
+    By default, it scans the modules again and again while they load, and several times at exit.
+    """
+    gc.set_threshold(_ALLOCATIONS_PER_COLLECTION)
+    atexit.register(gc.freeze)
 
 
 @contextmanager

@@ -33,6 +33,8 @@ from ray.scripts import scripts
 gc.freeze()
 gc.enable()
 scripts.get_ray_client_dependency_error = lambda: ImportError("not used")
+from tondo.features.system.ray_internals import disable_usage_reports
+disable_usage_reports()
 scripts.main()
 """
 """Runs the ``ray`` CLI with Ray Client and the Serve, state and job commands disabled.
@@ -41,6 +43,47 @@ Those commands delay the start and add 70 MB. The Ray Client server opens an ext
 a slow machine it times out after 30 s and stops the head. Ray skips that server only if its
 dependencies are missing.
 """
+
+_DASHBOARD_PROGRAM = """
+import runpy, sys
+from ray.dashboard.modules.usage_stats.usage_stats_head import UsageStatsHead
+async def do_nothing(self): pass
+UsageStatsHead.run = do_nothing
+del sys.argv[0]
+runpy.run_path(sys.argv[0], run_name="__main__")
+"""
+
+
+def disable_usage_reports() -> None:
+    """Keeps the clusters that this process starts from contacting other machines on their own.
+
+    Even with its statistics off, Ray queries the clouds' metadata addresses, and reports that they
+    are off. It has no setting for that. The calls come from the dashboard's process, which Ray
+    also starts for a cluster without a dashboard.
+    """
+    from ray._private import ray_constants, services
+
+    os.environ["RAY_USAGE_STATS_ENABLED"] = "0"
+    start_process = services.start_ray_process
+    if start_process.__module__ == __name__:
+        return
+
+    def start_silent_process(command: list[str], kind: str, *arguments: Any, **options: Any) -> Any:
+        if kind == ray_constants.PROCESS_TYPE_DASHBOARD:
+            script = next(i for i, word in enumerate(command) if word.endswith("dashboard.py"))
+            # With -P, files in the user's folder cannot replace the modules that Ray imports.
+            command = [sys.executable, "-P", "-c", _DASHBOARD_PROGRAM, *command[script:]]
+        return start_process(command, kind, *arguments, **options)
+
+    services.start_ray_process = start_silent_process
+
+
+def start_private_ray(**options: Any) -> Any:
+    """Starts a cluster for this process, without a dashboard. ``options`` go to ``ray.init``."""
+    import ray
+
+    disable_usage_reports()
+    return ray.init(address="local", include_dashboard=False, **options)
 
 
 class HAProxyObserver(Protocol):

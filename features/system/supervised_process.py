@@ -20,6 +20,7 @@ import psutil
 
 from tondo.features.errors import Transient
 from tondo.features.system.process_tree import kill_tree, tree_resident_bytes
+from tondo.features.system.telemetry import NO_TELEMETRY_ENV
 
 _MESSAGE_SIZES = struct.Struct("<QQ")
 """The start of a message: the sizes of its header and its payload."""
@@ -211,6 +212,7 @@ def child_environment(packages_folder: Path | None) -> dict[str, str]:
     variables = {name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ}
     return {
         **_SINGLE_THREAD_ENV,
+        **NO_TELEMETRY_ENV,
         **variables,
         **({"PYTHONPATH": str(packages_folder)} if packages_folder else {}),
     }

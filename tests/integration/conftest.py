@@ -13,6 +13,7 @@ import pytest
 
 from tests.conftest import ROOT
 from tests.support.ports import free_port, free_ports
+from tondo.features.system.ray_internals import start_private_ray
 
 if TYPE_CHECKING:
     from tests.servers.cassandra import CassandraNode
@@ -70,9 +71,7 @@ def ray_session() -> Iterator[None]:
         for name, value in _ray_environment(folder).items():
             patch.setenv(name, value)
         patch.delenv("RAY_ADDRESS", raising=False)
-        ray.init(
-            address="local", num_cpus=8, num_gpus=1, include_dashboard=False, _temp_dir=str(folder)
-        )
+        start_private_ray(num_cpus=8, num_gpus=1, _temp_dir=str(folder))
         try:
             yield
         finally:
@@ -112,4 +111,4 @@ def _ray_environment(folder: Path) -> dict[str, str]:
     )
     inherited = os.environ.get("PYTHONPATH", "")
     path = f"{ROOT}{os.pathsep}{inherited}" if inherited else str(ROOT)
-    return {**flags, "PYTHONPATH": path, "RAY_DEDUP_LOGS": "0", "RAY_USAGE_STATS_ENABLED": "0"}
+    return {**flags, "PYTHONPATH": path, "RAY_DEDUP_LOGS": "0"}

@@ -18,6 +18,8 @@ import pytest
 
 from tests.support.app.installation import own_ports
 from tests.support.flights import fewer_flights
+from tests.support.network_guard import NetworkGuard
+from tests.support.offline import with_library_defaults
 from tests.support.paths import ROOT
 
 
@@ -34,7 +36,7 @@ def environment(tmp_path: Path) -> Iterator[dict[str, str]]:
         "PYTHONPATH": f"{flights}{os.pathsep}{ROOT}",
     }
     try:
-        yield made
+        yield with_library_defaults(made, tmp_path / "user")
     finally:
         _tondo(made, tmp_path, "down")
         shutil.rmtree(ray, ignore_errors=True)
@@ -100,9 +102,10 @@ def test_the_demo_holds_on_all_servers() -> None:
 
 
 def _demo(environment: dict[str, str], folder: Path, *options: str) -> dict[str, Any]:
-    """The steps of a demo by name; each of them held."""
+    """The steps of a demo by name; each of them held, and none tried to leave this machine."""
     done = _tondo(environment, folder, "demo", *options, "-o", "json")
     assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
+    assert NetworkGuard(folder).attempts() == []
     report = orjson.loads(done.stdout)
     assert all(step["held"] for step in report["steps"]), report
     assert report["peakMemoryBytes"] < 8_000_000_000
@@ -122,7 +125,7 @@ def _tondo(
     environment: dict[str, str], folder: Path, *arguments: str
 ) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "tondo.app.cli", *arguments],
+        NetworkGuard(folder).wrap(sys.executable, "-m", "tondo.app.cli", *arguments),
         cwd=folder,
         env=environment,
         capture_output=True,

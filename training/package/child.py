@@ -15,6 +15,7 @@ from tondo.features.errors import DamagedData, Unfinished
 from tondo.features.system.child_failure import ChildFailure
 from tondo.features.system.child_process import with_tondo_on_path
 from tondo.features.system.extras import install_hint
+from tondo.features.system.fast_imports import collect_garbage_rarely
 from tondo.training.package.reasons import summarize_error
 
 CHILD_TIMEOUT_S = 120.0
@@ -88,6 +89,7 @@ def with_retries(operation: Callable[[], T]) -> T:
 def child_main() -> None:
     """Runs the function named in argv under resource limits (the child's entry point)."""
     memory_bytes, cpu_seconds, function, *arguments = sys.argv[1:]
+    collect_garbage_rarely()
     _set_limits(int(memory_bytes), int(cpu_seconds))
     sys.modules["sklearn"] = None  # type: ignore[assignment]  # importing it would take seconds
     module, _, name = function.partition(":")

@@ -21,6 +21,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import CLUSTER_VARIABLE
 from tondo.features.system.child_process import with_tondo_on_path
 from tondo.features.system.ray_internals import HEAD_PROGRAM
+from tondo.features.system.telemetry import NO_TELEMETRY_ENV
 
 _START_SECONDS = 90.0
 _POLL_INTERVAL_S = 0.1
@@ -74,6 +75,7 @@ def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
         fallback_ports=(find_free_port(), find_free_port()),
     )
     return {
+        **NO_TELEMETRY_ENV,
         **with_tondo_on_path(inherited_variables),
         **serve_variables,
         **client_environment(),
@@ -81,7 +83,6 @@ def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
         "TONDO_HOME": str(platform.home.root),
         # So that `python` in a job is this interpreter.
         "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ.get('PATH', '')}",
-        "RAY_USAGE_STATS_ENABLED": "0",
         # Ray's own actors query the dashboard. Without this they take its address from a file that
         # another Ray on this machine may have written, and wait for that one.
         "RAY_API_SERVER_ADDRESS": f"http://127.0.0.1:{platform.settings.dashboard.port}",

@@ -18,6 +18,7 @@ from tondo.app.runs.service.isolated_steps import task_options
 from tondo.app.runs.service.request import TuningOptions
 from tondo.app.runs.service.trainers import in_process_trainer
 from tondo.features.durations import SECOND
+from tondo.features.system.ray_internals import start_private_ray
 from tondo.training.canvas import CanvasModel, Resources
 from tondo.training.parameters import check_parameters
 from tondo.training.run import RunInputs, RunPorts
@@ -95,14 +96,14 @@ def tune_model(
 def _local_ray() -> Iterator[None]:
     """Starts a local Ray instance for population-based training without a cluster."""
     settings = {"RAY_AUTH_MODE": "token", "RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO": "0"}
-    os.environ.update({**LOOPBACK_ONLY_ENV, **settings, "RAY_USAGE_STATS_ENABLED": "0"})
+    os.environ.update({**LOOPBACK_ONLY_ENV, **settings})
     silence_ray_logs()
     import ray
 
     if ray.is_initialized():
         yield
         return
-    with ray.init(address="local", include_dashboard=False, log_to_driver=False):
+    with start_private_ray(log_to_driver=False):
         yield
 
 

@@ -13,6 +13,7 @@ from tondo.app.cluster.service.ports import find_free_port
 from tondo.examples.bench.arms.echo import echo
 from tondo.examples.bench.processes import HOST
 from tondo.features.system.child_process import with_tondo_on_path
+from tondo.features.system.ray_internals import start_private_ray
 from tondo.genai_gateway.assembly import GatewayParts, open_gateway
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.config import read_config
@@ -106,7 +107,7 @@ def run_echo_and_gateway(folder: Path, upstream: str) -> Iterator[str]:
     )
     os.environ.pop("RAY_ADDRESS", None)
     try:
-        ray.init(address="local", num_cpus=8, include_dashboard=False, log_to_driver=False)
+        start_private_ray(num_cpus=8, log_to_driver=False)
         serve.start(http_options={"host": HOST, "port": port})
         deployment = serve.deployment(name="Echo", ray_actor_options={"num_cpus": 0.5})
         serve.run(deployment(serve.ingress()(RawEcho)).bind(), name="echo", route_prefix="/echo")

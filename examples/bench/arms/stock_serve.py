@@ -10,10 +10,11 @@ import tempfile
 import time
 
 import numpy as np
-import ray
 import xgboost
 from ray import serve
 from starlette.requests import Request
+
+from tondo.features.system.ray_internals import start_private_ray
 
 
 class StockModel:
@@ -32,7 +33,7 @@ class StockModel:
 def main(model: str, port: int) -> None:
     """Serves until the process exits."""
     home = tempfile.mkdtemp(prefix="stock-", dir="/tmp")
-    ray.init(num_cpus=2, include_dashboard=False, _temp_dir=home, log_to_driver=False)
+    start_private_ray(num_cpus=2, _temp_dir=home, log_to_driver=False)
     serve.start(http_options={"host": "127.0.0.1", "port": port})
     deployment = serve.deployment(name="Stock", max_ongoing_requests=256)(StockModel)
     serve.run(deployment.bind(model), name="stock", route_prefix="/")

@@ -31,6 +31,7 @@ from tondo.features.derived.refresh import derive
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.system.child_process import with_tondo_on_path
+from tondo.features.system.ray_internals import start_private_ray
 
 _LOADS = 20
 _FIRST_ORDER_AT = 1_600_000_000_000_000
@@ -78,7 +79,7 @@ def _measure_ray_data(lake: IcebergLake, lines: f.Source, runs: int) -> Json:
     from tondo.features.on_ray.derived import RayCluster
 
     source = _baskets("ray_data", f.RayData(basket_steps.to_baskets, inputs=[lines]))
-    with nullcontext() if ray.is_initialized() else ray.init("local", include_dashboard=False):
+    with nullcontext() if ray.is_initialized() else start_private_ray():
         cluster = RayCluster()
         script = [basket_steps.__file__, cluster.driver_options()["address"]]
         return _compare(lake, source, cluster, script, runs)

@@ -19,6 +19,7 @@ from tests.servers.process import ServerProcess
 from tests.servers.redis import redis_server
 from tests.servers.storage import storage_server
 from tests.support.app.machines import GATEWAY, Machine, network
+from tests.support.offline import OFFLINE_ENV
 from tests.support.paths import ROOT
 from tondo.serving.environment import MULTI_NODE_ENV, serve_environment
 
@@ -95,7 +96,7 @@ class Company:
             "TONDO_SERVING_REPLICAS": str(size - 1),
             "RAY_AUTH_MODE": "token",
             "RAY_AUTH_TOKEN_PATH": str(token),
-            "RAY_USAGE_STATS_ENABLED": "0",
+            **OFFLINE_ENV,
             **MULTI_NODE_ENV,
             # HAProxy allows 97 characters for the path of a socket, of which Ray takes 68.
             **serve_environment(str(self.disk / "ha")),

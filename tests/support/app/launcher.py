@@ -17,6 +17,7 @@ from tests.servers.process import ServerProcess
 from tests.servers.ssh import ssh_key, start_ssh
 from tests.support.app.drill import Servers
 from tests.support.app.machines import Machine, network
+from tests.support.offline import OFFLINE_ENV
 from tests.support.paths import ROOT
 
 _BIN = Path(sys.executable).parent
@@ -37,7 +38,7 @@ class Office:
         self._shell = dict(variables) | {
             "HOME": str(self.disk),
             "TMPDIR": str(self.disk),
-            "RAY_USAGE_STATS_ENABLED": "0",
+            **OFFLINE_ENV,
         }
 
     def start(self) -> None:

@@ -19,6 +19,7 @@ from pathlib import Path
 import psutil
 
 from tests.servers.process import ServerProcess, missing
+from tests.support.offline import offline_home
 
 GATEWAY = "10.88.0.1"
 """Where machines reach what runs outside."""
@@ -75,6 +76,7 @@ class Machine:
         command.append(str(self.disk))
         self._process = ServerProcess(command, self._log, self._log.parent)
         self._process.start(self._is_ready, _START_SECONDS)
+        offline_home(self.root())
 
     def _is_ready(self) -> bool:
         """Whether it has its disk and reaches the others.

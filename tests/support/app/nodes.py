@@ -39,6 +39,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
+from tondo.features.system.ray_internals import disable_usage_reports
 
 PARTITIONS = 3
 VIEW = ping_view(PARTITIONS)
@@ -86,6 +87,7 @@ class Nodes:
         ray._private.utils.get_dashboard_dependency_error = lambda: ImportError("not wanted")
         head = {"include_dashboard": False, "no_monitor": True, "include_log_monitor": False,
                 "session_name": _SESSION}  # fmt: skip
+        disable_usage_reports()
         self._cluster = Cluster(initialize_head=True, head_node_args=head | self._node())
         self.address = str(self._cluster.address)
 

@@ -96,8 +96,7 @@ class Region:
 
     def shell(self, script: str, *, fails: bool = False) -> str:
         """Runs commands in the region's folder, and returns all that they printed."""
-        # The file keeps Ray from asking which cloud it runs in.
-        prelude = f"set -e; exec 2>&1; echo '{{}}' > ~/ray_bootstrap_config.yaml; cd {self.folder}"
+        prelude = f"set -e; exec 2>&1; cd {self.folder}"
         done = self.machine.run(
             "bash", "-c", f"{prelude}\n{script}", environment=self.environment, timeout=900
         )
