@@ -26,8 +26,13 @@ if TYPE_CHECKING:
     from tests.servers.storage import StorageServer
     from tondo.training.gallery.database import Database
 
-pytest_plugins = ["tests.suites.plugin", "tests.support.result_types"]
 pytest.register_assert_rewrite("tests.support")
+pytest_plugins = [
+    "tests.support.offline",
+    "tests.suites.plugin",
+    "tests.support.forked_checks",
+    "tests.support.result_types",
+]
 
 ROOT = Path(__file__).resolve().parent.parent
 
@@ -36,13 +41,13 @@ SERVERS = {"cassandra", "kafka", "redis"}
 SERVER_FIXTURES = {"place_on_servers", "pooled", "postgres", "storage"}
 
 # Only the fuzz suite looks for new examples; all other runs have the same ones.
-_MAX_SORTED_MATCHES = {
+_REPEATABLE = {
     "deadline": None,
     "suppress_health_check": [HealthCheck.too_slow],
     "derandomize": True,
 }
-settings.register_profile("quick", max_examples=10, **_MAX_SORTED_MATCHES)
-settings.register_profile("all", max_examples=25, **_MAX_SORTED_MATCHES)
+settings.register_profile("quick", max_examples=10, **_REPEATABLE)
+settings.register_profile("all", max_examples=25, **_REPEATABLE)
 settings.register_profile(
     "fresh",
     max_examples=int(os.environ.get("EXAMPLES", "50")),
@@ -69,9 +74,9 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     single group, which one worker runs while the others take the rest.
     """
     for item in items:
-        if _needs_a_server(item):
-            item.add_marker(pytest.mark.thorough)
         stage = _stage(item)
+        if _needs_a_server(item) or stage in (Stage.SHARED_RAY, Stage.SHARED_PLATFORM):
+            item.add_marker(pytest.mark.thorough)
         if stage in (Stage.OWN_CLUSTER, Stage.SHARED_RAY, Stage.SHARED_PLATFORM):
             item.add_marker(pytest.mark.ray)
         if stage <= Stage.SHARED_PLATFORM:

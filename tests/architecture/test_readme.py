@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 MAKE = "tests/architecture/test_repository.py::test_make_runs_what_it_says"
-FIRST_SCREEN = "tests/scenarios/test_package.py::test_the_first_screen_leads_to_an_answer"
+FIRST_SCREEN = "tests/scenarios/test_readme.py::test_the_first_screen_leads_to_an_answer"
 
 RUN_BY = {
     "console": {

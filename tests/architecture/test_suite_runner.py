@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import json
-import os
 import subprocess
-from unittest.mock import Mock
 
 import psutil
 import pytest
 
 from tests.suites import __main__ as command
-from tests.suites.changes import RECORD, Checkout, Pass, read_passes, record_pass, revoke_pass
-from tests.suites.definitions import DEFINITIONS, ROOT, load_suites
-from tests.suites.runner import RESULTS, Result
-from tests.suites.schedule import Budget, candidates
+from tests.suites.definitions import DEFINITIONS
+from tests.suites.records import RECORD, RESULTS, clean_commit, read_passes
+from tests.suites.runner import Result
+from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.thorough
 
@@ -22,31 +20,28 @@ SUITES = """
 [quick]
 about = "fast"
 files = ["checks"]
-protects = ["*"]
 workers = 1
 
-[wide]
-about = "everything"
-files = ["checks/test_wide.py"]
-protects = ["source"]
+[released]
+about = "old homes"
+files = ["checks/test_released.py"]
 workers = 1
 
 [left]
 about = "one half"
 files = ["checks/test_left.py"]
-protects = ["source/left"]
 workers = 1
 
 [right]
 about = "the other half"
 files = ["checks/test_right.py"]
-protects = ["source/right"]
 
 [long]
 about = "long versions"
 mark = "release"
+repeats = "ray"
+workers = 1
 files = ["checks"]
-complete_only = true
 """
 PYTEST_INI = """
 [pytest]
@@ -71,21 +66,15 @@ def first_try(name):
 
 
 class Repository:
-    """A repository whose suites have all passed, each in 100 seconds."""
+    """A repository whose suites have never run."""
 
     def __init__(self, root):
         self.root = root
         self.write(DEFINITIONS, SUITES)
         self.write("pytest.ini", PYTEST_INI)
-        self.write(".gitignore", f"{RESULTS}\n__pycache__\n")
-        for name in ("left", "right"):
-            self.write(f"source/{name}/code.py", "")
-        for name in ("wide", "left", "right"):
-            self.write(f"checks/test_{name}.py", "")
-        (root / RESULTS).mkdir()
+        self.write(".gitignore", f"{RESULTS}\n__pycache__\n*.tries\npid\n")
+        self.write(RECORD, "{}")
         self.git("init", "-q")
-        for suite in load_suites(root).values():
-            record_pass(root / RECORD, suite.name, Pass(Checkout(root).digest(suite), 100))
         self.commit()
 
     def write(self, file, text):
@@ -100,14 +89,12 @@ class Repository:
         self.git("add", ".")
         self.git("commit", "-q", "--allow-empty", "--no-gpg-sign", "-m", "Change")
 
-    def queue(self):
-        suites, passes = load_suites(self.root), read_passes(self.root / RECORD)
-        return candidates(suites.values(), Checkout(self.root), passes)
-
-    def affected(self):
-        return [candidate.suite.name for candidate in self.queue() if candidate.affected]
+    def passes(self):
+        return {name: each.commit for name, each in read_passes(self.root).items()}
 
     def run(self, *arguments):
+        if not clean_commit(self.root):
+            self.commit()
         return command.main(arguments, self.root)
 
     def tries(self, name):
@@ -131,7 +118,7 @@ def simulated(monkeypatch):
         def __init__(self):
             self.ran, self.failing = [], set()
 
-        def run_suite(self, checkout, suite, arguments):
+        def run_suite(self, root, suite, arguments=(), passed_tests=None):
             self.ran.append(suite.name)
             failed = ["a test"] if suite.name in self.failing else []
             return Result(suite.name, seconds=100, passed=1, failed=failed)
@@ -145,299 +132,86 @@ def simulated(monkeypatch):
     return simulation
 
 
-@pytest.mark.parametrize("change", ["edit", "add", "delete", "chmod", "rename"])
-def test_any_change_affects_the_most_specific_suite_first(repository, change):
-    """This holds before the change is committed, and afterwards."""
-    assert repository.affected() == []
-    code = repository.root / "source/left/code.py"
-    if change == "edit":
-        code.write_text("bug")
-    elif change == "add":
-        code.with_name("new.py").touch()
-    elif change == "delete":
-        code.unlink()
-    elif change == "chmod":
-        code.chmod(0o755)
-    else:
-        code.rename(code.with_name("other.py"))
-    assert repository.affected() == ["left", "wide"]
-    repository.commit()
-    assert repository.affected() == ["left", "wide"]
-
-
-def test_the_latest_change_comes_before_older_ones(repository):
-    """A record that nobody has updated does not crowd out the suites of a new change."""
-    for name in ("left", "right"):
-        repository.write(f"source/{name}/code.py", "bug")
-        repository.commit()
-    assert repository.affected()[0] == "right"
-
-
-def test_affected_suites_take_turns_in_second_place(repository):
-    """Otherwise the least urgent would never run while there is time for only two."""
-    for name in ("left", "right"):
-        repository.write(f"source/{name}/code.py", "bug")
-    early = set()
-    for _ in range(3):
-        repository.commit()
-        early.update(repository.affected()[:2])
-    assert early == {"left", "right", "wide"}
-
-
-def test_support_code_affects_the_suites_that_import_it(repository):
-    """Imports are followed through other support modules."""
-    repository.write("checks/test_left.py", "from tests import (\n    outer,\n)\n")
-    repository.write("tests/outer.py", "def start():\n    from tests.servers.inner import run\n")
-    repository.write("tests/servers/inner.py", "")
-    suites, checkout = load_suites(repository.root), Checkout(repository.root)
-    assert "tests/servers/inner.py" in checkout.inputs(suites["left"])
-    assert "tests/servers/inner.py" not in checkout.inputs(suites["right"])
+def record(repository, **passes):
+    """Records passes, each as its year and its seconds."""
+    entries = {
+        name: {"commit": "0" * 10, "time": f"{year}-01-01T00:00+00:00", "seconds": seconds}
+        for name, (year, seconds) in passes.items()
+    }
+    repository.write(RECORD, json.dumps(entries))
 
 
 @pytest.mark.parametrize(
-    "line",
-    [
-        "from tondo.app import doctor",
-        "from tondo.app import (\n    other,\n    doctor as renamed,\n)",
-        "from tondo.app.doctor import examine",
-        "from tondo.app import (  # noqa (why)\n    doctor,\n)",
-        "from tondo.app import other, \\\n    doctor",
-        "from ..app import doctor",
-        "\ufeffimport tondo.app.doctor",
-        "import tondo.app.doctor",
-        "import os, tondo.app.doctor as doctor",
-    ],
+    ("seconds", "others"),
+    [(0, []), (300, ["left"]), (350, ["right"]), (9_000, ["right", "left"])],
 )
-def test_source_affects_the_suites_whose_tests_import_it(repository, line):
-    """The source's own imports are not followed."""
-    repository.write("checks/test_left.py", line)
-    repository.write("app/doctor.py", "from tondo.app.far import away\n")
-    repository.write("app/far.py", "")
-    inputs = Checkout(repository.root).inputs(load_suites(repository.root)["left"])
-    assert ("app/doctor.py" in inputs, "app/far.py" in inputs) == (True, False)
-
-
-def test_a_conftest_adds_only_what_it_always_imports(repository):
-    """Its fixtures import the servers of other suites."""
-    repository.write("tests/left/test_left.py", "")
-    repository.write(DEFINITIONS, SUITES.replace("checks/test_left.py", "tests/left"))
-    conftest = "if True:\n    import tests.shop\ndef server():\n    import tests.kafka\n"
-    repository.write("tests/conftest.py", conftest)
-    for name in ("shop", "kafka"):
-        repository.write(f"tests/{name}.py", "")
-    inputs = Checkout(repository.root).inputs(load_suites(repository.root)["left"])
-    assert ("tests/shop.py" in inputs, "tests/kafka.py" in inputs) == (True, False)
-
-
-@pytest.mark.parametrize("setting", ['mark = "ray"', 'examples = "quick"'])
-def test_a_suite_is_affected_when_it_runs_other_tests(repository, setting):
-    """Its description does not matter."""
-    repository.write(DEFINITIONS, SUITES.replace("one half", "the first half"))
-    assert repository.affected() == []
-    repository.write(DEFINITIONS, SUITES.replace("[left]", f"[left]\n{setting}"))
-    assert repository.affected() == ["left"]
-
-
-def test_a_suite_is_affected_when_tests_move_to_it(repository, simulated):
-    """Here an earlier suite stops taking them."""
-    repository.write(DEFINITIONS, SUITES.replace('"checks/test_wide.py"', '"checks"'))
-    assert repository.run("run", "left") == 0
-    repository.write(DEFINITIONS, SUITES)
-    assert repository.affected() == ["left"]
-
-
-def test_a_suite_is_affected_when_an_input_becomes_one_of_its_tests(repository, simulated):
-    """Its files are the same as before, but more of them run."""
-    repository.write("source/left/test_extra.py", "")
-    assert repository.run("run", "left") == 0
-    repository.write(DEFINITIONS, SUITES.replace('test_left.py"', 'test_left.py", "source/left"'))
-    assert "left" in repository.affected()
-
-
-def test_passes_of_neighbouring_suites_merge(repository):
-    """Two branches each record one suite."""
-    repository.git("branch", "other")
-    record_pass(repository.root / RECORD, "right", Pass("ours", 1))
-    repository.commit()
-    repository.git("checkout", "-q", "other")
-    record_pass(repository.root / RECORD, "wide", Pass("theirs", 2))
-    repository.commit()
-    repository.git("merge", "-q", "--no-edit", "--no-gpg-sign", "@{-1}")
-    passes = read_passes(repository.root / RECORD)
-    assert (passes["right"], passes["wide"]) == (Pass("ours", 1), Pass("theirs", 2))
-
-
-@pytest.mark.parametrize(
-    ("file", "hint"), [(RECORD, "an empty digest"), (".git/HEAD", "name the tests")]
-)
-def test_an_unusable_checkout_gets_a_hint(repository, capsys, file, hint):
-    """Not a traceback."""
-    repository.write(file, "<<<<<<< HEAD\n")
-    assert repository.run("list") == 2
-    assert hint in capsys.readouterr().err
-
-
-def test_each_suite_has_its_turn_in_the_rotation(repository):
-    """Only the suites of the complete run are left out."""
-    first = []
-    for _ in range(3):
-        first.append(repository.queue()[0].suite.name)
-        repository.commit()
-    assert sorted(first) == ["left", "right", "wide"]
-
-
-def test_a_slow_machine_starts_fewer_suites():
-    """A fast one does not start more, since the next suite may not be faster."""
-    slow, fast = Budget(deadline=1_000), Budget(deadline=1_000)
-    slow.observe(expected_seconds=100, actual_seconds=200)
-    fast.observe(expected_seconds=100, actual_seconds=50)
-    assert (slow.allows(400, now=200), slow.allows(401, now=200)) == (True, False)
-    assert (fast.allows(800, now=200), fast.allows(801, now=200)) == (True, False)
-
-
-def test_ci_names_what_it_deferred(repository, simulated, capsys):
-    """Affected suites run while they fit, and the rest are listed by their reason."""
-    repository.write("source/left/code.py", "bug")
-    assert repository.run("ci", "--seconds=250") == 0
-    assert simulated.ran == ["quick", "left"]
+def test_ci_runs_the_oldest_passes_that_fit(repository, simulated, capsys, seconds, others):
+    record(repository, left=(2021, 100), right=(2020, 150), long=(2019, 1))
+    assert repository.run("ci", f"--seconds={seconds}") == 0
+    assert simulated.ran == ["quick", "released", *others]
     output = capsys.readouterr().out
-    assert "Deferred, although affected: wide\nDeferred, not affected: right\n" in output
-    assert output.endswith("\n2 passed in 200.00s\n")
+    assert all((f"Not run: {name}" in output) != (name in others) for name in ("left", "right"))
 
 
-def test_ci_spends_the_remaining_time_on_other_suites(repository, simulated):
-    """It fails if any of them does."""
+def test_ci_stops_after_a_failure(repository, simulated):
+    record(repository, left=(2021, 100), right=(2020, 100))
     simulated.failing = {"right"}
-    repository.write("source/left/code.py", "bug")
-    assert repository.run("ci", "--seconds=9999") == 1
-    assert simulated.ran == ["quick", "left", "wide", "right"]
+    assert repository.run("ci", "--seconds=9000") == 1
+    assert simulated.ran[-1] == "right"
 
 
-def test_the_complete_run_resumes_with_failed_and_changed_suites(repository, simulated):
-    """Without --resume it starts again from the beginning."""
-    simulated.failing = {"right"}
-    assert repository.run("all") == 1
-    assert simulated.ran == ["quick", "wide", "left", "right", "long"]
+def test_the_list_shows_the_commit_and_age_of_each_pass(repository, simulated, capsys):
+    commit = clean_commit(repository.root)
+    assert repository.run("run", "regular") == 0
+    repository.commit()
+    repository.commit()
+    capsys.readouterr()
+    assert repository.run("list") == 0
+    rows = [" ".join(line.split()) for line in capsys.readouterr().out.splitlines()]
+    assert f"left regular {commit} 0 d, 2 commits 100 one half" in rows
+    assert "long long never long versions" in rows
+
+
+def test_resuming_skips_the_suites_that_passed(repository, simulated):
+    simulated.failing = {"left"}
+    assert repository.run("run", "all") == 1
+    assert "left" not in repository.passes()
     simulated.ran, simulated.failing = [], set()
-    repository.write("source/right/code.py", "fix")
-    assert repository.run("all", "--resume") == 0
-    assert simulated.ran == ["quick", "wide", "right"]
-    assert repository.affected() == []
-    simulated.ran = []
-    assert repository.run("all", "--resume") == 0
-    assert simulated.ran == []
-    assert repository.run("all") == 0
-    assert len(simulated.ran) == 5
-
-
-def test_resuming_runs_a_suite_that_failed_for_someone_else(repository, simulated):
-    """Their record arrives with a pull, while this clone still remembers its own pass."""
-    assert repository.run("all") == 0
-    revoke_pass(repository.root / RECORD, "left")
-    simulated.ran = []
-    assert repository.run("all", "--resume") == 0
+    assert repository.run("run", "all", "--resume") == 0
     assert simulated.ran == ["left"]
+    assert repository.run("run", "right") == 0
+    assert simulated.ran == ["left", "right"]
 
 
-def test_a_conftest_at_the_top_affects_all_suites(repository):
-    """So does what it imports."""
-    repository.write("conftest.py", "import fixtures")
-    repository.write("fixtures.py", "")
-    inputs = Checkout(repository.root).inputs(load_suites(repository.root)["left"])
-    assert {"conftest.py", "fixtures.py"} <= inputs
-
-
-def test_a_link_to_a_folder_is_an_input(repository):
-    """Git tracks it like a file."""
-    link, suite = repository.root / "source/left/data", load_suites(repository.root)["left"]
-    digests = {Checkout(repository.root).digest(suite)}
-    for target in ("../right", "../../checks"):
-        link.unlink(missing_ok=True)
-        link.symlink_to(target)
-        digests.add(Checkout(repository.root).digest(suite))
-    assert len(digests) == 3
-
-
-@pytest.mark.parametrize("file", ["requirements-dev.lock", "source/native.c", DEFINITIONS])
-@pytest.mark.parametrize("arguments", ["all", "run left right", "ci --seconds 9999"])
-def test_a_run_stops_when_the_dependencies_change(repository, monkeypatch, capsys, arguments, file):
-    """Later suites would pass with what was installed or compiled before, and be recorded."""
-
-    def run_suite(checkout, suite, arguments):
-        repository.write(file, SUITES + "# new")
-        return Result(suite.name, passed=1)
-
-    monkeypatch.setattr(command, "run_suite", run_suite)
-    assert repository.run(*arguments.split()) == 2
-    assert "changed during the run" in capsys.readouterr().err
-    assert "right" not in read_passes(repository.root / RESULTS / "progress.json")
-
-
-def test_the_complete_run_fails_if_files_change_after_their_suite(repository, monkeypatch, capsys):
-    """A pull during the run must not leave a green result for code that nothing has tested."""
-
-    def run_suite(checkout, suite, arguments):
-        if suite.name == "right":
-            repository.write("source/left/code.py", "bug")
-        return Result(suite.name, passed=1)
-
-    monkeypatch.setattr(command, "run_suite", run_suite)
-    assert repository.run("all") == 1
-    assert "for the current files: quick wide left" in capsys.readouterr().out
-
-
-def test_ci_warns_that_the_next_run_may_defer_a_failed_suite(repository, simulated, capsys):
-    """CI cannot commit, so the failure is not on record for the next run."""
-    simulated.failing = {"left"}
-    assert repository.run("ci", "--seconds=9999") == 1
-    assert "may defer left, and so pass without a fix" in capsys.readouterr().out
-
-
-def test_a_failure_revokes_an_earlier_pass(repository, simulated):
-    """The suite is affected again, although none of its inputs has changed."""
-    simulated.failing = {"left"}
-    assert repository.run("run", "left") == 1
-    assert repository.affected() == ["left"]
-
-
-def test_an_interrupted_run_revokes_an_earlier_pass(repository, monkeypatch):
-    """People interrupt a run when they see a test fail."""
-    monkeypatch.setattr(command, "run_suite", Mock(side_effect=KeyboardInterrupt))
-    with pytest.raises(KeyboardInterrupt):
-        repository.run("run", "left")
-    assert repository.affected() == ["left"]
+def test_resuming_skips_the_tests_that_passed_and_records_the_older_commit(repository):
+    tests = "def test_a(): first_try('a')\ndef test_b(): assert not first_try('b')"
+    repository.write("checks/test_right.py", HEADER + tests)
+    assert repository.run("run", "right") == 1
+    older_commit = clean_commit(repository.root)
+    repository.commit()
+    assert repository.run("run", "right", "--resume") == 0
+    assert (repository.tries("a"), repository.tries("b")) == (1, 2)
+    assert repository.passes() == {"right": older_commit}
 
 
 def test_a_partial_run_is_not_recorded(repository, simulated, monkeypatch):
-    """Arguments for pytest may have left tests out."""
-    repository.write("source/left/code.py", "bug")
     assert repository.run("run", "left", "--pytest=-k one") == 0
-    monkeypatch.setenv("PYTEST_ADDOPTS", "--last-failed")
-    assert repository.run("run", "left") == 0
-    assert "left" in repository.affected()
-
-
-def test_a_run_during_which_files_changed_is_not_recorded(repository, monkeypatch):
-    """Otherwise a stash and pop during the run would record a pass for the stashed code."""
-
-    def run_suite(checkout, suite, arguments):
-        repository.write("source/left/code.py", "")
-        repository.write("source/left/code.py", "bug")
-        return Result(suite.name, passed=1)
-
-    monkeypatch.setattr(command, "run_suite", run_suite)
-    repository.write("source/left/code.py", "bug")
-    os.utime(repository.root / "source/left/code.py", (0, 0))
-    assert repository.run("run", "left") == 0
-    assert "left" in repository.affected()
-
-
-@pytest.mark.parametrize("arguments", [["ci", "--seconds=999"], ["all"]], ids=["ci", "all"])
-def test_a_full_run_refuses_options_for_pytest(repository, simulated, monkeypatch, arguments):
-    """A leftover -k would make it pass without most tests."""
     monkeypatch.setenv("PYTEST_ADDOPTS", "-k one")
-    assert repository.run(*arguments) == 2
-    assert simulated.ran == []
+    assert repository.run("run", "left") == 0
+    assert repository.passes() == {}
+
+
+def test_a_run_with_uncommitted_changes_is_not_recorded(repository, simulated):
+    repository.write("new.py", "")
+    assert command.main(["run", "left"], repository.root) == 0
+    assert repository.passes() == {}
+
+
+def test_a_suite_repeats_only_the_tests_with_its_mark(repository):
+    tests = "@pytest.mark.ray\ndef test_a(): first_try('a')\ndef test_b(): assert False"
+    repository.write("checks/test_left.py", HEADER + tests)
+    assert repository.run("run", "long") == 0
+    assert repository.tries("a") == 1
 
 
 def test_an_unknown_suite_is_refused_before_anything_runs(repository, simulated, capsys):
@@ -486,8 +260,8 @@ def test_a_slow_setup_is_retried_and_a_test_that_has_begun_is_not(repository, ca
     ]
     output = capsys.readouterr().out
     assert "passed alone): checks/test_right.py::test_slow_setup[ann@home]\n" in output
-    assert "\n2 failed, 0 passed, 1 flaky in " in output
-    assert "right" in repository.affected()
+    assert "\n1 passed, 2 failed, 0 skipped" in output
+    assert repository.passes() == {}
 
 
 SETUPS = """
@@ -552,16 +326,6 @@ def test_a_shutdown_that_hangs_is_not_retried(repository):
     assert repository.run("run", "left") == 1
 
 
-def test_a_flaky_suite_becomes_affected(repository):
-    """The run succeeds, but it revokes the suite's earlier pass."""
-    test = "@pytest.mark.ray\ndef test_it(cluster): pass"
-    repository.write("checks/test_left.py", HEADER + SLOW_SETUP + test)
-    digest = Checkout(repository.root).digest(load_suites(repository.root)["left"])
-    record_pass(repository.root / RECORD, "left", Pass(digest, 100))
-    assert repository.run("run", "left") == 0
-    assert repository.affected() == ["left"]
-
-
 def test_nothing_is_retried_with_extra_arguments(repository):
     """A retry without them could pass where they make the test fail."""
     test = "@pytest.mark.ray\ndef test_it(cluster): __import__('warnings').warn('rows dropped')"
@@ -584,7 +348,7 @@ def test_a_pass_is_recorded_with_its_times_and_leaves_no_process(repository):
     """Fixtures are measured too."""
     repository.write("checks/test_left.py", HEADER + LEAKS_A_PROCESS)
     assert repository.run("run", "left") == 0
-    assert repository.affected() == []
+    assert list(repository.passes()) == ["left"]
     report = json.loads((repository.root / RESULTS / "left.json").read_text())
     assert list(report["tests"]) == ["checks/test_left.py::test_server"]
     assert "server" in report["fixtures"]
@@ -596,7 +360,9 @@ def test_a_pass_is_recorded_with_its_times_and_leaves_no_process(repository):
 
 def test_a_slow_test_without_a_suite_fails_the_quick_one(repository, capfd):
     """Its error says where to add it."""
-    repository.write("checks/test_new.py", HEADER + "def test_forgotten(): pass")
+    repository.write(
+        "checks/test_new.py", "import pytest\n@pytest.mark.thorough\ndef test_it(): pass"
+    )
     assert repository.run("run", "quick") == 1
     assert (
         f"belongs to no suite. Hint: add its file to one in {DEFINITIONS}" in capfd.readouterr().out
@@ -617,35 +383,6 @@ def test_a_run_that_stops_early_fails(repository, first_test, arguments):
     """Whatever pytest's exit status, every selected test must have run."""
     repository.write("checks/test_left.py", f"{HEADER}{first_test}\ndef test_second(): pass")
     assert repository.run("run", "left", f"--pytest={arguments}") == 1
-
-
-DROPPING_WRAPPER = """
-import pytest
-
-@pytest.hookimpl(wrapper=True)
-def pytest_collection_modifyitems(items):
-    yield
-    del items[1:]
-"""
-
-
-@pytest.mark.parametrize(
-    ("file", "text"),
-    [
-        ("pytest.ini", PYTEST_INI.replace("addopts =", "addopts = -k first")),
-        ("pytest.ini", PYTEST_INI.replace("addopts =", "addopts = --lf")),
-        ("checks/conftest.py", "def pytest_collection_modifyitems(items): del items[1:]"),
-        ("checks/conftest.py", DROPPING_WRAPPER),
-    ],
-    ids=["option", "last failed", "hook", "wrapper"],
-)
-def test_a_permanent_filter_fails_the_suite(repository, file, text):
-    """It would leave tests out of every run."""
-    repository.write(file, text)
-    repository.write(
-        "checks/test_left.py", HEADER + "def test_first(): pass\ndef test_second(): pass"
-    )
-    assert repository.run("run", "left") == 1
 
 
 HANGING_TEARDOWN = """
@@ -673,66 +410,6 @@ def test_the_teardown_of_a_failed_test_has_a_time_limit(repository):
     assert not (repository.root / "outlasted.tries").exists()
 
 
-def test_a_replaced_source_is_compiled_again(repository, monkeypatch):
-    """Python would trust its bytecode, because the size and the time are the same."""
-    monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
-    repository.write("checks/test_left.py", HEADER + "def test_it(): import source.left.code")
-    for code, status in (("assert 1", 0), ("assert 0", 1)):
-        repository.write("source/left/code.py", code)
-        os.utime(repository.root / "source/left/code.py", (1e9, 1e9))
-        assert repository.run("run", "left") == status
-
-
-def test_a_deleted_package_cannot_be_imported(repository, monkeypatch):
-    """Its bytecode would keep the folder, which Python takes for a namespace package."""
-    monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
-    repository.write("source/left/old/__init__.py", "")
-    repository.write("checks/test_left.py", HEADER + "def test_it(): import source.left.old")
-    repository.commit()
-    assert repository.run("run", "left") == 0
-    repository.git("rm", "-qr", "source/left/old")
-    assert repository.run("run", "left") == 1
-
-
-def test_a_failure_counts_although_the_record_was_restored(repository, monkeypatch):
-    """The record looks modified during a run, which invites a git restore."""
-
-    def run_suite(checkout, suite, arguments):
-        repository.git("restore", RECORD)
-        return Result(suite.name, failed=["test_it"])
-
-    monkeypatch.setattr(command, "run_suite", run_suite)
-    assert repository.run("run", "left") == 1
-    assert repository.affected() == ["left"]
-
-
-def test_a_suite_is_affected_while_it_runs(repository, monkeypatch):
-    """So it stays affected if the runner is killed. It cannot be started a second time."""
-    seen = []
-
-    def run_suite(checkout, suite, arguments):
-        seen.extend(repository.affected())
-        assert repository.run("run", "left") == 2
-        return Result(suite.name, passed=1)
-
-    monkeypatch.setattr(command, "run_suite", run_suite)
-    assert repository.run("run", "left", "--pytest=-x") == 0
-    assert (seen, repository.affected()) == (["left"], [])
-
-
-@pytest.mark.parametrize("removal", ["rm source/right/more.py", "mv source/right/more.py more.py"])
-def test_a_deleted_file_is_a_recent_change(repository, removal):
-    """Its suite goes before one whose source changed earlier."""
-    repository.write("source/right/more.py", "more = 1")
-    repository.commit()
-    repository.write("source/left/code.py", "changed = True")
-    repository.commit()
-    repository.git(*removal.split())
-    repository.commit()
-    checkout, suites = Checkout(repository.root), load_suites(repository.root)
-    assert (checkout.age(suites["right"]), checkout.age(suites["left"])) == (1, 2)
-
-
 SKIPS = """
 @pytest.mark.xfail(strict=True)
 def test_known_bug():
@@ -747,7 +424,7 @@ def test_without_its_server():
 
 
 @pytest.mark.parametrize(
-    ("ci", "status", "counts"), [("", 0, "1 passed, 3 skipped"), ("true", 1, "3 failed, 1 passed")]
+    ("ci", "status", "counts"), [("", 0, "0 failed, 3 skipped"), ("true", 1, "3 failed, 0 skipped")]
 )
 def test_skips_are_not_a_pass(repository, monkeypatch, capsys, ci, status, counts):
     """In CI they fail the suite. An expected failure counts as a skip."""
@@ -756,8 +433,8 @@ def test_skips_are_not_a_pass(repository, monkeypatch, capsys, ci, status, count
     repository.write("checks/test_left.py", HEADER + SKIPS)
     repository.write("checks/left_test.py", HEADER + "pytest.importorskip('missing_module')")
     assert repository.run("run", "left") == status
-    assert f"\n{counts} in " in capsys.readouterr().out
-    assert "left" in repository.affected()
+    assert f"\n1 passed, {counts}" in capsys.readouterr().out
+    assert repository.passes() == {}
 
 
 @pytest.mark.parametrize(
@@ -769,4 +446,4 @@ def test_a_suite_that_runs_no_test_fails(repository, source):
     """It is never recorded as a pass."""
     repository.write("checks/test_left.py", f"# changed\n{source}")
     assert repository.run("run", "left") == 1
-    assert repository.affected() == ["left"]
+    assert repository.passes() == {}

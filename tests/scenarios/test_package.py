@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import subprocess
 from collections.abc import Iterator
-from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-import numpy as np
-import pyarrow as pa
-import pyarrow.csv as csv
 import pytest
 
 from tests.support.app.installation import REPLICA, Installation, installed, wait_until
+from tests.support.app.readme import (
+    check_answers,
+    deploy_and_predict,
+    readme_block,
+    type_line,
+    write_orders,
+)
 from tests.support.make import make
 from tests.support.paths import ROOT
 
@@ -54,34 +56,13 @@ def python(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> str:
     return _environment(folder / "env", wanted)
 
 
-def write_orders(folder: Path) -> None:
-    """Orders and customers: in some countries more orders come back, above all large ones."""
-    random = np.random.default_rng(7)
-    customer = random.integers(0, 200, 3_000)
-    country = random.choice(["DE", "FR", "IT"], 200)
-    amount = random.gamma(2.0, 20.0, 3_000).round(2)
-    chance = np.where(country[customer] == "IT", 0.5, 0.1) + amount / 200
-    days = np.sort(random.uniform(0, 200, 3_000))
-    orders = {
-        "order_id": [f"o{number}" for number in range(3_000)],
-        "customer_id": [f"c{number}" for number in customer],
-        "amount": amount,
-        "items": random.integers(1, 6, 3_000),
-        "ordered_at": [datetime(2026, 1, 1, tzinfo=UTC) + timedelta(days=day) for day in days],
-        "returned": random.random(3_000) < chance,
-    }
-    customers = {"customer_id": [f"c{number}" for number in range(200)], "country": country}
-    csv.write_csv(pa.table(orders), folder / "orders.csv")
-    csv.write_csv(pa.table(customers), folder / "customers.csv")
-
-
 @pytest.fixture(scope="module")
 def shop(python: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Installation]:
     """The README's project, with folders that are named like packages of Tondo's."""
     folder = tmp_path_factory.mktemp("work")
     write_orders(folder)
     with installed(folder, python) as made:
-        _typed(made, _readme("sh")[0])
+        type_line(made, readme_block("sh")[0])
         project = Installation(made.environment, folder / "shop", python)
         for name in ("app", "features", "training"):
             (project.folder / name).mkdir()
@@ -99,21 +80,12 @@ def shop(python: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Inst
 @pytest.fixture(scope="module")
 def printed(shop: Installation) -> list[str]:
     """What the README's other commands print, typed in the project's folder."""
-    init, enter, *commands = _readme("sh")
-    assert (init.partition(" --")[0], enter) == ("tondo init shop", "cd shop")
-    return [_typed(shop, command) for command in commands]
+    return deploy_and_predict(shop)
 
 
 def test_the_first_screen_leads_to_an_answer(shop: Installation, printed: list[str]) -> None:
     """The README's commands give a prediction of a model for tables of one's own."""
-    deployed, answered = printed
-    assert deployed.startswith("tondo predict returned --json ")
-    answer = json.loads(answered)
-    assert 0 < answer["predictions"][0] < 1
-    assert answer["degradation"] == {"level": 0, "features": {}}
-    printed = _typed(shop, f"python - <<'EOF'\n{chr(10).join(_readme('python'))}\nEOF")
-    assert "this_returned__hour" in printed  # pandas leaves out columns in the middle
-    assert "'level': 0" in printed
+    check_answers(shop, printed)
 
 
 def test_processes_start_when_they_are_needed(shop: Installation, printed: list[str]) -> None:
@@ -196,20 +168,6 @@ print(made["version"], rows.rows, found["states"]["basket__amount"])
     (tmp_path / "released").mkdir()
     program = str(ROOT / "tests" / "released" / "program" / "run.py")
     assert '"basket__against_usual": 2.0' in _checked([lowest, program], tmp_path / "released")
-
-
-def _readme(language: str) -> list[str]:
-    """The lines of the README's one block of that language."""
-    text = (ROOT / "README.md").read_text()
-    (block,) = re.findall(rf"^```{language}\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
-    return str(block).splitlines()
-
-
-def _typed(installation: Installation, line: str) -> str:
-    """Runs a line in a shell and returns its output."""
-    done = installation.run("bash", "-c", line)
-    assert done.returncode == 0, f"$ {line}\n{done.stdout}\n{done.stderr}"
-    return done.stdout
 
 
 def _environment(folder: Path, wanted: str) -> str:

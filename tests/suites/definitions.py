@@ -9,13 +9,12 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
 DEFINITIONS = "tests/suites/suites.toml"
 QUICK = "quick"
 
-COMPLETE_RUN_MARKS = frozenset({"release", "newest_versions"})
+LONG_MARKS = frozenset({"release", "newest_versions"})
 """Tests with one of these marks run only in suites that name the mark."""
-SLOW_MARKS = COMPLETE_RUN_MARKS | {"thorough"}
+SLOW_MARKS = LONG_MARKS | {"thorough"}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -25,21 +24,29 @@ class Suite:
     name: str
     about: str
     files: Collection[str]
-    protects: Collection[str] = ()
     mark: str | None = None
+    repeats: str | None = None
     servers: Collection[str] = ()
     workers: int = 2
+    on_disk: bool = False
     examples: str = "all"
     environment: str | None = None
-    rerun: bool = False
-    complete_only: bool = False
+
+    @property
+    def is_long(self) -> bool:
+        """Whether it is left out of CI and of the regular suites."""
+        return self.mark in LONG_MARKS
 
     def accepts(self, file: str, marks: Collection[str]) -> bool:
         """Whether a test fits this suite. It may fit an earlier suite too."""
         if not matches(file, self.files) or (self.mark and self.mark not in marks):
             return False
-        reserved_for = COMPLETE_RUN_MARKS.intersection(marks)
-        return not reserved_for or self.mark in reserved_for
+        return self.is_long or LONG_MARKS.isdisjoint(marks)
+
+    def paths(self, root: Path) -> list[str]:
+        """The files and folders for pytest to collect."""
+        paths = {path for pattern in self.files for path in root.glob(pattern)}
+        return sorted(str(p.relative_to(root)) for p in paths if "__pycache__" not in p.parts)
 
 
 def load_suites(root: Path) -> dict[str, Suite]:
@@ -52,7 +59,7 @@ def owner(suites: Iterable[Suite], file: str, marks: Collection[str]) -> str | N
     """Returns the name of the suite that a test belongs to, or None if there is none."""
     if SLOW_MARKS.isdisjoint(marks):
         return QUICK
-    candidates = (suite for suite in suites if suite.name != QUICK and not suite.rerun)
+    candidates = (suite for suite in suites if suite.name != QUICK)
     return next((suite.name for suite in candidates if suite.accepts(file, marks)), None)
 
 

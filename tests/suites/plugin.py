@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import json
+import re
 import subprocess
 import time
 from collections import Counter, defaultdict
@@ -14,15 +15,15 @@ from typing import Any
 import httpx
 import pytest
 
-from tests.suites.definitions import DEFINITIONS, QUICK, load_suites, owner
+from tests.suites.definitions import DEFINITIONS, LONG_MARKS, QUICK, load_suites, owner
 from tests.support.app.installation import WaitTimeout, assert_eventually
 
 _TIMEOUTS = (WaitTimeout, subprocess.TimeoutExpired, httpx.TimeoutException)
 _NEVER_RETRIED = (assert_eventually.__name__, "__exit__", pytest.FixtureDef.finish.__name__)
 """Functions that wait for data, or shut down an earlier cluster, which a retry would not repeat."""
 _ALLOCATIONS_PER_COLLECTION = 50_000
+_ALL_THOROUGH = re.compile(r"^pytestmark = .*mark\.thorough", re.MULTILINE)
 _ORPHAN = pytest.StashKey[bool]()
-_FILTERED = pytest.StashKey[bool]()
 _TIME_LIMIT = pytest.StashKey[object]()
 _FIXTURE_SECONDS = pytest.StashKey[Counter[str]]()
 
@@ -31,6 +32,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     """Adds the options that the runner passes."""
     parser.addoption("--suite", help="run only the tests of this suite")
     parser.addoption("--suite-report", type=Path, help="write times and failures to this file")
+    parser.addoption("--suite-passed", type=Path, help="skip the tests in this file, and add to it")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -41,7 +43,19 @@ def pytest_configure(config: pytest.Config) -> None:
     config.stash[_FIXTURE_SECONDS] = Counter()
     path = config.getoption("--suite-report")
     if path and not hasattr(config, "workerinput"):
-        config.pluginmanager.register(_Report(path))
+        config.pluginmanager.register(_Report(path, config.getoption("--suite-passed")))
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Keeps the quick suite from importing files that have only slow tests."""
+    if config.getoption("--suite") == QUICK and collection_path.match("test_*.py"):
+        return bool(_ALL_THOROUGH.search(collection_path.read_text())) or None
+    return None
+
+
+def pytest_collection_finish() -> None:
+    """Exempts the libraries and the tests themselves from garbage collections."""
+    gc.freeze()
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)  # around all other hooks
@@ -49,25 +63,21 @@ def pytest_collection_modifyitems(
     config: pytest.Config, items: list[pytest.Item]
 ) -> Generator[None]:
     """Keeps the tests of the chosen suite, once conftest.py has added its marks."""
-    collected = len(items)
     yield
-    # -k, -m, --deselect and other hooks have filtered by now; --last-failed does so elsewhere.
-    config.stash[_FILTERED] = len(items) < collected or config.getoption("lf", default=False)
     suites = load_suites(config.rootpath)
     chosen = suites[name] if (name := config.getoption("--suite")) else None
+    path = config.getoption("--suite-passed")
+    passed = set(path.read_text().splitlines()) if path and path.exists() else set()
     kept, dropped = [], []
     for item in items:
         file = item.path.relative_to(config.rootpath).as_posix()
         marks = {mark.name for mark in item.iter_markers()}
         belongs_to = owner(suites.values(), file, marks)
         item.stash[_ORPHAN] = belongs_to is None
-        if chosen is None:
-            keep = True
-        elif chosen.rerun:
-            keep = chosen.accepts(file, marks)
-        else:
-            # A test without a suite would never run, so it fails in the one that always does.
-            keep = (belongs_to or QUICK) == chosen.name
+        # A test without a suite would never run, so it fails in the one that always does.
+        keep = chosen is None or (belongs_to or QUICK) == chosen.name
+        keep = keep or (chosen.repeats in marks and LONG_MARKS.isdisjoint(marks))
+        keep = keep and _without_group(item.nodeid) not in passed
         (kept if keep else dropped).append(item)
     items[:] = kept
     config.hook.pytest_deselected(items=dropped)
@@ -101,7 +111,6 @@ def pytest_runtest_makereport(
     report = yield
     report.fixture_seconds = dict(item.config.stash[_FIXTURE_SECONDS])
     item.config.stash[_FIXTURE_SECONDS].clear()
-    report.filtered = item.config.stash[_FILTERED]
     report.retryable = _is_retryable(item, call)
     return report
 
@@ -144,14 +153,13 @@ def _is_timeout(error: BaseException) -> bool:
 class _Report:
     """Collects the results of a run, and writes them as JSON at its end."""
 
-    def __init__(self, path: Path) -> None:
-        self._path = path
+    def __init__(self, path: Path, passed_tests: Path | None) -> None:
+        self._path, self._passed_tests = path, passed_tests
         self._tests: Counter[str] = Counter()
         self._fixtures: Counter[str] = Counter()
         self._retryable: dict[str, bool] = defaultdict(lambda: True)
         self._skipped: set[str] = set()
         self._finished: set[str] = set()
-        self._filtered = False
 
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
         if report.failed:
@@ -164,7 +172,6 @@ class _Report:
         self._tests[test] += report.duration
         # xdist makes up the report for a crashed worker, without our attributes.
         self._fixtures.update(getattr(report, "fixture_seconds", {}))
-        self._filtered |= getattr(report, "filtered", False)
         if report.failed:
             self._retryable[test] &= getattr(report, "retryable", False)
         elif report.skipped:
@@ -172,10 +179,15 @@ class _Report:
         is_subtest = isinstance(report, pytest.SubtestReport)
         if (report.when == "call" and not is_subtest) or not report.passed:
             self._finished.add(test)
+        has_passed = test in self._finished and not (
+            test in self._retryable or test in self._skipped
+        )
+        if report.when == "teardown" and has_passed and self._passed_tests:
+            with self._passed_tests.open("a") as file:
+                print(test, file=file)
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         content = {
-            "filtered": self._filtered,
             "failed": {test: {"retryable": value} for test, value in self._retryable.items()},
             "passed": len(self._finished - self._skipped - self._retryable.keys()),
             "skipped": sorted(self._skipped - self._retryable.keys()),

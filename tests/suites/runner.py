@@ -17,13 +17,13 @@ from uuid import uuid4
 
 import psutil
 
-from tests.suites.changes import Checkout
 from tests.suites.definitions import Suite
+from tests.suites.records import RESULTS
 
-RESULTS = ".test-results"
 MAX_RETRIED_TESTS = 3
 """More timeouts than this in one suite are not bad luck."""
 _FETCH_PAUSES_S = (0, 5, 30)
+_MEMORY_FOLDER, _MIN_MEMORY_FOLDER_BYTES = Path("/dev/shm"), 6 << 30
 _RUN_ID = "TEST_SUITE_RUN"  # not TONDO_*, which test platforms drop from their environment
 
 
@@ -39,15 +39,20 @@ class Result:
     flaky: list[str] = field(default_factory=list)
 
 
-def run_suite(checkout: Checkout, suite: Suite, pytest_arguments: Sequence[str] = ()) -> Result:
-    """Fetches what a suite needs and runs it. Its times go to ``.test-results/NAME.json``."""
+def run_suite(
+    root: Path, suite: Suite, pytest_arguments: Sequence[str] = (), passed_tests: Path | None = None
+) -> Result:
+    """Fetches what a suite needs and runs it. Its times go to ``.test-results/NAME.json``.
+
+    The tests in the file ``passed_tests`` are left out, and those that pass are added to it.
+    """
+    print(f"\n=== {suite.name}: {suite.about}", flush=True)
     try:
-        python = _prepare(checkout.root, suite)
+        python = _prepare(root, suite)
     except subprocess.CalledProcessError as error:
         return Result(suite.name, failed=[f"setup failed: {' '.join(error.cmd)}"])
-    _remove_stale_bytecode(checkout)
     start = time.monotonic()  # without downloads, which only the first run has
-    result = _run_tests(checkout, suite, python, pytest_arguments)
+    result = _run_tests(root, suite, python, pytest_arguments, passed_tests)
     result.seconds = time.monotonic() - start
     return result
 
@@ -68,30 +73,16 @@ def _prepare(root: Path, suite: Suite) -> str:
     return str(root / suite.environment / "bin" / "python")
 
 
-def _remove_stale_bytecode(checkout: Checkout) -> None:
-    """Removes bytecode that would hide a change from Python.
-
-    It keeps the folder of a deleted package importable, and it is trusted if the source has the
-    same size and was written in the same second.
-    """
-    for folder in checkout.untracked_folders():
-        has_only_bytecode = all(p.is_dir() or p.suffix == ".pyc" for p in folder.rglob("*"))
-        if has_only_bytecode and any(folder.rglob("__pycache__")):
-            shutil.rmtree(folder)
-    for folder in {(checkout.root / file).parent for file in checkout.files}:
-        for bytecode in folder.glob("__pycache__/*.pyc"):
-            source = folder / f"{bytecode.name.partition('.')[0]}.py"
-            with suppress(FileNotFoundError):
-                if source.stat().st_ctime_ns > bytecode.stat().st_mtime_ns:
-                    bytecode.unlink()
-
-
-def _run_tests(checkout: Checkout, suite: Suite, python: str, extra: Sequence[str]) -> Result:
+def _run_tests(
+    root: Path, suite: Suite, python: str, extra: Sequence[str], passed_tests: Path | None
+) -> Result:
     workers = int(os.environ.get("WORKERS") or suite.workers) if suite.workers > 1 else 1
     parallel = ["-n", str(workers), "--dist=loadgroup", "--no-loadscope-reorder"]
     parallel.append("--max-worker-restart=0")  # a new worker would run the crashing test again
-    arguments = [*(parallel if workers > 1 else []), *extra, *checkout.test_files(suite)]
-    report = _pytest(checkout.root, suite, python, arguments, suite.name)
+    arguments = [*(parallel if workers > 1 else []), *extra, *suite.paths(root)]
+    if passed_tests:
+        arguments.append(f"--suite-passed={passed_tests}")
+    report = _pytest(root, suite, python, arguments, suite.name)
 
     failed = report["failed"]
     result = Result(suite.name, passed=report["passed"], skipped=len(report["skipped"]))
@@ -100,7 +91,7 @@ def _run_tests(checkout: Checkout, suite: Suite, python: str, extra: Sequence[st
     for test, failure in failed.items():
         if failure["retryable"] and may_retry:
             print(f"\nRetrying alone, after a timeout: {test}", flush=True)
-            retry = _pytest(checkout.root, suite, python, [test], f"{suite.name}-retry")
+            retry = _pytest(root, suite, python, [test], f"{suite.name}-retry")
             if not retry["failed"] and retry["passed"]:
                 result.flaky.append(test)
                 continue
@@ -109,8 +100,6 @@ def _run_tests(checkout: Checkout, suite: Suite, python: str, extra: Sequence[st
         stopped = f"pytest stopped early; tests not run: {report['unfinished']}"
         print(stopped, flush=True)
         result.failed = result.failed or [stopped]
-    if report.get("filtered") and not (extra or os.environ.get("PYTEST_ADDOPTS")):
-        result.failed.append("an option in addopts, or a hook in a conftest.py, leaves tests out")
     if not (result.passed or result.failed or result.flaky or result.skipped):
         result.failed.append("no test ran")
     if os.environ.get("CI"):
@@ -127,6 +116,11 @@ def _pytest(root: Path, suite: Suite, python: str, arguments: list[str], name: s
     run_id = uuid4().hex
     command = [python, "-m", "pytest", f"--suite={suite.name}", f"--suite-report={path}"]
     environment = {**os.environ, "HYPOTHESIS_PROFILE": suite.examples, _RUN_ID: run_id}
+    # Idle threads of XGBoost and PyTorch would spin, on the core that another test needs.
+    environment.setdefault("OMP_WAIT_POLICY", "passive")
+    environment.setdefault("OPENBLAS_NUM_THREADS", "1")
+    if not suite.on_disk and _has_memory_folder():
+        environment.setdefault("PYTEST_DEBUG_TEMPROOT", str(_MEMORY_FOLDER))
     try:
         status = subprocess.call([*command, "--durations=5", *arguments], cwd=root, env=environment)
     finally:
@@ -140,6 +134,13 @@ def _pytest(root: Path, suite: Suite, python: str, arguments: list[str], name: s
     if status != 0 and not (status == 1 and report["failed"]):
         report["failed"][f"pytest exited with status {status}"] = {"retryable": False}
     return report
+
+
+def _has_memory_folder() -> bool:
+    """Whether temporary folders can be in memory, where the stores' many syncs cost nothing."""
+    if not _MEMORY_FOLDER.is_dir() or os.statvfs(_MEMORY_FOLDER).f_flag & os.ST_NOEXEC:
+        return False
+    return shutil.disk_usage(_MEMORY_FOLDER).free >= _MIN_MEMORY_FOLDER_BYTES
 
 
 def _kill_leftovers(run_id: str) -> None:

@@ -54,7 +54,7 @@ def test_a_name_beside_a_placeholder_is_one(text: str, names: list[str]) -> None
 @pytest.mark.newest_versions
 def test_names_are_hidden_and_come_back() -> None:
     """The model reads placeholders, also on a stream; addresses keep theirs; ids are no names."""
-    pytest.importorskip("presidio_analyzer", reason="run make test SUITE=names")
+    pytest.importorskip("presidio_analyzer", reason="run make test SUITE=newest")
     call = {"id": "Jane Doe", "type": "function", "function": {"name": "f", "arguments": "{}"}}
     history = [
         {"role": "assistant", "tool_calls": [call]},
