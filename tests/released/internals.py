@@ -1,7 +1,7 @@
 """Runs the servers of an installation in this process, without Ray or a Kafka broker.
 
-This is the only module of the release tests that imports internal modules. When those move, update
-the imports here; the recorded files never change.
+Only this module and ``internals_v4.py`` give the steps access to internal modules. When those move,
+update the imports; the recorded files never change.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractContextManager, asynccontextmanager, closing
+from dataclasses import asdict
 from importlib import import_module
 from typing import Any
 from unittest.mock import Mock, patch
@@ -45,6 +46,29 @@ def remote_class() -> type[Any]:
     from tondo.app.client.remote import Remote
 
     return Remote
+
+
+def unexported_classes() -> dict[str, type[Any]]:
+    """The classes of objects that programs receive but never import, by their usual name."""
+    from tondo.app.projects.client import PendingChange
+    from tondo.training.dataset import Dataset, Split, TrainingFrame
+    from tondo.training.steps import RunContext
+
+    return {
+        "change": PendingChange,
+        "context": RunContext,
+        "context.frame": TrainingFrame,
+        "dataset": Dataset,
+        "dataset.test": Split,
+    }
+
+
+def model_parameters() -> dict[str, Mapping[str, Any]]:
+    """The default ``parameters`` of the frameworks for which Tondo defines them."""
+    from tondo.training.language.settings import LanguageSettings
+    from tondo.training.trainers.settings import NETWORK_DEFAULTS
+
+    return {**NETWORK_DEFAULTS, "language": asdict(LanguageSettings())}
 
 
 def setting_variables() -> dict[str, str]:
@@ -95,10 +119,11 @@ def gateway_config_keys(config: Mapping[str, Any]) -> set[tuple[str, str]]:
 
 
 def service_routes() -> list[str]:
-    """The methods and paths of the prediction service."""
+    """The methods and paths of the prediction service, and of ``tondo serve``."""
     from tondo.serving.web.routes import ROUTES
+    from tondo.serving.web.server import _METRICS_PATH
 
-    return [f"{route.method} {route.path}" for route in ROUTES]
+    return [*(f"{route.method} {route.path}" for route in ROUTES), f"GET {_METRICS_PATH}"]
 
 
 def gateway_routes() -> list[str]:

@@ -22,13 +22,24 @@ from tests.released import internals
 
 Names = dict[str, list[str]]
 
-PACKAGES = ("tondo", "tondo.features", "tondo.genai_gateway", "tondo.serving", "tondo.training")
+PACKAGES = (
+    *("tondo", "tondo.actors", "tondo.app", "tondo.features", "tondo.features.preparing"),
+    *("tondo.genai_gateway", "tondo.serving", "tondo.training"),
+)
 DOCUMENTED = {
     "tondo.training.canvas": ("CanvasModel", "Gates", "Resources", "Spine", "TimeSplit"),
     "tondo.training.gallery": ("Metric",),
     "tondo.training.steps": ("assemble", "evaluate", "fit", "prepare", "train"),
 }
 """Names outside those packages' ``__all__`` that the documentation or the examples use."""
+DOCUMENTED_MEMBERS = {
+    "change": ("apply", "is_empty", "planned"),
+    "context": ("folder", "frame", "model"),
+    "context.frame": ("is_refit",),
+    "dataset": ("frame", "test", "train", "validate"),
+    "dataset.test": ("label", "matrix"),
+}
+"""Members of what ``Store.change`` returns, and of the arguments of a custom training step."""
 GATEWAY_CONFIG = {
     "providers": {"NAME": {"schema": "echo"}},
     "models": {"NAME": {"targets": [{"provider": "NAME", "model": "echo"}]}},
@@ -59,6 +70,10 @@ def surface() -> dict[str, Names]:
         "resources": {kind: sorted(set(_fields(s, s))) for kind, s in resources.items()},
         "settings": {key: [f"{name}?"] for name, key in internals.setting_variables().items()},
         "gateway": _gateway_keys(),
+        "parameters": {
+            framework: sorted(f"{name}?" for name in names)
+            for framework, names in internals.model_parameters().items()
+        },
     }
 
 
@@ -70,7 +85,7 @@ def _commands(command: Any, name: str) -> Iterator[tuple[str, list[str]]]:
     """Hidden options are left out: only Tondo's own jobs use them."""
     accepted, position = [], 0
     for parameter in command.params:
-        if getattr(parameter, "hidden", False):
+        if parameter.param_type_name == "option" and parameter.hidden:
             continue
         spellings = [*parameter.opts, *parameter.secondary_opts]
         if parameter.param_type_name == "argument":
@@ -96,14 +111,18 @@ def _python() -> Iterator[tuple[str, list[str]]]:
     for module, names in (exported | DOCUMENTED).items():
         for name in names:
             value = getattr(import_module(module), name)
-            # Stores come from tondo.open(); programs do not construct them.
-            yield f"{module}.{name}", [] if name == "Store" else _parameters(value)
+            # These come from tondo.open() and tondo.load(); programs do not construct them.
+            yield f"{module}.{name}", [] if name in ("LocalModel", "Store") else _parameters(value)
             if inspect.isclass(value):
                 yield from _members(value, f"{module}.{name}")
     remote, store = internals.remote_class(), import_module("tondo").Store
     for name, parameters in _members(remote, "tondo.connect()"):
         if hasattr(store, name.rpartition(".")[2]):
             yield name, parameters
+    for path, cls in internals.unexported_classes().items():
+        for name, parameters in _members(cls, path):
+            if name.rpartition(".")[2] in DOCUMENTED_MEMBERS[path]:
+                yield name, parameters
 
 
 def _members(cls: type[Any], path: str) -> Iterator[tuple[str, list[str]]]:
