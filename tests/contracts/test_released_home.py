@@ -27,7 +27,7 @@ from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.money.sqlite import SqliteLedger
 from tondo.serving.web.access import FileKeyValidator
 
-pytestmark = pytest.mark.thorough
+pytestmark = [pytest.mark.thorough, pytest.mark.xdist_group("released homes")]
 Tondo = Callable[..., Any]
 
 

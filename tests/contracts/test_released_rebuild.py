@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.app.released_home import unpacked
 
-pytestmark = pytest.mark.thorough
+pytestmark = [pytest.mark.thorough, pytest.mark.xdist_group("released homes")]
 
 
 def test_a_pipeline_is_rebuilt_up_to_rounding(
