@@ -10,8 +10,6 @@ import json
 import os
 import subprocess
 import sys
-from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -26,7 +24,9 @@ pytestmark = [
 ]
 
 ROOT = RELEASED.parents[1]
-VERSIONS = (2, 3)
+SINGLE_THREADED = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1"}
+"""The tables are tiny, so more threads would only spin."""
+VERSIONS = (2, 3, 4)
 STEPS = {
     version: json.loads((RELEASED / f"home-v{version}.json").read_text())["steps"]
     for version in VERSIONS
@@ -52,39 +52,50 @@ ACCEPTED_CHANGES = {
             "answer[90].what was '../backup', and is 'PROJECT/../backup'",
         ),
     },
+    4: {
+        # Cached steps are reused only by the same code and libraries.
+        "tondo train cafe.tea": ("answer.cached[] was", "answer.result.cached[] was"),
+    },
 }
 """Differences that lose neither a key nor stored data, by format and start of the step."""
+STORED_GUESTS = [
+    ({"espresso": 18, "latte": 2}, 1_140, 44),
+    ({"latte": 18, "tea": 4}, 6_400, 84),
+    ({"espresso": 2, "latte": 2, "tea": 18}, 5_160, 66),
+    ({"espresso": 18, "latte": 2}, 1_140, 44),
+]
+"""The cups, milliliters and spending of four guests; see tests/released/cafe_project.py."""
 Outcomes = dict[int, list[dict[str, Any]]]
 
 
-def replay(version: int, folder: Path) -> list[dict[str, Any]]:
-    """Unpacks a home and runs its steps with the current code."""
-    answers = folder / "answers.json"
-    paths = (unpacked(folder, version), RELEASED / f"home-v{version}.json", answers)
+@pytest.fixture(scope="module")
+def outcomes(tmp_path_factory: pytest.TempPathFactory) -> Outcomes:
+    """The outcome of each step, by format. The steps change the clock, so they get a process."""
+    files = {n: tmp_path_factory.mktemp("another place") / "answers.json" for n in VERSIONS}
+    paths = []
+    for version, file in files.items():
+        paths += [unpacked(file.parent, version), RELEASED / f"home-v{version}.json", file]
     process = subprocess.run(
         [sys.executable, "-m", "tests.released.replay", *map(str, paths)],
         cwd=ROOT,
-        env={**os.environ, "PYTHONPATH": str(ROOT)},
+        env={**os.environ, "PYTHONPATH": str(ROOT), **SINGLE_THREADED},
         capture_output=True,
         text=True,
         check=False,
     )
     assert process.returncode == 0, process.stderr
-    return list(json.loads(answers.read_text()))
+    return {version: json.loads(file.read_text()) for version, file in files.items()}
 
 
-@pytest.fixture(scope="module")
-def outcomes(tmp_path_factory: pytest.TempPathFactory) -> Outcomes:
-    """The outcome of each step, by format."""
-    folders = [tmp_path_factory.mktemp("another place") for _ in VERSIONS]
-    with ThreadPoolExecutor() as pool:
-        return dict(zip(VERSIONS, pool.map(replay, VERSIONS, folders), strict=True))
+def answers(outcomes: Outcomes, version: int, prefix: str) -> list[Any]:
+    """The answers to the steps that start with a text."""
+    pairs = zip(STEPS[version], outcomes[version], strict=True)
+    return [outcome["answer"] for step, outcome in pairs if step["step"].startswith(prefix)]
 
 
 def last_answer(outcomes: Outcomes, version: int, prefix: str) -> Any:
     """The answer to the last step that starts with a text."""
-    pairs = zip(STEPS[version], outcomes[version], strict=True)
-    return [outcome["answer"] for step, outcome in pairs if step["step"].startswith(prefix)][-1]
+    return answers(outcomes, version, prefix)[-1]
 
 
 @pytest.mark.parametrize("version", VERSIONS)
@@ -112,12 +123,72 @@ def test_training_continues_the_version_numbers(outcomes: Outcomes, version: int
     assert last_answer(outcomes, version, "tondo train shop.returned")["version"] == 3
 
 
-def test_a_kafka_topic_resumes_at_the_stored_offset(outcomes: Outcomes) -> None:
-    """The release had read six messages; of ten, only the last four are copied and counted."""
-    assert last_answer(outcomes, 3, "topic visits") == {"startedAt": 6, "copied": 4}
-    assert last_answer(outcomes, 3, "tondo features get visiting")["values"] == {
+@pytest.mark.parametrize(("version", "start"), [(3, 6), (4, 5)])
+def test_a_kafka_topic_resumes_at_the_stored_offset(
+    outcomes: Outcomes, version: int, start: int
+) -> None:
+    """The release had read six messages; of ten, only the last four are copied and counted.
+
+    Format 4 has a checksum of the last message, which is read again to verify the position.
+    """
+    assert last_answer(outcomes, version, "topic visits") == {"startedAt": start, "copied": 4}
+    assert last_answer(outcomes, version, "tondo features get visiting")["values"] == {
         "visiting__visits": 10
     }
+
+
+def guest_features(answer: Any) -> list[tuple[Any, ...]]:
+    """Each guest's map, sum of a Python function, and sum over the derived table."""
+    names = ("drinking__by_drink", "drinking__volume", "paying__total")
+    return [tuple(row[name]["value"] for name in names) for row in answer["provenance"]]
+
+
+@pytest.mark.parametrize("reader", ["service POST /v1/models/tea", "follower", "load ../cafe/tea"])
+def test_each_copy_of_the_features_has_the_stored_values(outcomes: Outcomes, reader: str) -> None:
+    """The first three guests are each in another layer of the online version."""
+    answer = answers(outcomes, 4, reader)[0]
+    assert guest_features(answer) == STORED_GUESTS
+    assert answer["predictions"] == pytest.approx([0.3484386, 0.1720876, 0.1720876, 0.3484386])
+
+
+@pytest.mark.parametrize("reader", ["service POST /v1/models/tea", "follower"])
+def test_a_new_bill_is_added_to_the_stored_values(outcomes: Outcomes, reader: str) -> None:
+    """The last guest has two cups of tea, and the other guests are unchanged."""
+    updated = ({"espresso": 18, "latte": 2, "tea": 2}, 1_640, 50)
+    assert guest_features(last_answer(outcomes, 4, reader)) == [*STORED_GUESTS[:3], updated]
+
+
+def test_a_materialization_builds_on_the_stored_layers(outcomes: Outcomes) -> None:
+    """It computes one guest, merges the two small layers, and shares the large one."""
+    assert last_answer(outcomes, 4, "tondo features materialize drinking")["updatedKeys"] == 1
+    assert answers(outcomes, 4, "layers drinking") == [[1, 1, 1_540], [3, 1_540]]
+
+
+def test_a_derived_table_continues_incrementally(outcomes: Outcomes) -> None:
+    """It is up to date until its input gets the rows of one more bill."""
+    runs = [(run["mode"], run["rows"]) for run in answers(outcomes, 4, "tondo features derive")]
+    assert runs == [("unchanged", 1_902), ("incremental", 1_903)]
+
+
+def test_a_model_with_a_label_is_retrained_and_compared(outcomes: Outcomes) -> None:
+    """The rows are the same, so the stored champion has the same score as the new version."""
+    run = last_answer(outcomes, 4, "tondo train cafe.tea")
+    assert run["version"] == 2
+    assert [run["value"], run["champion"]["auc"]] == pytest.approx([0.9846] * 2, abs=1e-3)
+
+
+def test_a_follower_keeps_its_identity_and_delivers_its_stored_log(outcomes: Outcomes) -> None:
+    """The release had left the request ``kiosk-0`` in the follower's folder."""
+    (follower,) = last_answer(outcomes, 4, "tondo followers list")
+    assert (follower["name"], follower["unsentBytes"], follower["problems"]) == ("kiosk", 0, [])
+    assert last_answer(outcomes, 4, "api GET /record?request=kiosk-0")["model"] == "cafe.tea:1"
+
+
+def test_stored_exports_are_imported_as_the_same_versions(outcomes: Outcomes) -> None:
+    """The files have the formats 1 and 2."""
+    for family in ("shop.returned", "cafe.tea"):
+        answer = last_answer(outcomes, 4, f"tondo models import {family} ../cafe/")
+        assert answer["version"] == f"{family}:1"
 
 
 @pytest.mark.parametrize(

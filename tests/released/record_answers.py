@@ -7,19 +7,19 @@ does not support are listed and left out.
 
 from __future__ import annotations
 
+import inspect
 import json
 import shutil
 import subprocess
 import sys
 import tarfile
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from tests.released import write_home_v2
+from tests.released import cafe_project, write_home_v2
 from tests.released.answers import common_part, shape_of
-from tests.released.write_home_v2 import MESSAGES, SPINE, predict
+from tests.released.write_home_v2 import GUESTS, MESSAGES, SPINE, predict
 
 REPLAYED_AT = ("2026-12-26T12:00:00Z", "2026-12-26T12:07:31Z")
 """Steps run at two times; what differs between the runs is not pinned."""
@@ -48,8 +48,12 @@ CREATE_SET = json.dumps(
 )
 KINDS = (
     "Chain Deployment Entity Experiment FeatureService FeatureView ModelFamily Monitor Project"
-    " Quota RequestView Rule Run Schedule Source"
+    " Quota RequestView Rule Run Schedule Source Adapter LanguageModel"
 )
+TEA = f"POST /v1/models/tea/predict?explain=1 {GUESTS}"
+DRINKS = json.dumps({"rows": [{"request": {"drink": drink}} for drink in cafe_project.SIZES]})
+CAFE_SPINE = "--spine ../cafe/questions.csv"
+LABEL = "--label has_tea --project ../cafe"
 NEWLINE = "\n"
 
 # "=" pins the values of an answer, "~" only its keys and their types, "!" the keys of an error,
@@ -118,6 +122,26 @@ STEPS = f"""
 ~ service GET /v2/models/returned/versions/1
 ~ service GET /v2/models/returned/versions/1/ready
 ! {predict("missing", 1)}
+
+= service {TEA}
+= follower {TEA}
+= load ../cafe/tea.tondo {GUESTS}
+= load ../cafe/returned.tondo {QUESTION}
+= load ../cafe/pricey.zip {DRINKS}
+= layers drinking
+= adapter cafe.waiter
+= uptime 4
+= tondo followers list
+= store signing_key
+= tondo features erasures
+= tondo models show cafe.tea
+= tondo models show cafe.waiter:1
+~ tondo features describe drinking --code
+~ tondo features describe bills
+~ tondo features join {CAFE_SPINE} --features habits {LABEL} --out habits.parquet
+= cat habits.parquet
+~ tondo models predict cafe.tea:1 {CAFE_SPINE} --out tea.csv
+= cat tea.csv
 
 ~ tondo status
 ~ tondo doctor
@@ -190,6 +214,9 @@ STEPS = f"""
 ~ store explain {{"request_id": "logged-1"}}
 ~ store example {{"model": "returned"}}
 ~ store next
+~ store next_command
+~ store overview
+~ store followers
 ~ store llm_models
 ~ store llm_keys
 ~ store llm_spend
@@ -210,6 +237,7 @@ STEPS = f"""
 ~ api GET /families/shop.returned/predictions
 ~ api GET /features
 ~ api GET /findings
+~ api GET /followers
 ~ api GET /health
 ~ api GET /home
 ~ api GET /keys
@@ -239,6 +267,7 @@ STEPS = f"""
 ~ api GET /services/returns/offline
 ~ api GET /sets
 ~ api GET /sets/$SET
+~ api GET /signing-key
 ~ api GET /slo
 ~ api GET /status
 ~ api GET /streams
@@ -272,6 +301,22 @@ STEPS = f"""
 . tondo llm prompts add thanks prompts/thanks-again.yaml
 = tondo llm prompts show thanks@2
 
+= tondo features derive bills
+= tondo features ingest cups ../cafe/g3.csv
+= tondo features derive bills
+= tondo features materialize drinking
+= tondo features materialize paying
+= layers drinking
+. sync
+= api GET /record?request=kiosk-0
+= service {TEA}
+= follower {TEA}
+~ tondo followers list
+~ tondo train cafe.tea --local
+~ tondo models import cafe.tea ../cafe/tea.zip
+~ tondo replay returned --since 1d --version 2
+~ tondo backtest cafe.pricey --every 10d --from 2026-12-10 --label-delay 1h --local
+
 = tondo features ingest orders streamed.csv --stream
 = tondo features ingest orders streamed.csv --stream --again
 = tondo features ingest orders later.csv --stream
@@ -292,6 +337,7 @@ STEPS = f"""
 ~ tondo models compress shop.returned:2
 ~ tondo tune shop.returned --local --search random --trials 2 --set max_depth=1..3
 ~ tondo models import shop.returned exported.zip
+~ tondo models import shop.returned ../cafe/returned.zip
 ~ tondo models promote shop.returned:3 --alias challenger --force --reason test
 ~ tondo apply ../extra-monitor.yaml --yes
 . tondo delete Monitor/extra --yes
@@ -318,6 +364,7 @@ STEPS = f"""
 ~ tondo experiment decide deeper --arm deeper --reason better
 . reconcile
 ~ tondo features erase customer --key customer=c4 --yes
+~ api DELETE /followers/kiosk
 ~ tondo lake maintain
 . tondo audit verify
 ~ tondo restore ../backup
@@ -342,7 +389,7 @@ def planned_steps(folder: Path) -> list[tuple[str, str]]:
 
 
 def write_archive(folder: Path, archive: Path) -> None:
-    """Packs both projects, without bytecode and the names of their owner."""
+    """Packs the projects, without bytecode and the names of their owner."""
 
     def neutral(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
         if "__pycache__" in member.name:
@@ -375,7 +422,7 @@ def expectation(mark: str, step: str, first: Any, second: Any) -> dict[str, Any]
     answers = [first["answer"], second["answer"]]
     if mark != "=":
         answers = [shape_of([None if mark == "." else answer]) for answer in answers]
-    user_texts = Path(write_home_v2.__file__).read_text()
+    user_texts = inspect.getsource(write_home_v2) + inspect.getsource(cafe_project)
     # The exit code of doctor depends on the machine.
     status = "<number>" if step.startswith("tondo doctor") else first["status"]
     return {
@@ -392,8 +439,7 @@ def main(version: int, folder: Path, out: Path) -> None:
     write_archive(folder, archive)
     shutil.rmtree(folder)
     plan = {"keys": keys, "steps": [{"step": step} for _, step in steps]}
-    with ThreadPoolExecutor() as pool:
-        first, second = pool.map(lambda now: replay(archive, {"now": now, **plan}), REPLAYED_AT)
+    first, second = (replay(archive, {"now": now, **plan}) for now in REPLAYED_AT)
     pinned = (
         expectation(mark, step, *outcomes)
         for (mark, step), *outcomes in zip(steps, first, second, strict=True)

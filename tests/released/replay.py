@@ -1,5 +1,7 @@
 """Runs steps in a project and collects their answers: ``replay PROJECT RECORDING ANSWERS``.
 
+More homes can follow, with three paths each. They share the cost of importing the libraries.
+
 A step is one line of text, whose first word says where it goes:
 
     tondo ARGUMENTS              a command
@@ -7,9 +9,15 @@ A step is one line of text, whose first word says where it goes:
     api METHOD PATH [BODY]       a request to the control API; ``@NAME`` as the body sends a file
     service METHOD PATH [BODY]   a request to the prediction service
     gateway METHOD PATH [BODY]   a request to the gateway
+    follower METHOD PATH [BODY]  a request to the follower, which is cut off from the platform
+    sync                         lets the follower catch up with the platform
+    load FILE {JSON}             a request to an exported file, through ``tondo.load``
+    layers VIEW                  counts the entities in each layer of an online version
+    uptime MINUTE                adds a minute of requests to the service levels
+    adapter FAMILY               reads a LoRA adapter, and converts it for llama.cpp
     topic SOURCE SIZE            reads a Kafka topic that has this many messages
     reconcile                    runs the control loop
-    cat FILE                     reads a CSV or JSON file that an earlier step wrote
+    cat FILE                     reads a CSV, Parquet or JSON file that an earlier step wrote
 
 ``$FILE`` stands for the id of the file that was last sent to the control API.
 """
@@ -18,6 +26,7 @@ from __future__ import annotations
 
 import asyncio
 import csv
+import gc
 import io
 import json
 import os
@@ -32,14 +41,17 @@ from datetime import datetime
 from itertools import groupby
 from pathlib import Path
 from typing import Any, TypedDict
+from unittest.mock import patch
 
 import httpx
+import pyarrow.parquet as pq
 
 import tondo
-from tests.released import internals
+from tests.released import internals, internals_v4
 
 SERVERS = {
     "api": internals.control_api,
+    "follower": internals_v4.follower_service,
     "gateway": internals.gateway,
     "service": internals.prediction_service,
 }
@@ -108,6 +120,19 @@ def _call(target: str, request: str) -> Any:
             if is_dataclass(result):
                 return {field.name: None for field in fields(result)}
             return result.to_pylist() if hasattr(result, "to_pylist") else result
+        case "load":
+            with tondo.load(name, trust=Path("../cafe/signing-key").read_text()) as model:
+                answer = model.predict_raw(json.loads(argument), explain=True)
+                about = [model.family, model.version, model.signer, model.exported_at]
+                return {**answer, "attributes": about, "described": model.describe()}
+        case "sync":
+            return internals_v4.sync_follower()
+        case "layers":
+            return internals_v4.layer_sizes(name)
+        case "uptime":
+            return internals_v4.report_uptime(int(name))
+        case "adapter":
+            return internals_v4.read_adapter(name)
         case "topic":
             return internals.consume_topic(name, int(argument))
         case "reconcile":
@@ -115,6 +140,8 @@ def _call(target: str, request: str) -> Any:
         case "cat" if name.endswith(".csv"):
             rows = csv.DictReader(Path(name).read_text().splitlines())
             return [{column: _parse(cell) for column, cell in row.items()} for row in rows]
+        case "cat" if name.endswith(".parquet"):
+            return pq.read_table(name).to_pylist()
         case "cat":
             return json.loads(Path(name).read_text())
     raise ValueError(f"unknown step: {target}")
@@ -166,8 +193,12 @@ def main(project: Path, recording: Path, answers: Path) -> None:
     recorded = json.loads(recording.read_text())
     set_clock(recorded["now"])
     enter(project)
-    sys.addaudithook(_refuse_connections)
-    with internals.skip_port_checks():
+    with (
+        internals.skip_port_checks(),
+        # These are slow, and no answer depends on them.
+        patch("os.fsync", lambda _: None),
+        patch("matplotlib.figure.Figure.draw", lambda *_: None),
+    ):
         outcomes = run_steps(
             [each["step"] for each in recorded["steps"]], recorded["keys"], "replayed"
         )
@@ -175,4 +206,8 @@ def main(project: Path, recording: Path, answers: Path) -> None:
 
 
 if __name__ == "__main__":
-    main(*(Path(argument).resolve() for argument in sys.argv[1:]))
+    sys.addaudithook(_refuse_connections)
+    gc.set_threshold(100_000)  # the default spends seconds on scanning imported objects
+    paths = [Path(argument).resolve() for argument in sys.argv[1:]]
+    for start in range(0, len(paths), 3):
+        main(*paths[start : start + 3])

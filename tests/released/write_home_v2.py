@@ -1,4 +1,4 @@
-"""Writes two projects and their home, from format 2 on: ``write_home_v2 FORMAT FOLDER``.
+"""Writes projects and their home, from format 2 on: ``write_home_v2 FORMAT FOLDER``.
 
 Run it with the code of the release; see README.md. It needs neither Ray nor a Kafka broker.
 """
@@ -8,9 +8,10 @@ from __future__ import annotations
 import json
 import os
 import sys
+from contextlib import chdir
 from pathlib import Path
 
-from tests.released import internals
+from tests.released import cafe_project, internals
 from tests.released.replay import enter, run_steps, set_clock
 
 WRITTEN_AT = "2026-12-26T09:00:00Z"
@@ -198,6 +199,9 @@ QUESTIONS = "customer,amount,asked_at\n" + "".join(
 )
 SPINE = "--spine questions.csv --time asked_at"
 MESSAGES = '"model": "echo", "messages": [{"role": "user", "content": "Where is my order?"}]'
+GUESTS = json.dumps(
+    {"rows": [{"entities": {"guest": f"g{n}"}, "request": {"drink": "tea"}} for n in range(4)]}
+)
 
 
 def orders(numbers: range, month: int, *, streamed: bool = False) -> str:
@@ -350,8 +354,56 @@ def use_gateway() -> str:
     return key
 
 
+def fill_cafe() -> None:
+    """Leaves a derived table, online versions with three layers, and two models."""
+    for name, text in cafe_project.files().items():
+        write(name, text)
+    write("project.yaml", documents(*cafe_project.RESOURCES))
+    run("tondo apply . --yes")
+    for file in ("history.csv", "g1.csv", "g2.csv"):
+        run(
+            f"tondo features ingest cups {file}",
+            "tondo features derive bills",
+            "tondo features materialize drinking paying",
+        )
+    run(
+        "tondo train cafe.tea --local --promote",
+        "tondo train cafe.pricey --local --promote",
+        "reconcile",
+    )
+
+
+def fine_tune() -> None:
+    """Trains an adapter for a random base model, whose weights are too large to be kept."""
+    from tests.support.tiny_models import save_tiny_model
+
+    base = save_tiny_model(Path("base"))
+    run("tondo train cafe.waiter --local")
+    (base / "model.safetensors").unlink()
+    write("hosted.yaml", documents(*cafe_project.HOSTED_RESOURCES))
+    run("tondo apply . --yes")
+
+
+def export_models() -> None:
+    """Writes files of each export format."""
+    write("signing-key", run("tondo followers signing-key"))
+    run(
+        "tondo models export shop.returned:1 --out returned.zip",
+        "tondo models export shop.returned:1 --features all --out returned.tondo",
+        "tondo models export cafe.pricey:1 --out pricey.zip",
+        "tondo models export cafe.tea:1 --out tea.zip",
+        "tondo models export cafe.tea:1 --features keys.csv --out tea.tondo",
+    )
+
+
+def start_follower(keys: dict[str, str]) -> None:
+    """Leaves a follower with predictions that it has not delivered."""
+    write("../kiosk/key", run("tondo keys create kiosk --only follow/tea"))
+    run("sync", f"follower POST /v1/models/tea/predict {GUESTS}", keys=keys, request_prefix="kiosk")
+
+
 def main(version: int, folder: Path) -> None:
-    """Writes ``shop`` with the home inside, ``garden``, and the keys that were created."""
+    """Writes ``shop`` with the home inside, the other projects, and the keys that were created."""
     (folder / "shop").mkdir(parents=True)
     set_clock(WRITTEN_AT)
     enter(folder / "shop")
@@ -367,6 +419,15 @@ def main(version: int, folder: Path) -> None:
     requests = [predict(model, n % CUSTOMERS) for model in ("returned", "trial") for n in range(12)]
     run(*requests, "tondo lake maintain", "tondo features check returns", keys=keys)
     run("tondo alerts silence Deployment/trial --for 30d --reason testing")
+    if version >= 4:
+        keys["follower"] = keys["service"]
+        (folder / "cafe").mkdir()
+        with chdir(folder / "cafe"):
+            fill_cafe()
+            fine_tune()
+            export_models()
+        start_follower(keys)
+        run("uptime 0", "uptime 3")
     run(predict("pipeline", 1), keys=keys, request_prefix="spooled")
     write("../keys.json", json.dumps(keys))
 
