@@ -7,10 +7,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Literal, overload
 
 from tondo.app.client.arguments import to_json_row
-from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import as_result
 from tondo.app.errors import BadInput, NotFound
+from tondo.app.resources.client import ResourceMethods
 from tondo.features.system.lazy import lazy_module
+from tondo.features.values.naming import short_name
 
 if TYPE_CHECKING:
     from tondo.app.deployments import operations
@@ -21,14 +22,12 @@ if TYPE_CHECKING:
         RolloutStatus,
         UndoneRollout,
     )
-    from tondo.app.resources import operations as resource_operations
     from tondo.serving.results import PredictionResponse
 else:
     operations = lazy_module("tondo.app.deployments.operations")
-    resource_operations = lazy_module("tondo.app.resources.operations")
 
 
-class DeploymentMethods(OperationClient):
+class DeploymentMethods(ResourceMethods):
     """Rollout and prediction methods shared by ``Store`` and ``Remote``."""
 
     @overload
@@ -73,10 +72,13 @@ class DeploymentMethods(OperationClient):
 
     def _is_adapter(self, name: str) -> bool:
         """Whether an adapter has this name, and no deployment does."""
-        for kind in ("Deployment", "Adapter"):
-            with suppress(NotFound, BadInput):  # an older platform does not know adapters
-                self._run_operation(resource_operations.show, kind=kind, name=name)
-                return kind == "Adapter"
+        return self._has_resource("Adapter", name) and not self._has_resource("Deployment", name)
+
+    def _has_resource(self, kind: str, name: str) -> bool:
+        # The list comes first, because a lookup that finds nothing is audited as a refusal.
+        with suppress(NotFound, BadInput):  # an older platform does not know adapters
+            listed_names = {short_name(row["metadata"]["name"]) for row in self.resources(kind)}
+            return short_name(name) in listed_names and bool(self.resource(kind, name))
         return False
 
     def check_rollout(self, deployment: str) -> RolloutOutcomes:
