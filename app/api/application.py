@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cache, cached_property
 from importlib.metadata import version
 from typing import Any
 
-from fastapi import FastAPI
+from fastapi import APIRouter, FastAPI
 from fastapi.exceptions import RequestValidationError
 from starlette.exceptions import HTTPException
+from starlette.routing import BaseRoute
 
 from tondo.app.api import administration, files, metrics, ray_jobs
 from tondo.app.api.agents.routes import routes as agent_routes
@@ -117,6 +118,17 @@ async def _lifespan(app: FastAPI) -> AsyncIterator[None]:
     app.state.refusals.write()
 
 
+@cache
+def _routes() -> tuple[BaseRoute, ...]:
+    """Returns all routes. They have no state, and FastAPI takes a second to prepare them."""
+    router = APIRouter()
+    for prefix, group in _MOUNTS:
+        router.include_router(group, prefix=prefix)
+    for module in (pages, observation_pages, actions):
+        router.include_router(module.routes, prefix=CONSOLE_PATH, include_in_schema=False)
+    return tuple(router.routes)
+
+
 def build_app(platform: Platform) -> FastAPI:
     """Builds the control API application for an installation."""
     platform = CachedCatalogPlatform(platform.settings, platform.clock)
@@ -130,12 +142,9 @@ def build_app(platform: Platform) -> FastAPI:
         lifespan=_lifespan,
     )
     app.state.platform = platform
-    for prefix, group in _MOUNTS:
-        app.include_router(group, prefix=prefix)
+    app.router.routes.extend(_routes())
     for error_type in (TondoError, RequestValidationError, HTTPException, Exception):
         app.add_exception_handler(error_type, handle_request_error)
-    for module in (pages, observation_pages, actions):
-        app.include_router(module.routes, prefix=CONSOLE_PATH, include_in_schema=False)
     labels_by_metric = {
         n: spec["by"] for group in load_metric_descriptions().values() for n, spec in group.items()
     }

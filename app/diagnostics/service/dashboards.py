@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Iterator, Mapping
+from functools import cache
 from itertools import count
 from pathlib import Path
 from typing import Any, TypedDict
@@ -50,6 +51,7 @@ def export(platform: Platform, folder: Path) -> list[Path]:
     ]
 
 
+@cache
 def load_metric_descriptions() -> Mapping[str, Mapping[str, MetricDescription]]:
     """Returns the metric descriptions from ``metrics.yaml``, keyed by group and metric name."""
     groups: Mapping[str, Mapping[str, MetricDescription]] = yaml.safe_load(
