@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 from contextlib import ExitStack
+from functools import lru_cache
 from typing import Any
 
 from pyiceberg.catalog.sql import SqlCatalog
@@ -28,21 +30,41 @@ class _Catalog(SqlCatalog):  # type: ignore[misc]
 
 def open_catalog(location: LakeLocation) -> SqlCatalog:
     """Connects to the catalog and creates its tables if needed."""
+    if location.database:
+        catalog = _connect(location.database, location.tables, is_server=True)
+        event.listen(catalog.engine, "checkout", _disable_prepared_statements)
+        return catalog
+    path = location.folder / CATALOG_FILE
+    uri = f"sqlite:///{path}?timeout=30"
+    if not path.exists() or not path.stat().st_size:
+        return _connect(uri, location.tables, is_server=False)
+    catalog = _file_catalog(uri, location.tables, path.stat().st_ino, os.getpid())
+    catalog.engine.dispose()  # its connections may have cached pages from before a restore
+    return catalog
+
+
+@lru_cache(maxsize=4)
+def _file_catalog(uri: str, warehouse: str, inode: int, pid: int) -> SqlCatalog:
+    """Shares a file's catalog within a process, since one command opens the lake many times.
+
+    A new one would probe its tables and compile every statement again.
+    """
+    return _connect(uri, warehouse, is_server=False)
+
+
+def _connect(uri: str, warehouse: str, *, is_server: bool) -> SqlCatalog:
     properties = {
-        "uri": location.database or f"sqlite:///{location.folder}/{CATALOG_FILE}?timeout=30",
-        "warehouse": location.tables,
+        "uri": uri,
+        "warehouse": warehouse,
         "py-io-impl": f"{LakeIO.__module__}.{LakeIO.__name__}",
-        "pool_pre_ping": str(bool(location.database)),
+        "pool_pre_ping": str(is_server),
     }
     try:
-        catalog = _Catalog("tondo", **properties)
+        return _Catalog("tondo", **properties)
     except Exception as error:
         if unwrap_database_error(error) is None:
             raise
-        catalog = _Catalog("tondo", **properties)  # another process was creating it
-    if location.database:
-        event.listen(catalog.engine, "checkout", _disable_prepared_statements)
-    return catalog
+        return _Catalog("tondo", **properties)  # another process was creating it
 
 
 def _disable_prepared_statements(connection: Any, *args: Any) -> None:
