@@ -37,6 +37,7 @@ from tondo.app.operations.declaring import (
     validate_body,
 )
 from tondo.app.operations.results import StartedWork
+from tondo.features.system.fast_imports import collect_garbage_rarely
 from tondo.features.system.progress import ProgressCallback
 
 _PROGRESS_INTERVAL_S = 0.2
@@ -142,4 +143,5 @@ def _progress_reporter(folder: Path) -> ProgressCallback:
 
 
 if __name__ == "__main__":
+    collect_garbage_rarely()
     sys.exit(main(Path(sys.argv[1])))

@@ -419,7 +419,8 @@ def events_table(
                 )
 
     def convert(name: str, dtype: DType) -> pa.Array:
-        values = [_coerce_value(name, row.get(name), dtype, source.format) for row in rows]
+        format = source.format
+        values = [_coerce_value(name, row.get(name), dtype, format) for row in rows]
         return pa.array(values, to_arrow(dtype))
 
     return _build_events(source, types, len(rows), convert)

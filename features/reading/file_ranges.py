@@ -61,11 +61,10 @@ def _change_warnings(name: str, columns: Mapping[Path, pa.Array]) -> Iterator[st
 
 def differ_in_scale(low_values: Floats, high_values: Floats) -> bool:
     """Checks whether two positive samples differ enough to suggest different units."""
-    is_separated = np.quantile(low_values, 0.75) < np.quantile(high_values, 0.25)
     is_counter = np.ptp(low_values) == len(low_values) - 1
     return bool(
         np.median(high_values) >= _MIN_SCALE_RATIO * np.median(low_values)
-        and is_separated
+        and np.quantile(low_values, 0.75) < np.quantile(high_values, 0.25)
         and not is_counter
     )
 

@@ -98,11 +98,16 @@ def infer_decimal_separator(numbers: Iterable[str], integers: Iterable[str] = ()
 
     ``integers`` contains the values from integer columns.
     """
-    numbers, integers = [_strip_sign(n) for n in numbers], [_strip_sign(n) for n in integers]
+    numbers, integers = _with_separators(numbers), _with_separators(integers)
     separators = _implied_separators(numbers, integers) or _implied_separators(
         _strip_units(numbers), _strip_units(integers)
     )
     return separators.pop() if len(separators) == 1 else None
+
+
+def _with_separators(texts: Iterable[str]) -> list[str]:
+    """Returns the distinct values that have a point or a comma, without their signs."""
+    return [_strip_sign(text) for text in set(texts) if "." in text or "," in text]
 
 
 def _strip_sign(text: str) -> str:
@@ -132,7 +137,7 @@ def _implied_separators(numbers: Iterable[str], integers: Iterable[str]) -> set[
 
 def _strip_units(strings: Iterable[str]) -> list[str]:
     """Returns the numeric part of each value that has a unit."""
-    matches = (NUMBER_WITH_UNIT.fullmatch(text) for text in strings if "." in text or "," in text)
+    matches = (NUMBER_WITH_UNIT.fullmatch(text) for text in strings)
     return [match["number"] for match in matches if match and (match["before"] or match["after"])]
 
 

@@ -46,15 +46,15 @@ def detect_abrupt_change(before: pa.Array, after: pa.Array, *, is_id: bool) -> V
         if min(map(len, samples)) < _MIN_ROWS:
             break
         change = measure(*samples)
+        noise = np.sqrt(sum(1 / len(sample) for sample in samples))
+        if change.size <= max(_MIN_CHANGE, _ABRUPT_FACTOR * noise):
+            continue
         drift = max(
             measure(sample[: len(sample) // 2], sample[len(sample) // 2 :]).size
             for sample in samples
         )
-        noise = np.sqrt(sum(1 / len(sample) for sample in samples))
         # A steady trend moves twice as far between the runs as between their halves.
-        if change.size > max(
-            _MIN_CHANGE, _ABRUPT_FACTOR * noise, min(_ABRUPT_FACTOR * drift, drift + 0.6)
-        ):
+        if change.size > min(_ABRUPT_FACTOR * drift, drift + 0.6):
             return change
     return None
 

@@ -379,11 +379,11 @@ def flush_to_lake(platform: Platform, library: Library) -> dict[str, int]:
 
     Returns the row count per stream or table. Does nothing if the platform is not running.
     """
-    from tondo.serving.on_ray import flush_predictions, quiet_serve_logs
-
     cluster = platform.cluster()
     if cluster is None:
         return {}
+    from tondo.serving.on_ray import flush_predictions, quiet_serve_logs
+
     ray = connect(cluster)
     quiet_serve_logs()
     flush_predictions(platform.settings.serving.places)

@@ -30,6 +30,7 @@ from tondo.app.runs.service.training_quota import job_admission
 from tondo.app.terminal.progress import ProgressLogger
 from tondo.features.derived.leaks import report  # noqa: F401  read_error must know its errors
 from tondo.features.derived.resource_watch import WAITING
+from tondo.features.system.fast_imports import collect_garbage_rarely
 from tondo.features.system.progress import ProgressCallback
 
 _NICENESS = 10
@@ -114,4 +115,5 @@ def main(home: str, job_id: str, options: str) -> int:
 
 
 if __name__ == "__main__":
+    collect_garbage_rarely()
     sys.exit(main(*sys.argv[1:]))

@@ -18,6 +18,7 @@ from tondo.app.runs.service.request import load_run_request
 from tondo.app.runs.service.training import run_in_process
 from tondo.app.terminal.output import echo, print_note
 from tondo.app.terminal.progress import progress
+from tondo.features.system.fast_imports import collect_garbage_rarely
 
 
 def main(folder: Path) -> int:
@@ -36,4 +37,5 @@ def main(folder: Path) -> int:
 
 
 if __name__ == "__main__":
+    collect_garbage_rarely()
     sys.exit(main(Path(sys.argv[1])))

@@ -31,6 +31,7 @@ from tondo.features.system.compute_time import (
     total_worker_time,
     with_compute_time,
 )
+from tondo.features.system.fast_imports import collect_garbage_rarely
 from tondo.features.system.project_folders import find_import_roots
 from tondo.training import steps
 from tondo.training.caching.cache import StepCache
@@ -167,4 +168,5 @@ def _main(folder: Path) -> int:
 
 
 if __name__ == "__main__":
+    collect_garbage_rarely()
     sys.exit(_main(Path(sys.argv[1])))

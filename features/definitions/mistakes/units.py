@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, fields, replace
 from typing import Any
 
 from tondo.features.definitions.expectations import Expect
@@ -225,11 +225,13 @@ def _looks_like_micros(number: float) -> bool:
 
 
 def _durations(definition: Any) -> Iterator[tuple[str, int]]:
-    expectations = getattr(definition, "expect", None)
+    # For a missing attribute, getattr would search for a spelling suggestion.
+    values = {field.name: getattr(definition, field.name) for field in fields(definition)}
+    expectations = values.get("expect")
     if isinstance(expectations, Expect) and expectations.fresh:
         yield "fresh", expectations.fresh
     for name in _DURATION_FIELDS:
-        if duration_us := getattr(definition, name, None):
+        if duration_us := values.get(name):
             yield name, duration_us
     if isinstance(definition, FeatureView):
         for name, aggregation in feature_aggregations(definition):

@@ -52,11 +52,11 @@ def is_built_in(module: torch.nn.Module) -> bool:
 
 def module_class(name: str) -> type[torch.nn.Module]:
     """Looks up a built-in or plugin module class. Raises DamagedData if not found."""
+    if name in _BUILT_IN_MODULES:
+        return _BUILT_IN_MODULES[name]
     plugins = {
         entry_point.name: entry_point for entry_point in entry_points(group=ENTRY_POINT_GROUP)
     }
-    if name in _BUILT_IN_MODULES:
-        return _BUILT_IN_MODULES[name]
     if name in plugins:
         module: type[torch.nn.Module] = plugins[name].load()
         return module

@@ -18,6 +18,7 @@ from types import ModuleType
 from typing import Any
 
 from tondo.app.errors import DefinitionError, NotFound, TondoError
+from tondo.app.projects.service.loading.stale_modules import imported_modules
 from tondo.features.definitions.creations import Creation, collect_creations
 from tondo.features.system.extras import install_hint
 from tondo.features.system.project_folders import (
@@ -77,9 +78,7 @@ def _prepend_import_paths(folders: Sequence[Path]) -> Iterator[None]:
     paths = (path for folder in folders for path in folder.iterdir())
     modules = {path.stem for path in paths if path.suffix == ".py" or any(path.glob("*.py"))}
     names = modules - sys.stdlib_module_names
-    shadowed_modules = {
-        n: sys.modules.pop(n) for n in list(sys.modules) if n.partition(".")[0] in names
-    }
+    shadowed_modules = {name: sys.modules.pop(name) for name in imported_modules(names)}
     initial_modules, bytecode_flag = set(sys.modules), sys.dont_write_bytecode
     sys.path[:0] = entries
     sys.dont_write_bytecode = True
@@ -89,7 +88,7 @@ def _prepend_import_paths(folders: Sequence[Path]) -> Iterator[None]:
         sys.dont_write_bytecode = bytecode_flag
         for entry in entries:
             sys.path.remove(entry)
-        for name in set(sys.modules) - initial_modules:
+        for name in sys.modules.keys() - initial_modules:
             if name.partition(".")[0] in names:
                 del sys.modules[name]
         sys.modules.update(shadowed_modules)

@@ -12,15 +12,19 @@ _initial_module_states: dict[str, tuple[ModuleSpec, int]] = {}
 """Each module's spec and file modification time at first use. A reload replaces the spec."""
 
 
+def imported_modules(packages: Collection[str]) -> list[str]:
+    """Returns the names in ``sys.modules`` of these top-level packages and their submodules."""
+    names = [name for name in packages if name in sys.modules]
+    if prefixes := tuple(f"{name}." for name in packages):  # a process can have 10,000 modules
+        names += [name for name in list(sys.modules) if name.startswith(prefixes)]
+    return names
+
+
 def stale_module_warnings(packages: Collection[str]) -> Iterator[str]:
     """Yields a warning for each module in ``packages`` that changed on disk since first use."""
     external_packages = {*packages} - {"tondo", *sys.stdlib_module_names}
-    for name, module in list(sys.modules.items()):
-        spec = (
-            getattr(module, "__spec__", None)
-            if name.partition(".")[0] in external_packages
-            else None
-        )
+    for name in imported_modules(external_packages):
+        spec = getattr(sys.modules.get(name), "__spec__", None)
         if spec is None or not spec.origin or "site-packages" in spec.origin:
             continue
         with suppress(OSError):
