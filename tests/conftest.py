@@ -71,7 +71,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Adds the marks that follow from a test's fixtures, and orders the tests.
 
     Two clusters at once starve each other on a small machine. So all tests that need one form a
-    single group, which one worker runs while the others take the rest.
+    single group, which one worker runs while the others take the rest. Each other file also stays
+    with one worker, so that its fixtures are built once.
     """
     for item in items:
         stage = _stage(item)
@@ -81,8 +82,10 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.ray)
         if stage <= Stage.SHARED_PLATFORM:
             item.add_marker(pytest.mark.xdist_group("clusters"))
-        elif stage == Stage.INTEGRATION:
-            item.add_marker(pytest.mark.xdist_group(item.path.name))
+        elif _folder(item) == "architecture":
+            item.add_marker(pytest.mark.xdist_group("architecture"))
+        else:
+            item.add_marker(pytest.mark.xdist_group(f"{item.path.parent.name}-{item.path.stem}"))
     items.sort(key=_stage)
 
 
@@ -131,6 +134,22 @@ def tondo_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     home = tmp_path / "home"
     monkeypatch.setenv("TONDO_HOME", str(home))
     return home
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _shared_tls_contexts() -> Iterator[None]:
+    """httpx loads all root certificates for each new client, even one for plain HTTP."""
+    from httpx._transports import default
+
+    create, contexts = default.create_ssl_context, {}
+
+    def create_once(**options: Any) -> Any:
+        key = (*options.items(), os.environ.get("SSL_CERT_FILE"), os.environ.get("SSL_CERT_DIR"))
+        return contexts.get(key) or contexts.setdefault(key, create(**options))
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(default, "create_ssl_context", create_once)
+        yield
 
 
 @pytest.fixture(scope="session")

@@ -5,16 +5,18 @@ from __future__ import annotations
 import ast
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import cache, cached_property
 from pathlib import Path
 
 import pytest
 
 from tests.support.paths import ROOT
+from tondo.features.system.fast_imports import fast_imports
 
 ROOMS = ("actors", "app", "features", "genai_gateway", "serving", "training")
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Module:
     """One Python file: its path from the root, its text and its syntax tree."""
 
@@ -32,9 +34,18 @@ class Module:
         """The dotted name that imports it."""
         return "tondo." + self.path.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
 
+    @cached_property
+    def _statements(self) -> list[ast.AST]:
+        """All statements, at any depth. Walking the expressions too takes ten times as long."""
+        nodes: list[ast.AST] = [self.tree]
+        for node in nodes:
+            for field in ("body", "orelse", "handlers", "finalbody", "cases"):
+                nodes += getattr(node, field, ())
+        return nodes
+
     def imports(self) -> Iterator[str]:
         """The dotted names that it imports anywhere, also inside functions."""
-        for node in ast.walk(self.tree):
+        for node in self._statements:
             if isinstance(node, ast.Import):
                 yield from (alias.name for alias in node.names)
             elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
@@ -42,18 +53,21 @@ class Module:
 
     def functions(self) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef]:
         """Every function and method."""
-        for node in ast.walk(self.tree):
+        for node in self._statements:
             if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef)):
                 yield node
 
 
+@cache
 def _parsed(path: Path) -> Module:
     text = path.read_text()
     return Module(path.relative_to(ROOT).as_posix(), text, ast.parse(text))
 
 
 def _modules_under(*folders: str) -> list[Module]:
-    return [_parsed(path) for folder in folders for path in sorted((ROOT / folder).rglob("*.py"))]
+    paths = [path for folder in folders for path in sorted((ROOT / folder).rglob("*.py"))]
+    with fast_imports():  # or every later garbage collection would scan millions of nodes
+        return [_parsed(path) for path in paths]
 
 
 @pytest.fixture(scope="session")

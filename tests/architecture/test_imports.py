@@ -274,7 +274,8 @@ def test_only_compose_chooses_implementations(modules: list[Any]) -> None:
 )
 def test_a_room_loads_only_what_it_needs(root: Path, imported: str, unwanted: list[str]) -> None:
     """A fresh interpreter that imports a room has not loaded what the room does not need."""
-    probe = f"import sys, {imported}; print(*[n for n in {unwanted!r} if n in sys.modules])"
+    probe = f"import gc, sys; gc.disable(); import {imported}; gc.freeze()\n"
+    probe += f"print(*[n for n in {unwanted!r} if n in sys.modules])"
     done = subprocess.run(
         [sys.executable, "-c", probe],
         cwd=root,

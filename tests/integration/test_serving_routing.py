@@ -104,7 +104,7 @@ class Replicas:
         self.servers = [ThreadingHTTPServer(("127.0.0.1", 0), Answer) for _ in range(count)]
         self.ports = [server.server_port for server in self.servers]
         for server in self.servers:
-            threading.Thread(target=server.serve_forever, daemon=True).start()
+            threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
 
     def close(self) -> None:
         """Ends them."""

@@ -136,11 +136,13 @@ def test_many_values_lose_nothing(scale: float) -> None:
     """A hundred thousand floats of any size: the sums that fractions give, block by block."""
     random = np.random.default_rng(7)
     values = random.normal(size=100_000) * (scale or np.exp2(random.integers(-900, 900, 100_000)))
-    exact = sum(map(Fraction, values.tolist()), Fraction())
+    unit = 2**1074  # every float is a whole multiple of its inverse
+    multiples = [n * (unit // d) for n, d in map(float.as_integer_ratio, values.tolist())]
+    exact = Fraction(sum(multiples), unit)
     sums = sums_of(values.tolist(), pa.float64())
     assert sums.sum().values[0].as_py() == rounded(exact)
     assert sums.mean().values[0].as_py() == rounded(exact / len(values))
-    squares = sum((Fraction(value) ** 2 for value in values.tolist()), Fraction())
+    squares = Fraction(sum(n * n for n in multiples), unit**2)
     spread = (squares - exact**2 / len(values)) / (len(values) - 1)
     assert sums.variance().values[0].as_py() == rounded(spread)
 

@@ -44,7 +44,7 @@ class FaultyStorage(ThreadingHTTPServer):
         self.first_attempts = cycle(faults)
         self.seen: set[tuple[str, str]] = set()
         self._choosing = threading.Lock()
-        threading.Thread(target=self.serve_forever, daemon=True).start()
+        threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
 
     def environment(self, server: StorageServer) -> dict[str, str]:
         """The variables by which clients find this one in place of the storage behind it."""

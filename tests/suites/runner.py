@@ -116,11 +116,11 @@ def _pytest(root: Path, suite: Suite, python: str, arguments: list[str], name: s
     run_id = uuid4().hex
     command = [python, "-m", "pytest", f"--suite={suite.name}", f"--suite-report={path}"]
     environment = {**os.environ, "HYPOTHESIS_PROFILE": suite.examples, _RUN_ID: run_id}
-    # Idle threads of XGBoost and PyTorch would spin, on the core that another test needs.
-    environment.setdefault("OMP_WAIT_POLICY", "passive")
+    # Idle threads of XGBoost, PyTorch and NumPy would spin, on the core that other tests need.
+    environment.setdefault("OMP_NUM_THREADS", "1")
     environment.setdefault("OPENBLAS_NUM_THREADS", "1")
     if not suite.on_disk and _has_memory_folder():
-        environment.setdefault("PYTEST_DEBUG_TEMPROOT", str(_MEMORY_FOLDER))
+        environment.setdefault("TMPDIR", str(_MEMORY_FOLDER))
     try:
         status = subprocess.call([*command, "--durations=5", *arguments], cwd=root, env=environment)
     finally:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from functools import cache, partial
+from functools import cache, lru_cache, partial
 from typing import Any
 
 from tests.support.features.oracle_functions import compile_row
@@ -27,6 +27,25 @@ def link_event(view: FeatureView, event: Row, others: Sequence[Row]) -> Row:
 
 def compile_event(expr: Expr, schema: Mapping[str, str]) -> Callable[[Row, int], Any]:
     """Like ``compile_row``, for expressions of linked events."""
+    return _compile_event(_Same(expr), tuple(schema.items()))
+
+
+class _Same:
+    """A cache key for one object. Comparing two expressions would build a third."""
+
+    def __init__(self, value: Any) -> None:
+        self.value = value
+
+    def __hash__(self) -> int:
+        return id(self.value)
+
+    def __eq__(self, other: Any) -> bool:
+        return self.value is other.value
+
+
+@lru_cache(maxsize=1024)  # the oracle asks again for every query
+def _compile_event(key: _Same, columns: tuple[tuple[str, str], ...]) -> Callable[[Row, int], Any]:
+    expr, schema = key.value, dict(columns)
     calls: dict[str, Any] = {}
 
     def name_calls(node: Expr) -> Expr:

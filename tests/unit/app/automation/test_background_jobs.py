@@ -135,7 +135,7 @@ def test_only_a_background_job_has_an_exit_code_for_transient_errors(
 
     monkeypatch.setattr("tondo.app.data.service.lake.maintain", maintain)
     monkeypatch.setattr("sys.argv", ["tondo", *flags, "lake", "maintain"])
-    monkeypatch.setattr("gc.freeze", lambda: None)
+    monkeypatch.setattr("tondo.app.cli.collect_garbage_rarely", lambda: None)
     for flag in ("is_command", "is_background"):  # restored after the test
         monkeypatch.setattr(entry_point, flag, False)
     with pytest.raises(SystemExit) as ended:

@@ -298,7 +298,7 @@ def exported_by(script: str) -> dict[str, str]:
     probe = ["env", "-i", "bash", "-c", f"{script}\nenv -0"]
     done = subprocess.run(probe, capture_output=True, text=True, timeout=60, check=True)
     pairs = dict(entry.split("=", 1) for entry in done.stdout.split("\0") if "=" in entry)
-    return {name: value for name, value in pairs.items() if name.startswith(("RAY_", "TONDO_"))}
+    return {name: value for name, value in pairs.items() if name not in ("PWD", "SHLVL", "_")}
 
 
 def test_kuberay_cannot_override_the_reconnect_timeout(objects: Objects) -> None:
