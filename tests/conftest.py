@@ -76,7 +76,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """
     for item in items:
         stage = _stage(item)
-        if _needs_a_server(item) or stage in (Stage.SHARED_RAY, Stage.SHARED_PLATFORM):
+        shares_a_cluster = stage in (Stage.SHARED_RAY, Stage.SHARED_PLATFORM)
+        if shares_a_cluster or _needs_a_server(item) or _is_further_case(item):
             item.add_marker(pytest.mark.thorough)
         if stage in (Stage.OWN_CLUSTER, Stage.SHARED_RAY, Stage.SHARED_PLATFORM):
             item.add_marker(pytest.mark.ray)
@@ -117,6 +118,11 @@ def _stage(item: pytest.Item) -> Stage:
     if "platform" in fixtures and _folder(item) == "scenarios":
         return Stage.SHARED_PLATFORM
     return Stage.INTEGRATION if _folder(item) == "integration" else Stage.OTHER
+
+
+def _is_further_case(item: pytest.Item) -> bool:
+    is_sampled = item.get_closest_marker("sampled") and hasattr(item, "callspec")
+    return bool(is_sampled) and any(item.callspec.indices.values())
 
 
 def _needs_a_server(item: pytest.Item) -> bool:

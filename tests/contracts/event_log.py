@@ -355,6 +355,7 @@ def test_a_huge_cell_survives(log: EventLog) -> None:
     assert [event.row for event in log.read(0, 1, 1)] == rows[1:2]
 
 
+@pytest.mark.sampled
 def test_many_rows_in_one_append(log: EventLog) -> None:
     """Tens of thousands of rows are one append, and are read in pieces of any size."""
     rows = numbered(*range(25_000))

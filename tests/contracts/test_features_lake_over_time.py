@@ -202,6 +202,7 @@ def test_old_rows_go_by_their_time(lake: MaintainedLake) -> None:
     assert numbers(lake) == []
 
 
+@pytest.mark.sampled
 def test_upkeep_beside_writers_loses_nothing(lake: MaintainedLake, clock: ManualClock) -> None:
     """While four append, others compact, replace and let go: all rows are there, once."""
 

@@ -58,11 +58,13 @@ def read(store, *views):
     return [cells and cells.tail for cells in store.reads.read([(v, b"k") for v in views], 9)]
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", range(2))
 def test_moved_values_equal_the_oracle(stores, seed):
     assert any("moved" in reason for reason in BatchMoves(seed, stores).run(25))
 
 
+@pytest.mark.thorough
 @settings(max_examples=max(2, settings().max_examples // 20))
 @given(seed=st.integers(0, 10**6))
 def test_streamed_values_are_exact_throughout_moves(tmp_path_factory, seed):

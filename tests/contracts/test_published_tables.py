@@ -119,6 +119,7 @@ every_kind = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.thorough
 @every_kind
 def test_a_catalog_follows_every_change(lake: IcebergLake, prefix: str) -> None:
     """Rows, columns, tags and snapshots are the same, and an erasure reaches every snapshot."""

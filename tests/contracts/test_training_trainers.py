@@ -103,6 +103,7 @@ def fitted(offer: tuple[str, str], job: TrainingJob) -> FittedModel:
     return TRAINERS[offer[0]][0].fit(job, ignore_progress)
 
 
+@pytest.mark.sampled
 def test_a_model_learns_and_is_served_as_trained(
     job: TrainingJob, fitted: FittedModel, tmp_path: Path
 ) -> None:
@@ -123,6 +124,7 @@ def test_a_model_learns_and_is_served_as_trained(
     assert found > mixed + 0.1 if job.metric in HIGHER_IS_BETTER else found < 0.8 * mixed
 
 
+@pytest.mark.sampled
 def test_the_same_job_gives_the_same_model(
     offer: tuple[str, str], job: TrainingJob, fitted: FittedModel
 ) -> None:
@@ -130,6 +132,7 @@ def test_the_same_job_gives_the_same_model(
     assert TRAINERS[offer[0]][0].fit(job, ignore_progress).model == fitted.model
 
 
+@pytest.mark.sampled
 def test_rows_that_exceed_the_memory_give_the_same_model(
     offer: tuple[str, str],
     job: TrainingJob,
@@ -149,6 +152,7 @@ def test_rows_that_exceed_the_memory_give_the_same_model(
     assert from_disk.model == fitted.model
 
 
+@pytest.mark.sampled
 def test_a_resumed_training_gives_the_same_model(offer: tuple[str, str], job: TrainingJob) -> None:
     """From a checkpoint as without an interruption, also if each round samples rows and columns."""
     trainer = TRAINERS[offer[0]][0]
@@ -161,6 +165,7 @@ def test_a_resumed_training_gives_the_same_model(offer: tuple[str, str], job: Tr
     assert resumed.curve == whole.curve
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("cities", [2, 4, 30])
 @pytest.mark.parametrize("framework", TRAINERS)
 def test_a_new_category_is_scored_like_an_average_one(

@@ -27,6 +27,7 @@ def client_of(world: World, name: str, *projects: str) -> Any:
     return JobSubmissionClient(world.url, headers={"Authorization": f"Bearer {key}"})
 
 
+@pytest.mark.thorough
 def test_each_project_has_its_own_ids(world: World) -> None:
     """Whatever the order, a team gets the answers that it would get alone on the platform."""
     clients, commands = {}, dict[tuple[str, str], str]()
@@ -53,6 +54,7 @@ def test_each_project_has_its_own_ids(world: World) -> None:
     assert "materialize-buying" not in world.jobs, "the platform's own job needs this id"
 
 
+@pytest.mark.thorough
 def test_a_member_of_two_projects_says_which_job(world: World) -> None:
     """The ids in the hint and in the list work; the audit log has each stop's outcome."""
     for team in ("ann", "bob"):
@@ -74,6 +76,7 @@ def test_a_member_of_two_projects_says_which_job(world: World) -> None:
     ]
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("role", ["owner", "operator"])
 def test_a_nested_job_acts_as_the_submitter(world: World, role: str) -> None:
     """Also if the script names the dashboard, and passes its own environment on."""
@@ -100,6 +103,7 @@ def test_a_nested_job_acts_as_the_submitter(world: World, role: str) -> None:
         client.submit_job(entrypoint="x")
 
 
+@pytest.mark.thorough
 def test_a_job_lends_its_place_in_the_quota_to_one_nested_job(world: World) -> None:
     """A script that submits its jobs one after the other works with a quota of one."""
     key = world.key("bob", "owner")
@@ -123,6 +127,7 @@ def test_serves_commands_are_refused_in_a_teams_job(world: World) -> None:
         ServeSubmissionClient(os.environ["RAY_DASHBOARD_ADDRESS"])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("job", "address"),
     [

@@ -151,6 +151,7 @@ def test_requests_to_bedrock_are_signed(monkeypatch: pytest.MonkeyPatch) -> None
     assert b"the-session" not in got.body
 
 
+@pytest.mark.thorough
 def test_the_keys_of_a_role_are_renewed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keys that are about to expire are replaced before the next request is signed."""
     monkeypatch.setenv("AWS_REGION", "eu-central-1")
@@ -194,6 +195,7 @@ async def claude_on_bedrock(received: Received, wire: Wire) -> None:
         await wire.whole(WHOLE)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("stream", [False, True])
 def test_claude_is_invoked_as_by_its_own_client(stream: bool) -> None:
     """Path and body are those of Anthropic's client for Bedrock, which also reads the answers."""
@@ -315,6 +317,7 @@ def test_azure_gives_tokens_to_a_managed_identity(monkeypatch: pytest.MonkeyPatc
     assert issued == 1
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("secret", ["right", "guessed"])
 def test_azure_gives_tokens_for_a_client_secret(
     monkeypatch: pytest.MonkeyPatch,

@@ -81,6 +81,7 @@ def asks(address: str) -> Iterator[dict[str, Callable[..., Any]]]:
         }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("surface", ["chat", "responses", "messages"])
 @pytest.mark.parametrize("model", MODELS)
 @pytest.mark.parametrize("stream", [False, True])
@@ -154,6 +155,7 @@ REPORTS: dict[str, tuple[int, Any, Any]] = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", REPORTS)
 def test_an_error_keeps_its_meaning(name: str) -> None:
     """Each SDK raises its own class with the code that it has for a provider's error."""

@@ -180,6 +180,7 @@ def test_openai_embeddings(openai_client: openai.OpenAI, form: str) -> None:
     assert one.data[0].embedding == [0.0, 0.5, -1.0]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("stream", [False, True])
 @pytest.mark.parametrize("model", MODELS)
 def test_openai_responses(openai_client: openai.OpenAI, model: str, stream: bool) -> None:

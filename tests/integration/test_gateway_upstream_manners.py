@@ -147,6 +147,7 @@ def test_hedging_hangs_up_on_the_slow_target() -> None:
     assert got.headers["x-tondo-model"] == "good/good-model"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("trusted", [False, True])
 def test_only_a_server_that_proves_its_name_is_asked(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, trusted: bool

@@ -131,6 +131,7 @@ def answered(port: int, paths: Sequence[str]) -> list[int]:
     return found
 
 
+@pytest.mark.thorough
 def test_a_model_has_its_replica(tmp_path: Path, replicas: Replicas) -> None:
     """Every way to ask for a model leads to the same one; a third replica takes its share alone."""
     with haproxy(tmp_path, replicas.ports[:2]) as port:
@@ -145,6 +146,7 @@ def test_a_model_has_its_replica(tmp_path: Path, replicas: Replicas) -> None:
     assert min(Counter(two).values()) / len(MODELS) > 0.3
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("path", "application"),
     [

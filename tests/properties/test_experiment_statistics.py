@@ -35,6 +35,7 @@ ALPHA = 0.05
 MIXTURE = optimal_mixture(10_000, ALPHA)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("metric", METRIC_SAMPLERS)
 def test_looking_all_the_time_raises_few_false_alarms(metric: str) -> None:
     """The always-valid test stays below alpha after each unit, where a t-test does not."""

@@ -105,6 +105,7 @@ class Pipeline:
         return FeatureReader(plan, self.store, cache_us=MINUTE, clock=self.clock)
 
 
+@pytest.mark.thorough
 @settings(max_examples=25, deadline=None)
 @given(ORDERS, st.lists(st.tuples(ORDERS, ORDERS, st.booleans()), min_size=1, max_size=3), ORDERS)
 @example(NAMES, [(NAMES, NAMES[::-1], False), (NAMES[::-1], NAMES, False)], NAMES[::-1])

@@ -19,6 +19,7 @@ def pack(algebra, rows, cut):
     return state.pack()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(6))
 def test_merged_cells_are_exact(seed):
     rng, algebra = random.Random(seed), RETRACTABLE if seed % 3 == 2 else SUPPORTED

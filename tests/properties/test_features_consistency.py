@@ -88,6 +88,7 @@ def advance(history: History, what: str, now: int) -> None:
         history.fill(now)
 
 
+@pytest.mark.thorough
 @given(history=histories() | histories(lag=700), steps=STEPS, most=st.integers(1, 5))
 def test_what_is_right_at_its_position_passes(
     history: History, steps: list[Any], most: int
@@ -145,6 +146,7 @@ def with_positions(wrong: Asked, right: Asked) -> Asked:
 ROWS = st.lists(REQUESTS, min_size=1, max_size=3)
 
 
+@pytest.mark.thorough
 @given(history=histories(), rows=ROWS, q=st.integers(16_000, 26_000), data=st.data())
 def test_an_event_too_many_or_too_few_is_caught(
     history: History, rows: list[Event], q: int, data: st.DataObject

@@ -47,6 +47,7 @@ def test_all_different_entities_are_serialized_by_column(
     assert FirstStates(algebra.slots, updates).by_key == expected
 
 
+@pytest.mark.thorough
 @given(rows=events(), options=OPTIONS, data=st.data())
 def test_new_and_returning_entities_can_share_blocks(
     rows: list[dict[str, Any]], options: dict[str, Any], data: st.DataObject

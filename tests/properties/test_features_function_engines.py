@@ -8,6 +8,7 @@ from functools import cache
 from typing import Any
 
 import pyarrow as pa
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -63,6 +64,7 @@ def plan_with_functions(view: f.FeatureView) -> ViewPlan:
     )
 
 
+@pytest.mark.thorough
 @settings(max_examples=max(20, settings().max_examples // 3))
 @given(rows=engines.events(), times=st.lists(engines.TIMES, min_size=1, max_size=3))
 def test_kernel_matches_the_oracle(rows: list[dict[str, Any]], times: list[int]) -> None:
@@ -82,6 +84,7 @@ def test_kernel_matches_the_oracle(rows: list[dict[str, Any]], times: list[int])
             assert same(plain(column)[index], value), name
 
 
+@pytest.mark.thorough
 @settings(max_examples=max(10, settings().max_examples // 5))
 @given(source=stream_scripts.SOURCES, script=stream_scripts.SCRIPTS, files=stream_scripts.FILES)
 def test_stream_and_materialization_match_the_oracle(source: Any, script: Any, files: Any) -> None:

@@ -84,6 +84,7 @@ def cases(op: str) -> list[tuple[tuple[DType, ...], tuple[Any, ...]]]:
     return [*dict.fromkeys(combinations)]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("op", [op for op, function in FUNCTIONS.items() if function.overloads])
 @settings(max_examples=max(2, settings().max_examples // 50), phases=[Phase.reuse, Phase.generate])
 @given(seed=st.integers(0, 2**32))

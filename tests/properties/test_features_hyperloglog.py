@@ -67,6 +67,7 @@ def test_a_few_values_are_counted_nearly_exactly(values: list[int]) -> None:
     assert abs(SKETCH.finish(sketched(list(values))) - exact) <= 1 + exact // 20
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("size", [5_000, 30_000, 200_000])
 def test_many_values_are_counted_within_the_error(size: int) -> None:
     """Within four standard errors of 1.6 %, also where every register is taken."""

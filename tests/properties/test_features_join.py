@@ -222,6 +222,7 @@ def source_table(plan: ServicePlan, name: str, rows: list[dict[str, Any]]) -> pa
 LAYOUTS = st.sampled_from([(None, 0), (None, 0), ("b", 4), ("b", 2), ("a", 4)])
 
 
+@pytest.mark.thorough
 @given(
     events=EVENTS,
     others=EVENTS,
@@ -306,6 +307,7 @@ def crowded(seed: int) -> list[dict[str, Any]]:
     ]
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("seed", "event_id", "layout"),
     [(1, "id", (None, 0)), (2, "id", ("b", 4)), (3, ("id", "s"), ("a", 4))],

@@ -119,6 +119,7 @@ def test_joins_agree_with_the_oracle(
         assert same(got, [row[output.column] for row in expected]), output.column
 
 
+@pytest.mark.thorough
 @given(INNERS, OUTERS, st.sampled_from([None, "id"]), st.integers(8_000, 20_000),
        st.integers(0, 5_000))  # fmt: skip
 def test_tails_agree_with_the_oracle(

@@ -238,6 +238,7 @@ BEGUN = [
 ]
 
 
+@pytest.mark.thorough
 @given(
     st.lists(STEPS, max_size=14).map(lambda steps: [*BEGUN, *steps]),
     st.sampled_from([None, "id"]),
@@ -263,6 +264,7 @@ def test_heads_give_what_the_oracle_gives(
             world.restart()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("has_expired", [False, True])
 def test_a_joined_source_has_its_duplicate_window(tmp_path: Path, has_expired: bool) -> None:
     """Also if its events are read from the lake, and the worker restarts among them."""

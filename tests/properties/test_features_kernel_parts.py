@@ -95,6 +95,7 @@ def test_the_smallest_part_breaks_a_tie(step: int) -> None:
         assert mean == rounded(exactly(parts) / 3)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("step", STEPS)
 def test_a_tie_goes_to_the_even_float(step: int) -> None:
     """Exactly half-way, wherever the digits are cut, and whatever cancelled far above and below."""

@@ -115,6 +115,7 @@ def join_in_stages(plan, events, spine, inclusive, bad_values):
         return pq.read_table(out)
 
 
+@pytest.mark.thorough
 @settings(max_examples=10)
 @given(EVENTS, REQUESTS, st.sampled_from([0, 3]), st.booleans(), st.data())
 def test_joins_match_the_oracle(events, rows, lag, inclusive, data):
@@ -156,6 +157,7 @@ def to_logged_rows(plan, rows, served):
     )
 
 
+@pytest.mark.thorough
 @settings(max_examples=7)
 @given(EVENTS, EVENTS, EVENTS, REQUESTS, st.booleans())
 def test_served_values_match_the_oracle(loaded, streamed, unseen, rows, is_refreshed):
@@ -211,6 +213,7 @@ def test_served_values_match_the_oracle(loaded, streamed, unseen, rows, is_refre
             assert not consistency.compare_column(name, logged_rows, outputs[name]).mismatches
 
 
+@pytest.mark.thorough
 @settings(max_examples=10)
 @given(EVENTS)
 def test_a_stream_can_join_a_keyless_view_and_take_its_key_from_it(events):

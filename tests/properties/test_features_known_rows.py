@@ -63,6 +63,7 @@ def overlaps(draw: st.DrawFn) -> tuple[list[list[Row]], list[list[Row]]]:
     return held, draw(st.lists(st.lists(again, max_size=8), max_size=4))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["memory", "iceberg"])
 @given(overlaps(), st.sampled_from([None, "id"]))
 def test_known_rows_are_those_with_equal_values(

@@ -248,6 +248,7 @@ def _without_id(view: FeatureView) -> FeatureView:
     return replace(view, source=source)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("kind", ["events", "ids", "facts"])
 @pytest.mark.parametrize("is_on_disk", [False, True])
 @pytest.mark.hypothesis

@@ -74,6 +74,7 @@ def compare(maps: list[Any], key: Any, events: pa.Table, spine: pa.Table) -> Bad
     return bad
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("window", [None, f.hours(9), f.events(5)])
 @pytest.mark.parametrize(("events", "rows"), [(200, 150), (0, 5), (5, 0), (90, 2)])
 def test_every_kind_matches(window: Any, events: int, rows: int) -> None:

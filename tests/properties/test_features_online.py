@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -139,6 +140,7 @@ def test_online_is_what_the_oracle_says(
         assert again.positions == served[i].positions
 
 
+@pytest.mark.thorough
 @given(
     history=histories(clock="wall"),
     cut=st.integers(10_000, 16_000),

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -111,6 +112,7 @@ def test_the_kernel_agrees_whichever_features_are_selected(
                 assert has_failed == (expected[name][1] == "error"), name
 
 
+@pytest.mark.thorough
 @given(LOADS, OPTIONS)
 def test_refreshes_agree_after_new_rows_and_backfills(loads: Any, options: Any) -> None:
     world = World(Path(), create_view(**options, available_at="known"))
@@ -122,6 +124,7 @@ def test_refreshes_agree_after_new_rows_and_backfills(loads: Any, options: Any) 
     world.check(REQUESTS)
 
 
+@pytest.mark.thorough
 @given(PUSH, ROUNDS, OPTIONS, st.integers(1, 2), st.none() | st.integers(1, 400))
 def test_streams_agree_across_partitions_batches_and_crashes(
     history: Any, rounds: Any, options: Any, partitions: int, crash: int | None
@@ -130,6 +133,7 @@ def test_streams_agree_across_partitions_batches_and_crashes(
     run_script(view, [history, ("publish",), *(step for each in rounds for step in each)], crash)
 
 
+@pytest.mark.thorough
 @given(ROUNDS, st.lists(ROWS, min_size=5, max_size=5), st.booleans())
 def test_streams_agree_on_both_sides_of_a_join(rounds: Any, changes: Any, is_inside: bool) -> None:
     shops = f.FeatureView(

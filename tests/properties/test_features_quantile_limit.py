@@ -60,6 +60,7 @@ def create_rows(pool: str, size: int) -> list[dict[str, Any]]:
     ]
 
 
+@pytest.mark.sampled
 def test_kernel_matches_the_oracle(pool: str) -> None:
     """Windows grow past the limit, and shrink again."""
     rows = create_rows(pool, 200)
@@ -74,6 +75,7 @@ def test_kernel_matches_the_oracle(pool: str) -> None:
             assert same(plain(result.columns[name])[index], expected[name][0]), (name, time)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("split", "size"), [(50, 100), (100, 101), (60, 170), (150, 300)])
 def test_splitting_does_not_change_the_bytes(pool: str, split: int, size: int) -> None:
     """Cells are the same from events, columns, blocks, and merges in Python and C."""
@@ -95,6 +97,7 @@ def test_splitting_does_not_change_the_bytes(pool: str, split: int, size: int) -
     assert not native or merger._merge_in_c(old, new) == cell
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("size", [99, 100, 101, 330])
 def test_stream_and_online_reader_match_the_oracle(pool: str, size: int) -> None:
     """The limit applies to the tail, the head and the request together."""

@@ -128,6 +128,7 @@ FORMS: Mapping[str, Callable[[Path, Sequence[Row]], None]] = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("form", FORMS)
 @given(found=tables)
 def test_a_table_comes_back_from_every_form(
@@ -140,6 +141,7 @@ def test_a_table_comes_back_from_every_form(
     assert read(path) == expected
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("form", [form for form in FORMS if "." in form])
 @given(found=tables, damage=st.lists(st.tuples(st.floats(0, 0.99), st.binary(max_size=9))), end=...)
 def test_a_damaged_file_is_read_or_refused(

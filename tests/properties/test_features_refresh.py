@@ -14,6 +14,7 @@ from tondo.features.online.lmdb import LmdbStore
 from tondo.features.online.memory import MemoryStore
 
 
+@pytest.mark.thorough
 def test_most_refreshes_are_incremental_and_all_are_exact():
     scripts = (RefreshScript(seed, MemoryLake(), MemoryStore()) for seed in range(10, 26))
     outcomes = sum((script.run(40) for script in scripts), Counter())
@@ -28,6 +29,7 @@ def test_most_refreshes_are_incremental_and_all_are_exact():
     }
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", range(30, 33))
 def test_refreshes_from_data_files(tmp_path, seed):
     script = RefreshScript(seed, IcebergLake(tmp_path / "lake"), LmdbStore(tmp_path / "online"))

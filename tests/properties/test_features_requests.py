@@ -96,6 +96,7 @@ def check_reader(plan, rows, requests, cut):
             assert engines.agrees(Value(*value), expected[name], True), view.features.get(name)
 
 
+@pytest.mark.thorough
 @given(st.integers(0, 23), engines.events(), engines.TIMES, st.booleans())
 def test_kernel_and_reader_match_oracle(seed, rows, q, inclusive):
     plan, stored, requests = sampled_plan(seed), rows[2:], rows[:5]
@@ -104,6 +105,7 @@ def test_kernel_and_reader_match_oracle(seed, rows, q, inclusive):
     check_reader(plan, stored, requests, q)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(24))
 def test_stored_and_simultaneous_requests_match_oracle(seed):
     rng, plan = random.Random(seed), sampled_plan(seed)
@@ -125,6 +127,7 @@ def streamed_plan(source):
     return service_plan(including_request(view, [f.count(), f.last(N, k=2), WITH_PREVIOUS[0]]))
 
 
+@pytest.mark.thorough
 @given(stream_scripts.SOURCES, stream_scripts.SCRIPTS, st.integers(1, 9_000))
 def test_streamed_events_count_once(source, script, delay):
     plan = replace(streamed_plan(source), clock="replay")

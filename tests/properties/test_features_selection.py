@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -41,6 +42,7 @@ def answers(history: History, plan: ServicePlan, rows: list[Event]) -> list[dict
     return [*served, {name: plain(joined.column(name)) for name in names}]
 
 
+@pytest.mark.thorough
 @given(history=histories(), rows=st.lists(REQUESTS, min_size=1, max_size=3), data=st.data())
 def test_some_outputs_are_those_of_the_whole(
     history: History, rows: list[Event], data: st.DataObject

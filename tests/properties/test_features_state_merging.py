@@ -37,6 +37,7 @@ def create_merger(algebra: ViewAlgebra, rows: list[dict[str, Any]]) -> StateMerg
     )
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(6))
 def test_cells_and_dumps_are_exact(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int

@@ -32,6 +32,7 @@ SPECS = [
 ]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("spec", SPECS, ids=lambda spec: spec.kind)
 def test_kernels_accept_intervals_in_any_order(
     spec: f.Aggregation, monkeypatch: pytest.MonkeyPatch

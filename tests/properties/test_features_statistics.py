@@ -81,6 +81,7 @@ EVENTS = engines.events().map(stretch)
 TIMES = engines.TIMES.map(lambda time: time * STRETCH)
 
 
+@pytest.mark.thorough
 @given(
     rows=EVENTS,
     spine=st.lists(st.tuples(engines.A, engines.B, TIMES), max_size=6),
@@ -95,6 +96,7 @@ def test_kernel_matches_the_oracle(
     assert_kernel_matches(statistics_view(rotation, **options), rows, spine, inclusive)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(len(VARIANTS)))
 def test_dense_histories_match_the_oracle(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Every variant has enough events for a value, and maps are built in several batches."""
@@ -105,6 +107,7 @@ def test_dense_histories_match_the_oracle(seed: int, monkeypatch: pytest.MonkeyP
     assert list(tail_cells(view, events, 420_000)) == reference_cells(view, events, 420_000)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "grouped",
     [
@@ -158,6 +161,7 @@ def assert_kernel_matches(
             assert same(plain(column)[index], value), (name, index)
 
 
+@pytest.mark.thorough
 @given(rows=EVENTS, rotation=ROTATIONS, cut=TIMES, rng=st.randoms(use_true_random=True))
 def test_order_and_splitting_do_not_change_the_bytes(
     rows: list[Row], rotation: int, cut: int, rng: random.Random
@@ -192,6 +196,7 @@ def test_merged_cells_equal_the_cell_of_all_events(rotation: int, count: int | N
     assert (merger._merge_in_c if count and native else merger.merge)(old, new) == both
 
 
+@pytest.mark.thorough
 @given(rows=EVENTS, rotation=ROTATIONS, ttl=st.sampled_from([None, 15_000]), data=st.data())
 def test_stream_and_online_reader_match_the_oracle(
     rows: list[Row], rotation: int, ttl: int | None, data: st.DataObject

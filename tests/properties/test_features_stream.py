@@ -53,6 +53,7 @@ def test_heads_and_tail_give_what_the_oracle_gives(
                 check_online(found, view, name, rows, later)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(6))
 def test_a_duplicate_window_means_the_same_as_in_a_file(seed: int) -> None:
     """The oracle gets the events as they were sent, and not as the stream stored them."""
@@ -148,6 +149,7 @@ def test_every_event_is_counted_and_lands_once(
         assert len(set(known)) == len(known)
 
 
+@pytest.mark.thorough
 @given(made=SOURCES, script=SCRIPTS, files=FILES, after=st.integers(0, 400))
 def test_a_crash_at_any_moment_changes_nothing(
     made: Source, script: list[tuple[Any, ...]], files: list[dict[str, Any]], after: int
@@ -167,6 +169,7 @@ def outcome(found: World) -> Any:
     return found.online(), repr(tables), counts
 
 
+@pytest.mark.thorough
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("step", [16, pytest.param(1, marks=pytest.mark.release)])
 def test_a_crash_at_every_moment_changes_nothing(step: int) -> None:

@@ -42,6 +42,7 @@ def cells(found: World) -> list[Any]:
     return [heads for _, heads, _ in found.online()]
 
 
+@pytest.mark.thorough
 @given(made=SOURCES, script=SCRIPTS, files=FILES)
 def test_a_replay_changes_nothing(
     made: Source, script: list[tuple[Any, ...]], files: list[dict[str, Any]]
@@ -57,6 +58,7 @@ def test_a_replay_changes_nothing(
             assert (found.online(), repr(found.landed(made.table))) == before
 
 
+@pytest.mark.thorough
 @given(data=st.data(), sizes=st.lists(st.integers(1, 9), min_size=1, max_size=4))
 def test_any_order_gives_the_same_bytes(data: st.DataObject, sizes: list[int]) -> None:
     """Events in any order and in appends and steps of any size, as long as none is late."""
@@ -76,6 +78,7 @@ def test_any_order_gives_the_same_bytes(data: st.DataObject, sizes: list[int]) -
         assert cells(other) == cells(ordered)
 
 
+@pytest.mark.thorough
 @given(turns=st.lists(st.tuples(st.booleans(), st.integers(0, 6), ROWS), max_size=12))
 def test_two_owners_are_as_one(turns: list[tuple[bool, int, list[dict[str, Any]]]]) -> None:
     """Both read, flush and land as they like: what one owner leaves, and no position falls."""
@@ -129,6 +132,7 @@ EDGE_VIEW = FeatureView("edge", entity=Entity("k", key="k"), source=EDGES, featu
 })  # fmt: skip
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("at", "q", "expected"),
     [

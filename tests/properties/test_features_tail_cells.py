@@ -78,6 +78,7 @@ def test_every_aggregation_has_the_reference_bytes(
     assert_same_cells(view(**options), rows, cut)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("seed", "sequence"), [(0, None), (1, None), (2, "seq"), (3, "s")])
 def test_block_sizes_do_not_change_the_bytes(
     monkeypatch: pytest.MonkeyPatch, seed: int, sequence: str | None
@@ -106,6 +107,7 @@ def test_retractions_have_the_reference_bytes(has_retractions: bool) -> None:
     assert_same_cells(replace(view(), source=source, features=features), rows, 19_000)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("aggregation", "limit"),
     [

@@ -200,6 +200,7 @@ def from_parquet(source: Source, rows: list[dict[str, Any]]) -> pa.Table:
     return lake.scan(source.table).sort_by("n")
 
 
+@pytest.mark.thorough
 @given(rows=st.lists(ROW, min_size=1, max_size=3), data=st.data())
 def test_every_format_gives_the_features_of_a_parquet_file(
     formats: tuple[list[Write], dict[str, Any]], rows: list[dict[str, Any]], data: st.DataObject

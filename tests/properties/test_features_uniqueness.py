@@ -70,6 +70,7 @@ def unexpected(stored: list[Row], new: list[Row], key: list[str], keep: bool) ->
     return Counter(rows[index] for index in {*negative, *repeated})
 
 
+@pytest.mark.thorough
 @settings(max_examples=25)
 @given(
     loads=st.lists(st.tuples(FILES, st.booleans()), min_size=2, max_size=3),

@@ -116,6 +116,7 @@ def test_kernel_matches_oracle(seed, rows, spine, inclusive):
     check_kernel(sampled_view(seed), rows, spine, inclusive)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(8))
 def test_simultaneous_and_late_events_match_oracle(seed):
     rng, view, cut = random.Random(seed), sampled_view(seed), 2_000
@@ -182,6 +183,7 @@ def test_stream_and_materialization_match_oracle(source, script, files, delays):
                 check_reader(view, reader, reader.decode(cells, now), rows, ["p"], times)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", [1, 2, 4, 7, 8, 9, 12])
 def test_all_writers_produce_the_same_bytes(seed, monkeypatch):
     monkeypatch.setattr(state_merging, "_MIN_ENTITIES", 1)

@@ -156,6 +156,7 @@ def counts(seed: int) -> tuple[Any, Any]:
     return matrix, random.poisson(usual) + 1.0
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("eta", [0.1, 1.0])
 @pytest.mark.parametrize("objective", ["count:poisson", "reg:gamma", "reg:tweedie"])
 def test_arrays_serve_large_counts_of_xgboost(tmp_path: Path, objective: str, eta: float) -> None:

@@ -73,6 +73,7 @@ def test_rays_commands_work_as_printed(platform: Installation, training_job: str
         assert shows in done.stdout
 
 
+@pytest.mark.thorough
 def test_down_twice_is_nothing_to_do(tmp_path: Path) -> None:
     """``down`` where nothing is up exits 0 and says so."""
     with installed(tmp_path) as empty:

@@ -371,6 +371,7 @@ def test_a_mistake_is_told_and_nothing_is_written(
     assert out.parent != tmp_path or out.read_bytes() == b"old"
 
 
+@pytest.mark.thorough
 def test_a_missing_spine_is_reported(shop: Shop, tmp_path: Path) -> None:
     """A path that leads nowhere is an error with a hint, not an empty answer."""
     done = shop.join(tmp_path / "no.parquet", tmp_path / "out.parquet", "advice")
@@ -379,6 +380,7 @@ def test_a_missing_spine_is_reported(shop: Shop, tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.thorough
 def test_an_empty_spine_gives_its_columns(shop: Shop, tmp_path: Path) -> None:
     """No rows are asked, so none come, with every column."""
     pq.write_table(spine_table(spine_rows()).slice(0, 0), tmp_path / "spine.parquet")

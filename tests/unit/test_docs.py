@@ -74,6 +74,7 @@ def test_shown_resources_are_valid() -> None:
     assert len(resources) > 8
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", reference.PAGES)
 def test_the_reference_is_up_to_date(name: str) -> None:
     """If not, run ``make docs``."""

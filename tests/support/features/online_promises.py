@@ -238,6 +238,7 @@ class OnlineStorePromises:
         expected[5] = b"the last one counts"
         assert [found.tail for found in store.read(wanted, 9_000)] == expected
 
+    @pytest.mark.sampled
     def test_threads_read_while_versions_come_and_go(self, store: OnlineStore) -> None:
         """Each read sees one whole version while others are published and dropped beside it."""
         last, ended = 40, threading.Event()

@@ -67,10 +67,12 @@ class RefreshContract:
         store.publish(version(1))
         assert store.tail_summary(version(1)) == TailSummary(0, 1, "recipe")
 
+    @pytest.mark.sampled
     @pytest.mark.parametrize("seed", range(4))
     def test_refreshed_values_equal_the_oracle(self, store, seed):
         assert RefreshScript(seed, MemoryLake(), store).run(25)["incremental"]
 
+    @pytest.mark.sampled
     @pytest.mark.parametrize("rolls_back", [False, True])
     def test_a_refresh_restores_cells_whose_events_were_not_erased(self, store, rolls_back):
         """An erasure also deletes the cells that mention its subject, such as a shop's."""
@@ -94,6 +96,7 @@ class RefreshContract:
             store.publish(version(number), TailSummary(2, 2, "recipe"))
             assert store.tail_summary(version(number)).has_erasures
 
+    @pytest.mark.sampled
     def test_loads_in_tasks_equal_the_oracle(self, store, tmp_path, monkeypatch):
         """On a server, the tasks write their cells themselves."""
         monkeypatch.setattr(full_load, "IN_MEMORY_ROWS", 10)

@@ -20,6 +20,7 @@ from tondo.examples.bench.prediction_parts import split_by_component, time_handl
 from tondo.examples.bench.registry import BASELINES, run_bench
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("name", "size"),
     [

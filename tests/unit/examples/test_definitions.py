@@ -70,6 +70,7 @@ def test_the_model_learns_in_order_of_time(library: Library) -> None:
     assert {model.service, *model.baselines} == services
 
 
+@pytest.mark.thorough
 def test_resources_are_what_the_platform_takes() -> None:
     """The directory loads as one project; deployment, monitor and rule are about one model."""
     loaded = load_path(FLIGHTS)

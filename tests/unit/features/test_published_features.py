@@ -42,6 +42,7 @@ NOT_DIRECT = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", NUMBERS)
 def test_joined_and_served_values_agree_with_pandas(name: str, tmp_path: Path) -> None:
     project = importlib.import_module(f"tests.support.features.published.{name}").project
@@ -61,6 +62,7 @@ def test_joined_and_served_values_agree_with_pandas(name: str, tmp_path: Path) -
     assert not failures, "\n".join(failures)
 
 
+@pytest.mark.thorough
 def test_label_that_sums_the_following_week_agrees_with_pandas() -> None:
     from tests.support.features.published.chronon import project, purchases
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import numpy as np
 import pandas as pd
+import pytest
 
 import tondo.features as f
 from tests.support.app.manual import blocks
@@ -25,6 +26,7 @@ COLUMNS = {
 BANDS = [20, 50, 100]
 
 
+@pytest.mark.thorough
 def test_every_recipe_agrees_with_pandas(tmp_path: Path) -> None:
     page: dict[str, Any] = {}
     for block in blocks("recipes"):

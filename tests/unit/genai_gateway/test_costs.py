@@ -134,6 +134,7 @@ REPORTS: dict[str, tuple[str, str, str, Any, Json]] = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", REPORTS)
 def test_the_cost_is_that_of_the_price_library(name: str) -> None:
     """Every count that a provider bills is read, and none of them twice."""

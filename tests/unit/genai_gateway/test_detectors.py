@@ -122,6 +122,7 @@ def test_every_expression_is_bounded(detector: PatternDetector) -> None:
         assert not re.search(r"[*+]|\{\d*,\}", bare), pattern
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "piece",
     ["sk-", "eyJ", "://a:", "-----BEGIN ", "ab12 ", "1111 ", "+1 ", "a@a.", "é@", "::"],

@@ -63,6 +63,7 @@ def test_sentences_are_as_near_as_published(model: embedder.MiniLm) -> None:
         assert found == pytest.approx(similarity, abs=2e-4)
 
 
+@pytest.mark.thorough
 def test_the_vectors_are_those_of_the_original(model: embedder.MiniLm) -> None:
     """The weights that the model's authors published give the same tokens and numbers in torch."""
     name = "sentence-transformers/all-MiniLM-L6-v2"
@@ -131,6 +132,7 @@ def test_it_does_not_chat() -> None:
     assert got.status == 400
 
 
+@pytest.mark.thorough
 def test_a_folder_takes_the_place_of_hugging_face(folder: Path, model: embedder.MiniLm) -> None:
     """The setting names a folder with the model's files, for embeddings and for topics."""
     steps = [{"step": "topics", "topics": {"law": ["Can I sue my landlord?"]}}]

@@ -38,6 +38,7 @@ def slow_identity() -> list[Any]:
     ]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("axis", "can_merge"), [(0, False), (1, True)])
 def test_an_onnx_graph_that_mixes_rows_is_not_batched(
     tmp_path: Path, axis: int, can_merge: bool

@@ -64,6 +64,7 @@ def test_a_timeout_is_excluded_if_the_client_allowed_less_than_promised(
     assert (status, "x-tondo-slo" in headers) == (504, is_excluded)
 
 
+@pytest.mark.thorough
 def test_made_up_names_take_no_memory_beside_5000_models() -> None:
     """Requests for them fail too while there is no replica."""
     counts = RequestCounts()

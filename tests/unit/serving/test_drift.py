@@ -19,6 +19,7 @@ from tondo.serving.monitoring.drift import chi_square_quantile, psi_threshold
 NO_FLOOR = DriftPolicy(alpha=0.01, psi_floor=0.0, missing_floor=1.0, min_rows=1)
 
 
+@pytest.mark.thorough
 def test_chance_alone_rarely_alarms() -> None:
     """With no drift at all, 100 against 100 rows alarm in about one check of a hundred."""
     rng = np.random.default_rng(3)
@@ -31,6 +32,7 @@ def test_chance_alone_rarely_alarms() -> None:
     assert alarms / 3_000 < 0.015
 
 
+@pytest.mark.thorough
 def test_many_segments_alarm_no_more_often_than_one() -> None:
     """Without drift a report of 3 features in 8 groups of rows alarms in about 1 % of cases."""
     rng = np.random.default_rng(13)

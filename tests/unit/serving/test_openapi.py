@@ -70,6 +70,7 @@ def fuzz(operation: Any, mode: GenerationMode, examples: int) -> None:
     ask()
 
 
+@pytest.mark.thorough
 def test_every_route_is_in_the_document(app: PredictionApp) -> None:
     """All of them, and of one model those that name it."""
     told = read(app, ALL).raw_schema["paths"]
@@ -80,6 +81,7 @@ def test_every_route_is_in_the_document(app: PredictionApp) -> None:
     assert {"/v1/models/late/predict", "/v2/models/late/versions/1/infer"} <= set(told)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("path", "mode", "examples"),
     [(ALL, GenerationMode.POSITIVE, 3), *((ONE, mode, 10) for mode in GenerationMode)],

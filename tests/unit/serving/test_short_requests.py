@@ -131,6 +131,7 @@ def answers(received: bytes) -> list[tuple[int, dict[str, str], Any]]:
     return found
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "asked",
     [

@@ -113,6 +113,7 @@ FIRST = request(MISS, "first")
 HEAD_END = FIRST.index(b"\r\n\r\n")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("cut", [0, 9, *range(HEAD_END, HEAD_END + 6), len(FIRST), len(FIRST) + 9])
 def test_pipelined_responses_stay_in_order(replica, store, cut):
     data = FIRST + request(BODY, "second")

@@ -114,6 +114,7 @@ def test_the_original_stays_if_nothing_is_as_good_and_cheaper(found: Mapping[str
     assert "is cheaper" in select_variant([original, slow], 0.01)[1]
 
 
+@pytest.mark.thorough
 def test_a_large_network_can_be_trained_in_8_bits(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

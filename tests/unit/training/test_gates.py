@@ -329,6 +329,7 @@ def test_the_champion_is_compared_on_rows_that_are_new_to_it(
     assert f"{len(rows):,} of {len(tests[1]):,} test rows" in result.decision.why
 
 
+@pytest.mark.thorough
 def test_a_champion_that_knows_all_test_rows_is_not_compared(tmp_path: Path) -> None:
     """If it only may know them, a version that is as good nevertheless is promoted."""
     family, model = Family(tmp_path), flights_model(rounds=5)

@@ -157,6 +157,7 @@ def test_estimators_do_not_ignore_a_gpu(
         )
 
 
+@pytest.mark.thorough
 def test_an_isolated_train_step_uses_its_own_gpu(tmp_path: Path) -> None:
     file = tmp_path / "model.py"
     file.write_text(

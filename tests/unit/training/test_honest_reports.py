@@ -62,6 +62,7 @@ def test_merged_values_are_not_called_the_same(tmp_path: Path) -> None:
     assert "30 distinct values collapse to 1" in remark
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("minutes", "earlier"), [(None, 0), (799, 0), (849, 50), (2_000, 200)])
 def test_an_import_that_may_know_the_test_rows_is_held(
     tmp_path: Path, minutes: int | None, earlier: int

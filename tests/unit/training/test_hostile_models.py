@@ -237,6 +237,7 @@ def test_the_reason_of_a_refusal_is_a_sentence(
     assert refused.value.hint
 
 
+@pytest.mark.thorough
 def test_a_child_answers_with_nothing_but_its_answer(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -250,6 +251,7 @@ def test_a_child_answers_with_nothing_but_its_answer(
         run_in_subprocess("noisy:work", "os._exit(7)")
 
 
+@pytest.mark.thorough
 def test_what_no_check_foresees_ends_with_its_child(tmp_path: Path, trees: bytes) -> None:
     """A graph that wants 40 GB on the way, a crash, a hang: an error here, in the same process."""
     before = os.getpid()

@@ -387,6 +387,7 @@ def cleaned(rows: pd.DataFrame, method: str) -> pd.DataFrame:
     return rows.fillna("").map(lambda text: getattr(text, method)())
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("method", ["lower", "upper", "strip"])
 def test_a_step_that_cleans_texts_is_not_replaced_by_a_table(method: str, tmp_path: Path) -> None:
     """The table would read "LIMA" or "lima " as an unknown city."""

@@ -29,6 +29,7 @@ def made(module: str, arguments: dict[str, Any]) -> FittedModel:
     return FittedModel(content, 0, {}, 0.0, "torch", "")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("module", "arguments"),
     [("mlp", {"columns": 8, "hidden": [1_024, 1_030]}), ("text", {**TEXT, "tuned": 1})],

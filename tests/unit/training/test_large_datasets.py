@@ -68,6 +68,7 @@ def generate_frame(folder: Path, seed: int = 0) -> TrainingFrame:
     return TrainingFrame(PLAN, paths, {})
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("changes", [{}, {"split": RandomSplit("key")}])
 def test_splits_equal_those_of_the_whole_table(
@@ -101,6 +102,7 @@ def fill_missing_in_place(context: steps.RunContext) -> Dataset:
     return dataset
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     "changes",
     [
@@ -132,6 +134,7 @@ def allocated_bytes(build: Callable[[], object]) -> int:
         tracemalloc.stop()
 
 
+@pytest.mark.thorough
 def test_a_large_dataset_is_built_loaded_and_written_in_little_memory(tmp_path: Path) -> None:
     values = np.random.default_rng(0).random((40_000, 50))
     vectors = pa.FixedSizeListArray.from_arrays(values.ravel(), 50).cast(pa.list_(pa.float64()))

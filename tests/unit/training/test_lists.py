@@ -125,6 +125,7 @@ def test_a_model_learns_from_the_items(tmp_path: Path, framework: str) -> None:
     assert [name for name in watched if "[" in name] == [f"dest__vector[{i}]" for i in range(3)]
 
 
+@pytest.mark.thorough
 def test_a_champion_of_shorter_lists_does_not_stop_the_next_model(tmp_path: Path) -> None:
     """Vectors that became longer can be learnt. The old model has no score, which is no defeat."""
     champion = run(tmp_path / "a", frame_of(tmp_path, 2), LocalTrainer(), rounds=3).package

@@ -58,6 +58,7 @@ def made(folder: Path, frame: TrainingFrame, **changes: object) -> RunResult:
     return trained(folder, frame, flights_model(ROWS, **changes), TorchTrainer())
 
 
+@pytest.mark.thorough
 def test_a_network_is_served_as_it_was_trained(tmp_path: Path, frame: TrainingFrame) -> None:
     """It learns, its package gives what its trainer gave, and one that does not is refused."""
     settings = {"framework": "torch", "parameters": {"hidden": [16]}, "rounds": 12}

@@ -181,6 +181,7 @@ def test_requests_are_answered_together_within_a_time(
     assert sorted(round(score[0] * 100) for score in scores) == [1] + [2] * 20
 
 
+@pytest.mark.thorough
 def test_a_process_that_leaks_is_replaced(runtime: OwnCodeRuntime) -> None:
     """At the latest after its answer."""
     before: Any = runtime._worker.process
@@ -271,6 +272,7 @@ def test_queued_requests_are_answered_before_the_process_ends(
     assert second.scores.result(20)[0] == pytest.approx(0.45)
 
 
+@pytest.mark.thorough
 def test_nothing_outlives_the_model(made: RunResult) -> None:
     """Neither its process nor those that its code has started."""
     opened: Any = made.package.open_runtime()

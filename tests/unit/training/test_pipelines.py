@@ -190,6 +190,7 @@ def test_missing_numbers_are_filled_with_medians_only_where_needed(
     np.testing.assert_allclose(scores, estimator.predict_proba(read)[:, 1], atol=1e-4)
 
 
+@pytest.mark.thorough
 def test_a_given_pipeline_without_an_imputer_gets_medians_too(
     dataset: Dataset, many: pa.Table, tmp_path: Path
 ) -> None:

@@ -42,6 +42,7 @@ def _run(folder, framework="xgboost", **changes):
         return runner.run(replace(model, **changes), "run")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("framework", ["xgboost", "lightgbm"])
 @pytest.mark.parametrize(("refit", "half_life"), [(True, 0), (False, hours(1)), (True, hours(2))])
 def test_the_model_is_the_weighted_mean_of_its_rows(tmp_path, framework, refit, half_life):
@@ -78,6 +79,7 @@ def test_an_own_train_step_gets_a_remark(tmp_path):
     assert any(remark.startswith("refit has no effect") for remark in result.remarks)
 
 
+@pytest.mark.thorough
 def test_a_refitted_model_cannot_pass_on_the_rows_that_it_has_learned(tmp_path):
     """Deep trees memorize random labels, which would look like skill on the validation rows."""
     runner, decisions = Runner(tmp_path), []

@@ -150,6 +150,7 @@ def test_a_failed_training_leaves_no_version(runner: Runner, model: CanvasModel)
     assert runner.ports.gallery.list() == before
 
 
+@pytest.mark.thorough
 def test_a_repeated_run_is_the_same_version(runner: Runner, model: CanvasModel) -> None:
     """Running again under one run id gives the version that exists, from the same package."""
     quick = replace(model, baselines=(), rounds=2)

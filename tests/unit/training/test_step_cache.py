@@ -184,6 +184,7 @@ def test_the_cache_keeps_to_its_limit(tmp_path: Path) -> None:
     assert sorted(path.name for path in tmp_path.iterdir()) == ["a", "c", "d"]
 
 
+@pytest.mark.thorough
 def test_a_step_that_mixes_up_the_times_is_told(runner: Runner) -> None:
     """If a ``prepare`` step lets training rows overlap with later ones, the run warns."""
 

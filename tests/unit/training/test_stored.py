@@ -98,6 +98,7 @@ def test_what_is_stored_anew_takes_the_place_of_the_old(place: Storage, tmp_path
     assert folders.names() == ["y"]
 
 
+@pytest.mark.thorough
 def test_a_storage_that_is_gone_is_told(tmp_path: Path) -> None:
     """A node goes on with its copies; everything else is unavailable, with a hint."""
     with storage_server(tmp_path) as server:
@@ -130,6 +131,7 @@ sys.stdin.read()
 """
 
 
+@pytest.mark.thorough
 def test_copies_leave_when_nobody_uses_them(tmp_path: Path) -> None:
     """More than fit stay while processes have them; then those that were used first go."""
     command = [sys.executable, "-c", USER, str(tmp_path)]

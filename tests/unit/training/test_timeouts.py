@@ -17,6 +17,7 @@ from tondo.training.package.validation import compare_samples
 MODEL = flights_model(4_000, rounds=2)
 
 
+@pytest.mark.thorough
 def test_a_training_retries_a_validation_that_times_out(tmp_path: Path, monkeypatch: Any) -> None:
     """A fault of the package is not retried, and an unmeasured champion decides no gate."""
     runner, errors = Runner(tmp_path), list[Exception]()

@@ -37,6 +37,7 @@ def searched(job: TrainingJob, folder: Path, ranges: dict[str, str], **plan: Any
     return search(SearchPlan(read_space(ranges)[0], job.metric, **plan), job, folder, ports)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("method", ["random", "tpe"])
 def test_the_best_trial_can_be_trained_again(job: TrainingJob, tmp_path: Path, method: str) -> None:
     """An ordinary training with the parameters that were found has exactly the value found."""
@@ -45,6 +46,7 @@ def test_the_best_trial_can_be_trained_again(job: TrainingJob, tmp_path: Path, m
     assert_can_be_trained_again(job, trials, tmp_path)
 
 
+@pytest.mark.thorough
 def test_hopeless_trials_are_stopped_early(job: TrainingJob, tmp_path: Path) -> None:
     """Trials that fall behind end with the reason; the winner is one that ran to its end."""
     ranges = {"eta": "0.0001..0.5:log"}
@@ -92,6 +94,7 @@ def test_a_search_ends_with_its_budget(job: TrainingJob, tmp_path: Path) -> None
     assert rank_trials(trials, job.metric)
 
 
+@pytest.mark.thorough
 def test_searches_of_earlier_releases(job: TrainingJob, tmp_path: Path) -> None:
     """They go on, although their journals also say when trials began; but populations cannot."""
     plan = {"trials": 4, "method": "random"}

@@ -50,6 +50,7 @@ def trained(job: TrainingJob, start: Checkpoint, *others: Any) -> Checkpoint:
     return trainer.train(trainer.load_rows(job), job, start, *(others or [lambda _: None]))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "parameters",
     [

@@ -314,6 +314,7 @@ def test_mail_keeps_plus_signs_line_breaks_and_accents(on_call):
     ]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("refused", ["nobody", "busy"])
 def test_a_refused_recipient_does_not_keep_the_end_from_the_others(on_call, refused):
     """This holds for tests and real alerts, and for permanent and temporary refusals."""

@@ -39,6 +39,7 @@ def key(role: str) -> str:
     return open_platform().keys().create(role, role=role, projects=["shop"])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("mode", MODES)
 def test_an_agent_finds_features_and_promotes_a_version(url: str, mode: str) -> None:
     """It sees what would happen first, and another change needs another confirmation."""
@@ -81,6 +82,7 @@ def test_an_agent_has_the_rights_of_its_key(url: str) -> None:
     assert "spending" not in near, "a hint could name what others have"
 
 
+@pytest.mark.thorough
 def test_a_plan_is_carried_out_as_it_was_shown(url: str) -> None:
     """Also where trials are the default, and not if others have changed the same meanwhile."""
     operator = open_platform().keys().create("operator", role="operator")

@@ -76,6 +76,7 @@ def test_an_attempt_that_raises_is_one_row_with_its_outcome(
     assert changes_since(platform, change["token"])["changes"] == []
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_cancelled", [False, True])
 def test_a_killed_attempt_is_not_done(platform: Platform, is_cancelled: bool) -> None:
     """It runs while its process lives. Then it is interrupted, unless its caller cancelled it."""

@@ -67,6 +67,7 @@ def counted(platform: Platform, outcome: str = "refused") -> Counter[tuple[str, 
     return counts
 
 
+@pytest.mark.thorough
 def test_every_route_records_a_caller_without_a_role(platform: Platform) -> None:
     """Once for each request, at the latest when the API shuts down."""
     nobody, expected = bearer(platform, "nobody"), Counter[tuple[str, str]]()
@@ -228,6 +229,7 @@ def test_a_replica_records_refusals_over_http_the_fast_lane_and_grpc(platform: P
     assert counted(platform) == expected
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(2))
 def test_a_flood_is_bounded_counted_exactly_and_hides_nobody(
     seed: int, monkeypatch: pytest.MonkeyPatch

@@ -107,6 +107,7 @@ def changes_by_rule(bench: Ruled) -> list[Any]:
     return [event.generation for event in events if event.actor == "Rule/rule"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("action", EFFECTS)
 def test_a_killed_loop_acts_once(
     action: str, bench: Ruled, monkeypatch: pytest.MonkeyPatch

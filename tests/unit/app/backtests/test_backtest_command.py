@@ -17,6 +17,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> BacktestShop:
     return BacktestShop.create(tmp_path_factory.mktemp("backtest"))
 
 
+@pytest.mark.thorough
 def test_default_periods_are_complete_and_nothing_is_registered(shop: BacktestShop) -> None:
     shop.define()
     result = shop.client.backtest(FAMILY, every="7d")
@@ -28,6 +29,7 @@ def test_default_periods_are_complete_and_nothing_is_registered(shop: BacktestSh
     assert not [*home.training.rglob("*.parquet"), *home.training_sets.glob("*")]
 
 
+@pytest.mark.thorough
 def test_a_label_delay_hides_the_newest_labels(shop: BacktestShop) -> None:
     shop.define('label="returned"', 'refit="all"')
     for delay in (0, 10):
@@ -36,6 +38,7 @@ def test_a_label_delay_hides_the_newest_labels(shop: BacktestShop) -> None:
         assert day(55 - delay) < last <= day(56 - delay)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("label", "options", "message"),
     [
@@ -58,6 +61,7 @@ def test_doubtful_requests_are_refused(
         shop.backtest(**options)
 
 
+@pytest.mark.thorough
 def test_unapplied_features_are_tested_with_project_and_otherwise_reported(tmp_path: Any) -> None:
     shop = BacktestShop.create(tmp_path)
     applied = shop.backtest(56, 63)

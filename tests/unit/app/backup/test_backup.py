@@ -34,6 +34,7 @@ def test_a_restored_home_answers_as_before(shop: Path, tondo: Tondo) -> None:
     assert {row["problem"] for row in tondo("audit", "verify", "-o", "json").data} == {""}
 
 
+@pytest.mark.thorough
 def test_what_came_after_a_backup_is_named_and_kept(
     shop: Path, tondo: Tondo, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -21,6 +21,7 @@ def promised_after(tondo: Any, shop: Path, spec: str) -> float:
     return row["promised"]["availability"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("specs", "promised"),
     [

@@ -33,6 +33,7 @@ def teams(tondo: Tondo, monkeypatch: pytest.MonkeyPatch) -> Path:
     return Path.cwd()
 
 
+@pytest.mark.thorough
 def test_each_team_has_its_own_rows_features_and_models(
     teams: Path, tondo: Tondo, monkeypatch: pytest.MonkeyPatch
 ) -> None:

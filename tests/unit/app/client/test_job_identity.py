@@ -136,6 +136,7 @@ def test_direct_access_is_refused_by_default(world: World) -> None:
     assert opening == {"in_job.py", "local.py", "opening.py", "session.py", "training_job.py"}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("role", ["owner", "operator"])
 def test_a_revoked_key_stops_working_in_a_running_job(
     world: World, tondo: Tondo, role: str
@@ -187,6 +188,7 @@ def test_a_persons_job_has_the_roles_that_they_have_now(world: World) -> None:
         callers.authenticate_job(job_token())
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("by", ["key:bob", "Schedule/nightly", "Rule/drift"])
 def test_a_trainings_code_acts_as_whoever_started_it(world: World, by: str) -> None:
     """Schedules and rules are developers of the model's project."""
@@ -213,6 +215,7 @@ def test_a_run_whose_job_never_starts_is_shown_as_failed(world: World) -> None:
     assert not TrainingQuotas(world.platform).over(FAMILY)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("phase", ["Succeeded", "Failed"])
 def test_a_run_that_has_ended_frees_its_place_at_once(world: World, phase: str) -> None:
     """Its job is still exiting when the caller starts the next training."""
@@ -257,6 +260,7 @@ def test_a_job_lends_its_place_in_the_quota_to_one_training(world: World) -> Non
         pass
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("no_plots")
 def test_a_job_trains_its_own_code_in_its_own_process(world: World, tondo: Tondo) -> None:
     """Under the submitter's name; errors name the file as the user knows it."""

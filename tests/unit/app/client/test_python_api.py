@@ -67,6 +67,7 @@ FORMS: dict[str, Any] = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("form", FORMS)
 def test_rows_of_any_kind_are_joined(store: tondo.Store, questions: pa.Table, form: str) -> None:
     """Whatever holds a table, the answer is the same Arrow table, in the order of the rows."""

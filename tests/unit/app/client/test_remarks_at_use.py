@@ -54,6 +54,7 @@ def remarks(store, folder, spine=SPINE, **options):
     return "\n".join(store.write_join(spine, "v:*", folder / "out.csv", **options)["remarks"])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["lake", "Parquet", "Delta"])
 def test_ties_between_loads_are_reported(tmp_path, kind):
     """The features would be x=2 and z=9, which no row has."""
@@ -62,6 +63,7 @@ def test_ties_between_loads_are_reported(tmp_path, kind):
     assert "from different rows" in str(store.materialize("v")["remarks"])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["Parquet", "Delta"])
 @pytest.mark.parametrize(
     ("empty_days", "expected"),

@@ -367,6 +367,7 @@ def test_whoever_waits_for_work_survives_a_restart(
     assert not left
 
 
+@pytest.mark.thorough
 def test_work_does_not_end_with_the_process_that_began_it(platform: Platform) -> None:
     """Ray kills the children of a worker that ends, as the API does whenever it is updated."""
     desk = OperationStore(platform.home.work)
@@ -425,6 +426,7 @@ def test_nobody_takes_all_places(platform: Platform, monkeypatch: pytest.MonkeyP
     assert desk.begin("you", platform.home.root, LISTING)
 
 
+@pytest.mark.thorough
 def test_files_that_are_not_applied_are_named_remotely(remote: Remote, shop: Path) -> None:
     """Only the client sees them. A single model file is applied."""
     (shop / "more.py").write_text("from features import Entity\nx = Entity('x', key='x')\n")

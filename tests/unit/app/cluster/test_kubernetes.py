@@ -106,6 +106,7 @@ def test_the_ray_cluster_is_valid(
     container["volumeMounts"] = container.pop("volumeMount")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("version", [OLDEST, NEWEST])
 def test_everything_else_is_valid(objects: Objects, version: str) -> None:
     """By the schemas of Kubernetes itself, the pods of Ray included."""
@@ -210,6 +211,7 @@ def test_the_head_can_be_replaced_where_there_is_a_redis(
     assert cluster["spec"].get("gcsFaultToleranceOptions") == expected
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("stored", [True, False])
 def test_pods_share_a_volume_only_without_object_storage(stored: bool, tmp_path: Path) -> None:
     """With one, what is on the disk of a pod may be lost."""

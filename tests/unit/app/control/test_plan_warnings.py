@@ -47,6 +47,7 @@ EXPECTED = (
 )
 
 
+@pytest.mark.thorough
 def test_every_caller_gets_every_warning(
     shop: Path, tondo: Tondo, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -117,6 +118,7 @@ def test_a_served_model_reports_old_data_every_time(applied: Path, tondo: Tondo)
     assert store.example("shop.fraud")["remarks"] == remarks
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("fields", "warning"),
     [
@@ -145,6 +147,7 @@ def test_likely_mistakes_in_rules_get_a_warning(
     assert [warning in each for each in warnings] == ([True] if warning else [])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("kind", "fields", "warning"),
     [

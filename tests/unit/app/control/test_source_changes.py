@@ -125,6 +125,7 @@ def changes() -> dict[str, tuple[Definition, Definition, bool]]:
     return cases
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("change", changes())
 def test_a_change_is_right_or_reported(project: Project, change: str) -> None:
     """The plan and the readers name the column; the printed command makes the result right."""
@@ -205,6 +206,7 @@ def test_replacing_rows_without_a_time_needs_valid_rows(project: Project) -> Non
     assert "empty" in project.load([ROWS[0] | {"new": None}], "--replace", "all").err
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("span", ["all", DAYS])
 def test_replacing_keeps_the_columns_of_another_source(project: Project, span: str) -> None:
     """It is refused until the source and the files have them."""
@@ -269,6 +271,7 @@ def monthly_rows(change: Mapping[str, Any]) -> list[dict[str, Any]]:
     ]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("route", ["one load", "later load", "replace", "external"])
 @pytest.mark.parametrize(
     ("change", "remark"),

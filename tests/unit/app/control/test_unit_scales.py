@@ -29,6 +29,7 @@ def warnings(expr: Any) -> list[str]:
     return unit_warnings([], resources(view(NAMED, x=f.last(expr))))
 
 
+@pytest.mark.thorough
 def test_two_forms_of_one_length_get_a_warning_if_their_values_differ() -> None:
     """Also if they are features of another view."""
     values = [value(f.last(each)) for each in LENGTHS]
@@ -42,6 +43,7 @@ def test_two_forms_of_one_length_get_a_warning_if_their_values_differ() -> None:
         assert bool(unit_warnings([], planned)) == (x != y), (a, b)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("days", [1, 7, 14, 30, 90, 365])
 def test_days_in_seconds_only_fit_seconds(days: int) -> None:
     """The same days in the unit of the other side always fit."""
@@ -154,6 +156,7 @@ def test_a_feature_in_seconds_that_is_named_after_days_gets_a_warning() -> None:
     assert "days_late is in seconds" in warning
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("factor", [0.5, 0.8, 1.5, 2, 3])
 def test_an_ordinary_factor_does_not_hide_another_unit(factor: float) -> None:
     """On either side, for each pair of units; with the conversion there is no warning."""

@@ -134,6 +134,7 @@ def test_names_and_permissions_are_those_of_the_callers_project(store, tmp_path)
         joined(store, view())
 
 
+@pytest.mark.thorough
 def test_a_remote_viewer_joins_a_draft(store):
     platform = open_platform()
     key = platform.keys().create("ann", role="viewer", projects=["shop"])

@@ -82,6 +82,7 @@ def loaded(tmp_path: Path, tondo_home: Path) -> Callable[..., Any]:
     return load
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("edit", EDITS)
 @pytest.mark.parametrize("kind", KINDS)
 def test_the_table_follows_the_file(
@@ -109,6 +110,7 @@ def test_the_table_follows_the_file(
         assert (repeated["nothingToDo"], repeated["remarks"]) == (True, [])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("edit", ["sorted", "corrected", "rescaled"])
 @pytest.mark.parametrize("kind", KINDS)
 def test_ingest_is_right_or_warns(kind: str, edit: str, loaded: Any, tmp_path: Path) -> None:
@@ -117,6 +119,7 @@ def test_ingest_is_right_or_warns(kind: str, edit: str, loaded: Any, tmp_path: P
     assert any("--replace" in each for each in done["remarks"]) == (stored() != values(EDITS[edit]))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_growing_folder_is_loaded_once(kind: str, loaded: Any, tmp_path: Path) -> None:
     """Earlier files are not loaded again with a new one."""

@@ -35,6 +35,7 @@ def store(tmp_path):
     return opened
 
 
+@pytest.mark.sampled
 @pytest.mark.filterwarnings("ignore:.*keep=. deleted")
 @pytest.mark.parametrize("has_mark", [True, False], ids=["today", "earlier releases"])
 def test_rows_whose_windows_were_deleted_are_counted(store, tmp_path, monkeypatch, has_mark):
@@ -62,6 +63,7 @@ def test_rows_whose_windows_were_deleted_are_counted(store, tmp_path, monkeypatc
     assert not remarks(SPINE)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(6))
 def test_empty_overlapping_and_incomplete_splits_are_reported(store, seed):
     """The reference is a set of times for each split."""

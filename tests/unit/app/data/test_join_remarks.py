@@ -132,6 +132,7 @@ def test_every_bad_value_is_counted_once(
     assert bad.nans == Counter({"v:mean": nans})
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("labels", "words"),
     [
@@ -175,6 +176,7 @@ def test_messages_use_the_terms_of_the_input(store: Any, tmp_path: Path) -> None
         store.apply(tmp_path / "a.yaml")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("constant", "stored", "is_reported"),
     [

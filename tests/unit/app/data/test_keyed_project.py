@@ -61,6 +61,7 @@ def store(tondo_home, tmp_path):
     return store
 
 
+@pytest.mark.thorough
 def test_reads_joins_and_loads_use_the_computed_keys(store, tondo, tmp_path):
     row = {"user": "annika", "event_time": DAY_2}
     for at in (None, DAY_2):
@@ -100,6 +101,7 @@ def test_a_key_refers_to_the_view_of_its_own_project(tondo_home, tmp_path):
     assert names == {f"garden.{n}" for n in ("profile", "cities", "buying", "total", "daily")}
 
 
+@pytest.mark.thorough
 def test_erasure_cleans_computed_keys_or_reports_what_remains(store):
     platform = open_platform(None)
     store.create_training_set([{"user": "annika", "event_time": DAY_2}], "risk")
@@ -132,6 +134,7 @@ risk = f.FeatureService("risk", [*risk.views, seen])
 """
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("no_plots")
 def test_a_model_package_carries_its_computed_keys(store, tmp_path):
     project = tmp_path / "shop"

@@ -58,6 +58,7 @@ def store(tmp_path: Path, tondo: Tondo) -> Shop:
     return shop
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("options", [(), ("--again",), ("--stream",)])
 def test_a_later_row_with_a_known_id_is_reported(store: Shop, options: tuple[str, ...]) -> None:
     """It does not count, although it is smaller or earlier."""

@@ -373,6 +373,7 @@ def test_requests_after_an_erasure_are_compared(online: Platform) -> None:
     assert "erased from lake.src" in found["remarks"][0]
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("row", [EVENTS[2], {**EVENTS[2], "x": 3.0}])
 def test_a_backfill_neither_adds_nor_hides_mismatches(
     online: Platform, row: dict[str, Any], monkeypatch: pytest.MonkeyPatch

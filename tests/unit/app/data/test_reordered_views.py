@@ -63,6 +63,7 @@ def test_values_follow_their_names(tondo: Tondo) -> None:
     assert read_values(tondo) == [("v__b", 2), ("v__a", 1)]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("schema", "interim_order"), [(SCHEMA, "ab"), (None, "a")])
 def test_a_reorder_waits_until_the_stored_order_is_known(
     tondo: Tondo, schema: dict[str, str] | None, interim_order: str

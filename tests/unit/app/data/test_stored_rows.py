@@ -55,6 +55,7 @@ def remarks(tondo: Tondo, folder: Path) -> list[str]:
     return [run.err for run in runs]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("net", [20.0, 50.0])
 @pytest.mark.parametrize("is_outside", [False, True])
 def test_rows_with_one_id_are_reported_if_they_differ(

@@ -38,6 +38,7 @@ def added(found: dict[str, Any]) -> float:
     return total
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("framework", ["xgboost", "lightgbm"])
 def test_contributions_add_up_for_every_request(tmp_path: Path, tondo: Any, framework: str) -> None:
     """They are in log-odds, whose probability is what was served; the log's values are shown."""

@@ -114,6 +114,7 @@ def like_the_first(runtime: Any) -> None:
     runtime.plus = 1.0
 
 
+@pytest.mark.thorough
 def test_a_good_version_wins(live: Live) -> None:
     """It scores, then answers its share of customers, then all; nobody is refused."""
     live.register()
@@ -134,6 +135,7 @@ def broken(runtime: Any) -> None:
     runtime.predict = lambda matrix: 1 / 0
 
 
+@pytest.mark.thorough
 def test_a_version_that_breaks_at_a_quarter_is_taken_back(live: Live) -> None:
     """The next look finds it; the customers got answers of version 1, no errors."""
     live.register()

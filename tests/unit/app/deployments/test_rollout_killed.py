@@ -41,6 +41,7 @@ def rolled_out(folder: Path, deadly: Deadly, monkeypatch: pytest.MonkeyPatch) ->
     return bench
 
 
+@pytest.mark.thorough
 def test_a_killed_loop_leaves_no_trace(tmp_path: Path) -> None:
     """Wherever it dies, the version takes over once, through the same phases, and is served."""
     for moment in range(1, 100):

@@ -364,6 +364,7 @@ def test_a_rollout_that_cannot_work_is_refused(rollout: dict[str, Any], what: st
     assert what in caught.value.what
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("rate", "most"), [(0.01, 4), (0.2, 4)])
 def test_repeated_looks_rarely_raise_a_false_alarm(rate: float, most: int) -> None:
     """Of 1,000 versions at exactly the allowed rate, about one is taken back in 2,000 requests."""

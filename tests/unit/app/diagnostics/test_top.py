@@ -89,6 +89,7 @@ def test_a_replica_that_ended_takes_nothing_from_the_others() -> None:
     assert (new.quantile(0.5), traffic_between(None, None).quantile(0.5)) == (2_048, None)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("options", [["--once"], []])
 def test_a_platform_that_is_down_has_a_page(tondo: Any, options: list[str]) -> None:
     """In a pipe it is shown once. That it is down needs somebody."""

@@ -127,6 +127,7 @@ def world(tondo_home: Path, tmp_path: Path) -> World:
     return made
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(n, marks=pytest.mark.thorough) for n in (1, 2, 3))]
 )
@@ -160,6 +161,7 @@ def _places(files: list[str]) -> set[Path]:
     return {Path(name).parent for name in files if name.endswith(".parquet")}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("service", VIEWS)
 def test_a_training_set_on_the_table_of_another_project_is_affected(
     world: World, tondo: Tondo, service: str
@@ -201,6 +203,7 @@ def test_a_row_without_the_key_stays_if_it_could_be_another_customers(
     assert pq.read_table(run / "served.parquet") == expected
 
 
+@pytest.mark.thorough
 def test_copies_of_unclear_origin_are_undecided(world: World, tondo: Tondo) -> None:
     """Those are a training set of an earlier release, and predictions for both tables in one."""
     old = world.train("by_card", ANNS.table)
@@ -237,6 +240,7 @@ def test_a_backup_loses_the_copies_too(world: World, tondo: Tondo, tmp_path: Pat
     assert (tondo(*ACROSS).code, held(tmp_path / "backups", marker)) == (0, [])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("card", "code"), [(KEY, 1), ("c77", 0)])
 def test_a_package_with_the_key_as_a_feature_is_named(
     world: World, tondo: Tondo, card: str, code: int

@@ -73,6 +73,7 @@ def erased(before: Before, monkeypatch: pytest.MonkeyPatch) -> Platform:
     return before.enter("erased", monkeypatch)
 
 
+@pytest.mark.thorough
 def test_id_indexes_are_erased_and_never_backed_up(platform: Platform, tondo: Tondo) -> None:
     """They hold the digests of the entity's event ids."""
     (digest,) = id_digests(event_ids(pa.Table.from_pylist(taps("a", 1, KEY)), TAPS))
@@ -188,6 +189,7 @@ def dying(clean: Callable[..., Iterator[Any]]) -> Callable[..., Iterator[Any]]:
     return dies
 
 
+@pytest.mark.thorough
 def test_a_failure_anywhere_is_finished_by_the_next_try(
     platform: Platform, tondo: Tondo, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -23,6 +23,7 @@ visiting = f.FeatureView("visiting", entity=shop, source=visits,
 """
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_interrupted", [False, True])
 def test_the_stale_version_is_replaced(tondo_home, tmp_path, is_interrupted):
     project, store = tmp_path / "shop", tondo.open()

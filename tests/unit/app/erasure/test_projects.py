@@ -108,6 +108,7 @@ def shared(platform: Platform, tmp_path: Path) -> Platform:
     return platform
 
 
+@pytest.mark.thorough
 def test_erasing_across_projects_is_an_explicit_choice(
     shared: Platform, tondo: Tondo, tmp_path: Path
 ) -> None:
@@ -186,6 +187,7 @@ def test_a_view_of_another_project_on_the_same_column_loses_the_key(
     assert KEY in cards(platform, "lake.bob_taps")
 
 
+@pytest.mark.thorough
 def test_deleted_definitions_are_followed(platform: Platform, tondo: Tondo, tmp_path: Path) -> None:
     """Ann's deleted stream and view lose the key; bob's deleted ones keep it."""
     bobs_set = BOB.fill(platform, "bob", tmp_path).name
@@ -231,6 +233,7 @@ def test_an_earlier_key_column_of_another_type_is_erased(
     assert set(platform.lake().scan("lake.old")["shop"].to_pylist()) == {0}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("choice", "is_kept"), [("--include", False), ("--exclude", True)])
 def test_undecided_places_are_named_until_the_operator_decides(
     platform: Platform, tondo: Tondo, tmp_path: Path, choice: str, is_kept: bool

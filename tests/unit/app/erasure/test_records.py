@@ -106,6 +106,7 @@ def test_leftovers_in_the_home_and_a_backup_are_one_failure(
     assert "erasure" in [row["what"] for row in lost]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("folder", "is_undone"), [("backups", False), ("copy", True)])
 def test_restore_asks_for_an_erasure_again_unless_it_cleaned_that_backup(
     platform: Platform, tondo: Tondo, tmp_path: Path, folder: str, is_undone: bool

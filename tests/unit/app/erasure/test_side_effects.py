@@ -35,6 +35,7 @@ def erase(tondo, *options):
     return json.loads(tondo("features", "erase", "customer", *options, "--yes", "-o", "json").out)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_streamed", [False, True])
 def test_a_former_duplicate_counts_online_if_it_is_in_the_lake(tondo, store, tmp_path, is_streamed):
     """A stream has already rejected it, whereas a load keeps both rows."""
@@ -66,6 +67,7 @@ def test_the_proof_waits_for_the_backups(tondo, store, monkeypatch):
     assert erasure["state"] == "begun"
 
 
+@pytest.mark.thorough
 def test_a_backup_has_every_erasure_that_cleaned_it(tondo, store, tondo_home, tmp_path):
     assert tondo("backup", str(tmp_path / "backups")).code == 0
     (backup,) = (tmp_path / "backups").glob("2*")

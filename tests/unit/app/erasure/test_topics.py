@@ -35,6 +35,7 @@ buying = f.FeatureView("buying", entity=buyer, source=orders, features={"n": f.c
 """
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("place", "keys"),
     [

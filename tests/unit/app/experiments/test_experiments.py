@@ -428,6 +428,7 @@ def test_a_part_of_a_model_has_a_report(
     assert told(platform)["metrics"][0]["units"] == (150, 150)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("more", "why"),
     [

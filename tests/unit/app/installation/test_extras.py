@@ -87,6 +87,7 @@ def test_nothing_else_needs_an_extra() -> None:
     assert ran.returncode == 0, ran.stderr
 
 
+@pytest.mark.thorough
 def test_a_command_that_needs_a_missing_module_says_how_to_install_it() -> None:
     """One error and its hint, no trace."""
     ran = without("genai_prices", TONDO, "llm", "routes")

@@ -10,6 +10,7 @@ from tondo.app.cli import run
 GUIDE = ROOT / "docs/guardrails.md"
 
 
+@pytest.mark.thorough
 def test_the_guide_says_what_is_measured(capsys: pytest.CaptureFixture[str]) -> None:
     """Line by line: a detector that becomes better or worse changes the page, or fails here."""
     assert run(["llm", "detectors"]) == 0

@@ -121,6 +121,7 @@ def test_nothing_goes_while_a_family_is_trained(platform: Platform) -> None:
     assert len(plan_pruning(platform, 3, DAY).versions_to_prune) == 4
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "point",
     [

@@ -543,6 +543,7 @@ def test_a_check_says_what_replicas_did_not_tell(
     assert "(a replica is silent)" in told
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("month", "carriers", "factor", "version", "told"),
     [

@@ -96,6 +96,7 @@ def expected(platform: Platform, version: int) -> float | None:
     return scores.auc(label, np.array([row["prediction"] for row in rows]))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("served", ["", 'served="request"'])
 def test_each_version_is_measured_on_its_own_predictions(
     platform: Platform, shop: Path, served: str
@@ -202,6 +203,7 @@ def test_a_calibrated_version_promises_its_quality(
     assert "AUC EXPECTED" in tondo("monitor", "quality", FAMILY).out
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("served", "new", "phase"), [(2, 1, "RolledBack"), (1, 2, "Canary")])
 def test_a_version_whose_answers_turn_out_worse_is_taken_back(
     platform: Platform, shop: Path, tondo: Any, served: int, new: int, phase: str

@@ -84,6 +84,7 @@ def test_new_gaps_are_drift() -> None:
     assert not has_drifted((30_000, 6_000), (10_000, 2_300))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("rate", [0.001, 0.005, 0.02])
 @pytest.mark.parametrize("sizes", [(100_000, 100), (200, 10_000), (1_000, 1_000)])
 def test_rare_gaps_raise_few_alarms(rate: float, sizes: tuple[int, int]) -> None:

@@ -73,6 +73,7 @@ def platform() -> Platform:
     return open_platform()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("spelling", ["{}", "ann/{}", "bob/{}", "ann.{}"])
 def test_a_hidden_name_gets_the_same_answer_as_an_unused_one(
     platform: Platform, spelling: str
@@ -252,6 +253,7 @@ def _used_names(resource: Resource) -> Iterator[tuple[str, str]]:
         yield "table", base_table_name(table_name(resource.spec.get("model", resource.name)))
 
 
+@pytest.mark.thorough
 @given(st.lists(st.tuples(*map(st.sampled_from, (PROJECTS, KINDS, NAMES))), min_size=30))
 def test_projects_never_block_or_overwrite_each_other(steps: list[tuple[str, str, str]]) -> None:
     """Whatever names they choose, in any order; applying again gives the same stored name."""

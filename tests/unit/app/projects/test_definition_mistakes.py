@@ -44,6 +44,7 @@ def test_a_plan_warns(definition: Any, words: str) -> None:
     assert words in warning
 
 
+@pytest.mark.thorough
 def test_comparisons_can_hold_exactly_if_some_value_satisfies_them() -> None:
     """The reference tries every value on a grid."""
     pick = random.Random(0)

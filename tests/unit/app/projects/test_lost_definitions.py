@@ -25,6 +25,7 @@ def view(features):
     return f'v = FeatureView("v", entity=e, source=s, features={features})\n'
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("features", "second_file", "expected"),
     [

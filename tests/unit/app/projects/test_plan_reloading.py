@@ -23,6 +23,7 @@ v = f.FeatureView("v", entity=f.Entity("k", "k"), source=s, features={{"x": f.su
 """
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("option", "total"),
     [('"times": "Asia/Tokyo"', "3"), ('"expect": {"large": f.col("x") > 1}', "")],
@@ -95,6 +96,7 @@ def _loaded_project(tondo, folder, text):
     return file
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("view", ["v", "w"])
 def test_a_renamed_source_gets_the_same_notes(tondo, tmp_path, view):
     """Also if its view is renamed with it."""

@@ -16,6 +16,7 @@ VIEW = 'FeatureView("extra", entity=card, source=payments, features={"n": count(
 SECOND = f"from features import FeatureView, count\nfrom definitions import *\nextra = {VIEW}\n"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("name", "text", "named"),
     [
@@ -104,6 +105,7 @@ def chain(part: str) -> str:
 EXPERIMENT = "{{model: {}, arms: [{{name: a}}, {{name: b}}], metrics: [{{name: m, {}}}]}}"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("text", "warning"),
     [
@@ -156,6 +158,7 @@ MAKE = (
 )
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "code",
     [
@@ -184,6 +187,7 @@ def test_a_definition_that_is_created_and_dropped_is_named(shop: Path, code: str
         assert "kept" not in warning.removeprefix(str(file))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "code",
     [

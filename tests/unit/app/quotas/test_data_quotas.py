@@ -133,6 +133,7 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
     made.release_logs()
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.thorough)])
 def test_every_row_counts_once_whichever_way_it_came(shop: Shop, seed: int) -> None:
     """Compared with a list of what was accepted, across landings, restarts and days."""

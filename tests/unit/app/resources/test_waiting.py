@@ -36,6 +36,7 @@ class Goes:
         return [{"process": "model f" if self.rows >= 0 else "ray"}]
 
 
+@pytest.mark.thorough
 def test_a_deployment_is_deleted_when_its_model_no_longer_answers() -> None:
     """Whoever removes a model for a reason must know when it is really gone."""
     goes = Goes(rows=2)
@@ -47,6 +48,7 @@ def test_a_deployment_is_deleted_when_its_model_no_longer_answers() -> None:
         wait_until_deleted(lambda: FRAUD, list, 0)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("rows", [1, 2])
 def test_whoever_waits_after_the_deletion_waits_too(rows: int) -> None:
     """That is the usual order, and the deployment can no longer say which model it had."""

@@ -139,6 +139,7 @@ spec: {family: shop.fraud, columns: ["spending:payees"], min_rows: 100, segment:
 """
 
 
+@pytest.mark.thorough
 def test_a_map_is_an_input_from_training_to_erasure(shop, tmp_path):
     (shop / "definitions.py").write_text(DEFINITIONS)
     (shop / "models" / "fraud" / "model.py").write_text(MODEL)

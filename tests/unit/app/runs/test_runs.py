@@ -146,6 +146,7 @@ def test_a_run_without_a_process_has_failed(platform: Platform, tondo: Any) -> N
     assert "its process ended" in tondo("why", "Run/killed").out
 
 
+@pytest.mark.thorough
 def test_a_backfill_makes_each_version_once(platform: Platform, tondo: Any) -> None:
     """Its periods end at the schedule's times; what exists already is nothing new."""
     project = platform.home.root.parent
@@ -178,6 +179,7 @@ MODEL = replace(MODEL, split=RollingSplit(days(92), days(31), days(30)))
 """
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("rows", "workers", "is_here"), [(10, 1, True), (10, 2, False), (2_000_000, 1, False)]
 )

@@ -59,6 +59,7 @@ def stepper(tmp_path: Path) -> Stepper:
     return Stepper(context, None, IsolatedStepRunner(tmp_path / "home", file).run)
 
 
+@pytest.mark.thorough
 def test_a_step_apart_gives_what_it_gives_here(stepper: Stepper) -> None:
     """Its output comes back whole from another process, and an error with its reason."""
     stepper.run_until("train")

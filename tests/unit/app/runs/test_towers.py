@@ -174,6 +174,7 @@ def test_the_nearest_items_are_those_that_a_user_likes(package: Package) -> None
     assert recall(random) < 0.4
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("answer", "group"), [("probability", ""), ("ranking", "user__id")])
 def test_vectors_order_items_as_the_scores_of_pairs_do(
     answer: str, group: str, tmp_path: Path
@@ -191,6 +192,7 @@ def test_vectors_order_items_as_the_scores_of_pairs_do(
     assert np.allclose(scale * cosine + bias, score, atol=1e-4)
 
 
+@pytest.mark.thorough
 def test_what_was_bought_suffices_to_learn_taste(tmp_path: Path) -> None:
     """No refused item is needed: what all buy comes first, and then what only some do.
 
@@ -291,6 +293,7 @@ def test_a_part_that_there_is_not_is_not_served(platform: Platform, package: Pac
     assert found == ValidationVerdict("model part 'product' not found", "Known parts: item, query.")
 
 
+@pytest.mark.thorough
 def test_the_digest_of_a_version_covers_its_sides(package: Package, tmp_path: Path) -> None:
     """A side that was changed, or is taken for the other, is not loaded."""
     copy = shutil.copytree(package.path, tmp_path / "copy")

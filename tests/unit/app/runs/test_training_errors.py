@@ -59,6 +59,7 @@ SLOW_CASES = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "case", [*CASES, *(pytest.param(name, marks=pytest.mark.thorough) for name in SLOW_CASES)]
 )

@@ -71,6 +71,7 @@ def test_trainings_that_start_at_once_share_the_quota(platform: Platform) -> Non
     assert TrainingQuotas(platform).over(FAMILY) == ""
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("limit", ["trainings", "cpu_hours"])
 def test_quotas_hold_for_the_local_operator(platform: Platform, limit: str) -> None:
     """Also while the platform is down. The refusal is in the audit log."""
@@ -131,6 +132,7 @@ def test_the_hours_of_a_killed_training_count(platform: Platform) -> None:
     assert python_api.open().run("killed")["gpuSeconds"] == 7_200
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("no_plots")
 @pytest.mark.parametrize("work", ["rebuild", pytest.param("compress", marks=pytest.mark.thorough)])
 def test_work_without_a_run_counts_too(platform: Platform, work: str) -> None:

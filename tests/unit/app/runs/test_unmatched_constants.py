@@ -69,6 +69,7 @@ def open_store(folder: Path, word: str, rows: int) -> Any:
     return store
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("word", ["paid", "payed"])
 def test_every_place_is_checked(tmp_path: Path, word: str) -> None:
     """By joins in each format, training sets and materializations."""
@@ -82,6 +83,7 @@ def test_every_place_is_checked(tmp_path: Path, word: str) -> None:
         assert sum(f":x{n}" in text for n in range(10)) == count * (word == "payed")
 
 
+@pytest.mark.thorough
 def test_training_checks_the_label_the_row_filter_and_the_columns(tmp_path: Path) -> None:
     """None of these mistakes stops the training."""
     text = " ".join(open_store(tmp_path, "paid", 300).train("p.m", local=True)["remarks"])
@@ -99,6 +101,7 @@ def remarks(pieces: Any, dtype: str = "str", **features: Any) -> list[str]:
     return check.remarks()
 
 
+@pytest.mark.thorough
 def test_exactly_the_constants_without_a_match_are_reported() -> None:
     """Python's string methods are the reference."""
     pick = random.Random(1)

@@ -237,6 +237,7 @@ def test_only_a_perfect_share_is_shown_as_100_percent() -> None:
     ]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("trouble", ["", "failing", "at risk", "unknown", "down"])
 def test_a_steady_deployment_is_green_only_if_it_is_healthy(served: Shop, trouble: str) -> None:
     """For a member of the project, on every page of the console and in ``tondo top``."""

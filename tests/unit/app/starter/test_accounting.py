@@ -23,6 +23,7 @@ __all__ = ["draft", "random"]
 Random = np.random.Generator
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", range(len(SHAPES)))
 def test_untidy_folders_are_accounted_for(tmp_path: Path, random: Random, seed: int) -> None:
     """With stray files, saved indexes, missing labels, and customers numbered per tenant."""
@@ -52,6 +53,7 @@ def test_other_sheets_and_titles_are_named(tmp_path: Path, random: Random) -> No
     assert "lines 1 to 2 of loans.xlsx" in said
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("tenant", ["store_id", "mandant"])
 @pytest.mark.parametrize("has_numbers", [False, True])
 @pytest.mark.parametrize("is_timed", [False, True])
@@ -68,6 +70,7 @@ def test_merging_ids_without_a_list_is_stated(
         assert "add --within orders.customer_id=" not in said
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("has_tenants", [False, True])
 def test_lasting_levels_show_a_tenant(draft: Drafter, random: Random, has_tenants: bool) -> None:
     """Customers who are alike in all regions stay whole."""
@@ -79,6 +82,7 @@ def test_lasting_levels_show_a_tenant(draft: Drafter, random: Random, has_tenant
     assert ("only unique within its region" in said) == has_tenants
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("label", ["Total", "All stores", None])
 def test_totals_far_from_their_terms_are_reported(
     draft: Drafter, random: Random, label: str | None

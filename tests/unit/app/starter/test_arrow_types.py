@@ -58,6 +58,7 @@ def write(path: Path, columns: dict[str, Any]) -> Path:
     return path
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("time", ["lent_at", "none"])
 def test_every_type_is_used_or_named(tmp_path: Path, random: Random, time: str) -> None:
     """In the table to learn from, and in linked ones."""

@@ -41,6 +41,7 @@ def test_assumptions_name_columns_tables_and_subjects(draft: Drafter, random: Ra
     assert "Check" not in project.said
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("name", "horizon"),
     [
@@ -61,6 +62,7 @@ def test_names_that_look_ahead(draft: Drafter, random: Random, name: str, horizo
     assert horizon_from_name(table, "lent_at", name) == horizon
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("horizon", [4, 10])
 def test_overlapping_labels_get_a_gap(draft: Drafter, random: Random, horizon: int) -> None:
     """The labels of the last rows of a period are decided before the next one begins."""

@@ -36,6 +36,7 @@ def read(folder: Path, files: dict[str, dict[str, Any]], **options: Any) -> Tabl
     return table
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", ["s_2025-{:02}", "s_{:02}_2025", "s_part{}"])
 @pytest.mark.parametrize("order", FORMS)
 def test_each_file_must_fit_the_date_order(
@@ -57,6 +58,7 @@ def test_each_file_must_fit_the_date_order(
     assert f"Check: {name.format(4)}" in " ".join(read(tmp_path, files, dates=order).notes)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("column", "change", "note"),
     [
@@ -86,6 +88,7 @@ def test_the_encoding_of_one_file_does_not_garble_another(tmp_path: Path) -> Non
         read_tables(sorted(tmp_path.glob("s_*")), Format(encoding="cp1252"))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("form", ["%H:%M:%S", "%I:%M:%S %p"])
 @pytest.mark.parametrize("option", ["", "Time,Date"])
 def test_a_date_and_a_time_of_day_give_back_the_time(
@@ -127,6 +130,7 @@ def test_a_blank_label_means_no_if_the_user_says_so(draft: Drafter, random: Rand
         draft({"loans": loans(random)}, blank_is_no=True)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("codes", "other"), [([200, 404, 500], "classes"), ([1, 2, 3], "value")])
 def test_a_few_numbers_may_be_classes_or_a_quantity(
     draft: Drafter, random: Random, codes: list[int], other: str
@@ -140,6 +144,7 @@ def test_a_few_numbers_may_be_classes_or_a_quantity(
         draft(tables, answer="probability")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("sentinel", [-9999, -99, 999, 9999.9])
 def test_sentinels_are_counted(draft: Drafter, random: Random, sentinel: float) -> None:
     """In the label and in inputs, but not where they are among the ordinary values."""

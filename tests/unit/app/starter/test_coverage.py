@@ -9,6 +9,7 @@ from tests.support.app.starter.versions import versions
 from tondo.app.errors import BadInput
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("months", [(), (1, 2), (6,), (11, 12)])
 @pytest.mark.parametrize("seed", range(2))
 def test_missing_months_are_named(tmp_path, months, seed):
@@ -51,6 +52,7 @@ def test_fiscal_periods_are_not_added_up_unasked(tmp_path, form):
         run_init(tmp_path, orders=make_orders(), stats=stats)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("month", [4, 7, 10])
 @pytest.mark.parametrize("column", ["", "customer_id", "amount", "kg", "channel", "returned"])
 def test_a_new_way_of_recording_is_named(tmp_path, column, month):

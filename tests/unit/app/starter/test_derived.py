@@ -36,6 +36,7 @@ def output(folder: Path, ahead: int = 0, **tables: pd.DataFrame) -> str:
     return "\n".join(draft_project(folder / "p", "p", [folder], "y", format=Format(), ahead=ahead))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("shift", [0, 1])
 def test_running_labels_are_named_unless_shifted(
     tmp_path: Path, orders: pd.DataFrame, shift: int
@@ -54,6 +55,7 @@ def test_running_labels_are_named_unless_shifted(
     assert text.count("a running mean or sum") == (0 if shift else len(columns))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("period", "DWMQ")
 def test_the_finer_time_wins(tmp_path: Path, orders: pd.DataFrame, period: str) -> None:
     """The start of a period is earlier, but is not when a row happened."""

@@ -15,6 +15,7 @@ from tondo.app.starter.service.draft.project import draft_project
 from tondo.features.reading.format import Format
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["zone", "business", "fortnight", "stray", "month", "day"])
 def test_periods_longer_than_the_delay_are_named(tmp_path: Path, kind: str) -> None:
     """Plain days and months are delayed in full, and need no warning."""
@@ -90,6 +91,7 @@ def test_dotted_codes_are_text_if_their_name_says_so(tmp_path):
     assert "Check: finding has '250.0' and '250.00'" in output
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(4))
 def test_a_row_number_is_no_evidence_of_a_tenant(tmp_path, seed):
     """It is alike in any rows that are close in time."""
@@ -249,6 +251,7 @@ def test_ids_with_dots_or_letters_stay_text(tmp_path: Path) -> None:
     assert '"illness": str' in text
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("form", ["6:{}", "00:06:{}", "0 days 00:06:{}", "PT6M{}S", "a|{}"])
 def test_texts_with_an_order_or_parts_are_named(tmp_path: Path, form: str) -> None:
     """The model cannot tell that 6:28 is close to 6:29."""

@@ -81,6 +81,7 @@ def test_files_may_be_named_as_a_shell_expands_them(tondo: Tondo, tmp_path: Path
     assert "Pass your files with --data." in refused.err
 
 
+@pytest.mark.thorough
 def test_related_tables_become_features(tondo: Tondo, tmp_path: Path) -> None:
     """By keys with the same values; a refund is not known when an order is placed."""
     orders(tmp_path)
@@ -137,6 +138,7 @@ def check(tondo: Tondo, project: Path) -> None:
         assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("options", "what"),
     [

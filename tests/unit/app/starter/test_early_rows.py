@@ -13,6 +13,7 @@ def calls(orders, times):
     return orders[["customer_id"]].assign(called_at=times, minutes=minutes)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("shift", ["-20s", "-40min", "-8h", "1s", "8h"])
 def test_rows_that_only_matter_just_before_a_prediction(tmp_path, shift):
     """With their true, later times, there is no warning."""
@@ -22,6 +23,7 @@ def test_rows_that_only_matter_just_before_a_prediction(tmp_path, shift):
     assert ("rows in calls from the last" in output) == shift.startswith("-")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("grid", ["6h", "h", "15min", "min", "s"])
 def test_sparse_rounded_times(tmp_path, grid):
     """Times that are as precise as those of the orders are fine."""

@@ -24,6 +24,7 @@ def refusal(folder: Path, options: str, **tables: object) -> TondoError:
     return caught.value
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "columns",
     [
@@ -142,6 +143,7 @@ def test_mixed_kinds_of_events_get_a_where_option(tmp_path: Path, capsys: Captur
     assert "--where" not in notes
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("invoice", ["InvoiceNo", "Invoice", "OrderNumber", "txn_id"])
 def test_invoice_lines_with_quantities_and_refunds(tmp_path: Path, invoice: str) -> None:
     quantity = "CASE WHEN hash(order_id) % 10 = 0 THEN -1 ELSE 1 END * (range + 1)"

@@ -49,6 +49,7 @@ def test_an_unclear_sign_is_refused(tmp_path: Path, text: str) -> None:
     assert "its sign is ambiguous" in amount.why
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("negative", [*NEGATIVES, "{}- €"])
 def test_init_reads_negative_amounts(tmp_path: Path, negative: str) -> None:
     """The project loads them with their sign."""

@@ -20,6 +20,7 @@ def values_on_all_paths(rows, tables):
         yield from values_on_all_paths(matches, tables)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(8))
 def test_each_path_of_a_random_schema_gives_a_feature(tmp_path, seed):
     """prepare.py makes the same tables."""

@@ -29,6 +29,7 @@ def table(rows: pd.DataFrame) -> dict[str, dict[str, Any]]:
     return {"rows": {name: rows[name].to_numpy() for name in rows}}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("order", ["in blocks", "shuffled", "with times"])
 def test_rows_that_share_a_label_stay_together(draft: Drafter, random: Random, order: str) -> None:
     """The total identifies the order, also if its lines are spread over the periods."""
@@ -91,6 +92,7 @@ def test_similar_adjacent_rows_are_pointed_out(draft: Drafter, random: Random) -
     assert "when adjacent rows of the file are in both" in draft(table(rows)).said
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(4))
 def test_independent_rows_are_split_at_random(draft: Drafter, seed: int) -> None:
     """Categories and rounded quantities repeat and matter, and the file may be sorted by any."""

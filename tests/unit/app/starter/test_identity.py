@@ -25,6 +25,7 @@ def with_copies(rows: pd.DataFrame, share: float) -> pd.DataFrame:
     return pd.concat([rows, rows.sample(frac=share, random_state=1)])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("share", [0.02, 1])
 @pytest.mark.parametrize("has_overlap", [False, True])
 def test_duplicates_with_an_id_or_time_count_once(
@@ -39,6 +40,7 @@ def test_duplicates_with_an_id_or_time_count_once(
         assert sorted(stored(project, name).customer_id) == sorted(rows.customer_id)
 
 
+@pytest.mark.thorough
 def test_equal_lines_are_a_question(draft: Drafter, random: Random) -> None:
     """Unless chance explains them."""
     tables = shop(random)
@@ -75,6 +77,7 @@ def monthly(tables: Frames) -> Frames:
     }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("key", ["order_id", "id"])
 def test_ids_that_restart_in_each_file_stay_apart(draft: Drafter, random: Random, key: str) -> None:
     """Customers keep their ids."""
@@ -91,6 +94,7 @@ def test_ids_that_restart_in_each_file_stay_apart(draft: Drafter, random: Random
     check_prepare_script(project.folder)
 
 
+@pytest.mark.thorough
 def test_an_ambiguous_reference_to_restarting_ids_is_refused(
     draft: Drafter, random: Random
 ) -> None:
@@ -121,6 +125,7 @@ def test_snapshots_of_customers_keep_their_ids(draft: Drafter, random: Random) -
     assert "--within" not in draft({n: {**t, "age": age} for n, t in files.items()}).said
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("tenant", ["store_id", "mandant"])
 def test_features_stay_within_the_tenant(draft: Drafter, random: Random, tenant: str) -> None:
     """Facts, the table's own history, and that of another table."""
@@ -138,6 +143,7 @@ def test_features_stay_within_the_tenant(draft: Drafter, random: Random, tenant:
         assert joined[f"{prefix}_{name}__count_30d"].tolist() == counts.tolist()
 
 
+@pytest.mark.thorough
 def test_a_single_table_shows_its_tenant_or_states_the_assumption(
     draft: Drafter, random: Random
 ) -> None:
@@ -163,6 +169,7 @@ def test_a_table_without_the_tenant_is_not_linked(draft: Drafter, random: Random
     assert "Not used: visits, because visits has no store_id" in draft(tables).said
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("gaps", [0, 0.1])
 def test_a_number_with_the_values_of_a_key_is_not_averaged(
     draft: Drafter, random: Random, gaps: float
@@ -241,6 +248,7 @@ def test_the_options_work_on_the_command_line(tondo: Tondo, tmp_path: Path, rand
     assert (tmp_path / "p/data/orders.csv").exists()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "options",
     [

@@ -34,6 +34,7 @@ def prepare(folder):
     return tables["lines_summary"].to_pandas().set_index("order_id").sort_index()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("key", ["line_id", "line_no", ""])
 def test_overlapping_files_stop_the_script_and_both_hints_work(tmp_path, key, seed):
@@ -57,6 +58,7 @@ def test_overlapping_files_stop_the_script_and_both_hints_work(tmp_path, key, se
         np.testing.assert_allclose(prepare(tmp_path).price_sum, sums)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("change", "warning"),
     [

@@ -80,6 +80,7 @@ def test_lifetime_totals_are_left_out_and_honest_columns_stay(
     assert [name for name in (*honest, *totals) if project.reads(name)] == honest, project.said
 
 
+@pytest.mark.thorough
 def test_totals_in_the_main_table_are_left_out_unless_kept(draft: Drafter, random: Random) -> None:
     """Whether an export has joined them to each order, or the rows are the customers."""
     tables = {name: pd.DataFrame(table) for name, table in shop(random, 300, 4)[0].items()}
@@ -105,6 +106,7 @@ def test_totals_of_what_is_already_known_stay(draft: Drafter, random: Random) ->
     assert draft({"boxes": boxes, "plans": {"plan_id": range(300), "n": sizes}}).reads("n")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("form", "first"),
     [
@@ -139,6 +141,7 @@ DOUBTFUL = {
 }
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("name", DOUBTFUL)
 @pytest.mark.parametrize("table", ["loans", "fees"])
 def test_a_doubtful_time_stops_init_and_each_hint_works(
@@ -162,6 +165,7 @@ def test_a_doubtful_time_stops_init_and_each_hint_works(
         assert is_timeless == hint.endswith("none")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("period", "unit"), [("day", "D"), ("week", "W"), ("month", "M")])
 def test_totals_of_a_period_count_when_it_has_ended(
     draft: Drafter, random: Random, period: str, unit: str
@@ -190,6 +194,7 @@ def test_lines_with_only_the_date_of_their_order_are_known(draft: Drafter, rando
     )
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_after", [True, False])
 @pytest.mark.parametrize("kind", ["both teams", "home team", "no date"])
 def test_standings_after_the_match_are_not_read(
@@ -212,6 +217,7 @@ def test_standings_after_the_match_are_not_read(
         assert 'f.col("points' in draft(tables, keep=kept).definitions
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("ids", [np.arange(ROWS), np.arange(1, ROWS + 1)])
 def test_equally_long_tables_are_not_one_table(draft: Drafter, random: Random, ids: Any) -> None:
     """Unless the user says so, or another column or a file of labels shows it."""

@@ -29,6 +29,7 @@ __all__ = ["draft", "random"]
 Random = np.random.Generator
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("counter", ["row_id", "index", "entry_id", "id"])
 @pytest.mark.parametrize("step", [1, 7])
 def test_row_counters_do_not_link(draft: Drafter, random: Random, counter: str, step: int) -> None:
@@ -62,6 +63,7 @@ def test_a_date_of_death_is_no_event_time(draft: Drafter, random: Random) -> Non
     assert [name for name in ("height", "dod", "gone") if project.reads(name)] == ["height"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["winner", "top three", "rank"])
 @pytest.mark.parametrize("sizes", [(12, 13), (6, 16)])
 def test_a_fixed_number_of_winners_is_no_leak(
@@ -91,6 +93,7 @@ def library(random: Random) -> Tables:
     }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "link", [(), "loans.copy_id=copies.copy_id", "loans.reader_id=a_readers.reader_id"]
 )
@@ -111,6 +114,7 @@ def test_facts_of_the_same_moment_are_known(draft: Drafter, random: Random) -> N
     assert joined["loan_facts__pages"].to_pylist() == list(tables["loans"]["pages"])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "options",
     [
@@ -149,6 +153,7 @@ def test_a_forecast_names_every_column_that_it_does_not_read(
     assert [name for name in rows if f"--keep {name}." in said] == ["a", "b", "c", "fair"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("name", "key"), [("claims_test", "sk_id_claim"), ("recent", "ticket")])
 def test_other_rows_of_the_same_kind_are_not_joined(
     tmp_path: Path, random: Random, name: str, key: str

@@ -33,6 +33,7 @@ def events(count: int = 900, frequency: str = "7h") -> pd.DataFrame:
     return pd.DataFrame({"date": dates, "price": random.random(count), "y": random.random(count)})
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("frequency", "days", "shift"),
     [
@@ -61,6 +62,7 @@ def test_steps_are_constant(tmp_path: Path, frequency: str, days: int, shift: in
         assert ("is the previous row" if shift == 1 else f"is {shift} rows back") in text
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "forms", [("{} lb", "{} kg"), ("${}", "£{}"), ("${}", "{} USD"), ("~{}", "<{}")]
 )
@@ -72,6 +74,7 @@ def test_numbers_that_stay_text_are_named(tmp_path: Path, forms: tuple[str, str]
     assert text.count("weight is read as text") == text.count("is read as text") == 1
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("column", "values", "is_named"),
     [

@@ -14,6 +14,7 @@ __all__ = ["draft", "random"]
 Random = np.random.Generator
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_timed", [True, False])
 def test_skipped_columns_of_linked_tables_are_named(
     draft: Drafter, random: Random, is_timed: bool

@@ -14,6 +14,7 @@ from tests.support.app.starter.structure import ROWS, Drafter, days, draft, rand
 __all__ = ["draft", "random"]
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("cut", ["overlapping", "cumulative"])
 def test_overlapping_files_give_the_project_of_the_whole_tables(
     draft: Drafter, random: Random, cut: str
@@ -59,6 +60,7 @@ def test_equal_rows_without_an_id_or_time_are_a_question(draft: Drafter, random:
     assert len(stored(draft(files, ask=lambda *_: "yes"), "parts")) == ROWS
 
 
+@pytest.mark.thorough
 def test_rows_with_one_id_and_other_values_are_a_question(draft: Drafter, random: Random) -> None:
     """Except in a list, which has the last values."""
     files = exports({n: t for n, t in shop(random).items() if n != "visits"}, "overlapping")

@@ -13,6 +13,7 @@ __all__ = ["draft", "random"]
 Random = np.random.Generator
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("end", ["closed_at", "updated_at", "rated_at"])
 @pytest.mark.parametrize("readers", [400, ROWS])
 def test_values_written_at_the_end_are_left_out(
@@ -39,6 +40,7 @@ def test_values_written_at_the_end_are_left_out(
         assert "tickets were final as of opened_at." in draft(tables).said
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("last", [None, "2025-12-01", "9999-12-31"])
 @pytest.mark.parametrize("names", [("valid_from", "valid_to"), ("start_date", "end_date")])
 def test_a_blank_start_means_since_always(

@@ -26,6 +26,7 @@ def sales(random: Random, frequency: str = "D") -> pd.DataFrame:
     return rows.to_frame(index=False).assign(y=random.gamma(2, 9, len(rows)).round(2))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("frequency", ["h", "D", "B", "W", "MS", "ME"])
 def test_absent_periods_are_counted(draft: Drafter, random: Random, frequency: str) -> None:
     """Weekends without any rows are not gaps."""
@@ -35,6 +36,7 @@ def test_absent_periods_are_counted(draft: Drafter, random: Random, frequency: s
     assert "no row for 150 of the 1,200" in draft({"sales": dict(rows)}, ahead=7 * DAY).said
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("ahead", [0, 7])
 @pytest.mark.parametrize("zone", ["Europe/Berlin", "Europe/London", "Australia/Adelaide"])
 def test_clock_changes_do_not_move_features(
@@ -51,6 +53,7 @@ def test_clock_changes_do_not_move_features(
     assert np.allclose(joined.filter(like="price_mean_7d").iloc[20:, 0], expected.iloc[20:])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("usual", "other"), [("{:06}", "{}"), ("{:06}", "{}.0"), ("C{:04}", "C{}"), ("C{}", "c{}")]
 )
@@ -63,6 +66,7 @@ def test_two_forms_of_an_id_are_named(
     assert f"contains both {other.format(1)!r} and {usual.format(1)!r}" in said
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("placeholder", [-1, 0, 4711, "guest", "walk-in"])
 def test_a_dominant_key_is_named(draft: Drafter, random: Random, placeholder: Any) -> None:
     """Members who are merely popular are not."""
@@ -73,6 +77,7 @@ def test_a_dominant_key_is_named(draft: Drafter, random: Random, placeholder: An
     assert f"{placeholder!r} in 300 of" in draft({"loans": loans(random, member_id=ids)}).said
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("column", ["fee", "y"])
 @pytest.mark.parametrize("number", [np.inf, -1e300, 1e39])
 def test_huge_numbers_are_named(draft: Drafter, random: Random, column: str, number: float) -> None:
@@ -83,6 +88,7 @@ def test_huge_numbers_are_named(draft: Drafter, random: Random, column: str, num
     assert f"{column} is {number:g} in row 8" in draft({"loans": rows}).said
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("day", "count"), [("9999-12-31", 1), ("9999-12-31", 300), ("1900-01-01", 9)]
 )

@@ -43,6 +43,7 @@ def library(random: Random) -> Tables:
     }
 
 
+@pytest.mark.thorough
 def test_the_script_repeats_each_preparation(draft: Drafter, random: Random) -> None:
     """Casts, lookups, sums of the rows that are not later, and the ends of days."""
     project = draft(library(random))

@@ -9,6 +9,7 @@ from tondo.app.starter.service.draft.project import draft_project
 from tondo.features.reading.format import Format
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("table", "name", "values", "warning"),
     [

@@ -64,6 +64,7 @@ SPELLINGS: dict[str, tuple[str, Callable[[Any], Any]]] = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("spelling", SPELLINGS)
 def test_a_column_in_another_spelling_gives_the_same_project(tmp_path: Path, spelling: str) -> None:
     """Dates, currencies, percentages and units."""
@@ -73,6 +74,7 @@ def test_a_column_in_another_spelling_gives_the_same_project(tmp_path: Path, spe
     assert_like_clean(tmp_path, rows, saved)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("column", "text"),
     [
@@ -194,6 +196,7 @@ def test_dates_that_cannot_be_read_do_not_become_categories(tmp_path: Path) -> N
         draft(tmp_path / "project", write(tmp_path / "bookings.csv", rows))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("ending", ["parquet", "arrow", "xlsx", "json"])
 def test_times_without_a_zone_are_read_as_in_a_csv_file(tmp_path: Path, ending: str) -> None:
     """The assumed zone is named. A workbook's sheet is kept for later loads."""
@@ -211,6 +214,7 @@ def test_times_without_a_zone_are_read_as_in_a_csv_file(tmp_path: Path, ending: 
     assert "read as UTC" in assert_like_clean(tmp_path, rows, path, sheet="Rows")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "name",
     [

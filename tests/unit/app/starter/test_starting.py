@@ -21,6 +21,7 @@ OTHERS = sorted(STARTERS.keys() - {"classification"})
 NOW = datetime(2026, 3, 1, 15, 30, tzinfo=UTC)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     "template",
     ["classification", *(pytest.param(each, marks=pytest.mark.thorough) for each in OTHERS)],

@@ -60,6 +60,7 @@ def test_a_weak_link_is_named_and_its_hint_works(
     assert not Draft(tmp_path / "two", "").reads("holder")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("answer", "is_used"), [("yes", True), ("no", False)])
 def test_a_weak_link_is_asked_about(
     draft: Drafter, random: np.random.Generator, answer: str, *, is_used: bool
@@ -112,6 +113,7 @@ def test_keys_without_common_values_are_reported(
         draft(tables, link="loans.reader_id=readers.reader_id")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("options", "what"),
     [
@@ -219,6 +221,7 @@ def test_a_later_time_of_a_parent_is_left_out(draft: Drafter, random: np.random.
     assert "readers.last_seen, because it is often later than lent_at" in project.said
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", ["animal", "subject"])
 def test_rows_of_one_subject_stay_together(
     draft: Drafter, random: np.random.Generator, name: str
@@ -264,6 +267,7 @@ def test_series_with_times_of_their_own_keep_their_id(
     assert 'key="meter_id"' in draft({"readings": rows}, ahead=DAY).definitions
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("ours", "theirs"),
     [("read_id", "id"), ("l_readerkey", "r_readerkey"), ("sku", "sku"), ("id", "id")],
@@ -281,6 +285,7 @@ def test_other_spellings_of_links(
     )
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("has_end", [True, False])
 def test_the_end_of_a_version_is_never_read(
     draft: Drafter, random: np.random.Generator, *, has_end: bool
@@ -333,6 +338,7 @@ FORMULAS: dict[str, Callable[..., Any]] = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", FORMULAS)
 def test_columns_that_determine_the_label_are_left_out(
     draft: Drafter, random: np.random.Generator, kind: str
@@ -362,6 +368,7 @@ def test_a_formula_may_span_tables_and_be_overruled(
     assert "close to perfect" in kept.said
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["noisy number", "noisy class", "clusters", "mostly zero"])
 def test_strong_honest_columns_stay(draft: Drafter, random: np.random.Generator, kind: str) -> None:
     """A good fit is not a formula, and classes that lie apart are not a rule."""

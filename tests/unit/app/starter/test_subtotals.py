@@ -16,6 +16,7 @@ __all__ = ["draft", "random"]
 Random = np.random.Generator
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["csv", "parquet"])
 @pytest.mark.parametrize("order", ["date", "store", "y"])
 @pytest.mark.parametrize(("label", "how"), [("Total", "sum"), ("All", "sum"), ("Total", "max")])

@@ -49,6 +49,7 @@ def stored_times(project: Draft, table: str = "sales") -> list[Any]:
     return list(rows["event_time"].dt.round("s"))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("spelling", SPELLINGS)
 def test_parts_give_back_the_times_that_they_were_made_of(
     draft: Drafter, random: Random, spelling: str
@@ -90,6 +91,7 @@ def test_each_part_of_the_split_gets_a_period(draft: Drafter, random: Random, pe
     assert set(bounds.searchsorted(times, side="right")) == {1, 2, 3}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", ["year", "year_built", "birth_year", "ModelYear"])
 def test_a_year_that_may_be_an_attribute_is_not_assumed(
     draft: Drafter, random: Random, name: str
@@ -129,6 +131,7 @@ def test_a_linked_quarter_counts_once_it_has_ended(draft: Drafter, random: Rando
     assert check_prepare_script(project.folder) == {"fees"}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("table", "column"),
     [
@@ -172,6 +175,7 @@ def test_rows_that_were_deleted_after_the_outcome_are_noticed(
     assert not project.reads("fee")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("pattern", "note", "is_timed"),
     [

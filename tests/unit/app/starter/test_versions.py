@@ -140,6 +140,7 @@ def test_a_repeated_id_is_not_the_id_of_another_table(tmp_path, dates):
     assert "customer_id=products.id" not in output
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("form", "forever"),
     [
@@ -172,6 +173,7 @@ def test_versions_without_a_start_are_not_events(tmp_path):
     assert "Not used: contracts, because it has an end time (valid_to) but no start" in output
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("values", [[0, 1], [False, True], ["no", "yes"], [*"abc"], [1, 2, 3]])
 def test_a_forecast_reads_the_past_of_any_kind_of_label(tmp_path, values):
     """The last value is that of two days before."""
@@ -184,6 +186,7 @@ def test_a_forecast_reads_the_past_of_any_kind_of_label(tmp_path, values):
     assert actual.dropna().to_dict() == rows.groupby("item_id").returned.shift(2).dropna().to_dict()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("suffix", ["pst", "cet", "local", "utc_8", "utc", "first"])
 def test_another_zone_in_a_name_gets_a_warning(tmp_path, suffix):
     """Read as UTC, a later call in California would precede its order."""

@@ -207,6 +207,7 @@ def test_changes_of_a_database_reach_the_online_store(platform: Platform, tmp_pa
     assert set(after[1]["states"].values()) == {"empty"}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("cut", [1, None])
 def test_a_view_brought_online_later_has_what_was_streamed(
     platform: Platform, tmp_path: Path, cut: int | None

@@ -114,6 +114,7 @@ shop = f.FeatureService("shop", [taste])
 """
 
 
+@pytest.mark.thorough
 def test_a_project_joins_tables_without_declared_columns(tondo: Tondo, tmp_path: Path) -> None:
     """From files to a training set and online; another project can have the same names."""
     for name in ("shop", "twin"):

@@ -39,6 +39,7 @@ def compare(folder: Path, dtype: str, *results: list[Any]) -> Difference:
     return compare_results(files[0], files[1], Equality(estimate_tolerances(files[0])))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("dtype", VALUES)
 def test_differences_equal_those_of_counters(tmp_path: Path, dtype: str) -> None:
     a, b = (random.Random(seed).choices(VALUES[dtype], k=60) for seed in (1, 2))

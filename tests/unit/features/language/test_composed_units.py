@@ -68,6 +68,7 @@ def generate(rng: random.Random, parts: dict[str, str], depth: int, is_length: b
     return combine(rng.choice("**//+"), *rng.sample([ratio(), other], 2))
 
 
+@pytest.mark.thorough
 def test_generated_formulas_equal_their_parts_and_timedelta_arithmetic() -> None:
     rng = random.Random(0)
     for _ in range(100):

@@ -108,6 +108,7 @@ def test_durations_give_true_values(feature: Any, expected: Any) -> None:
     assert value(feature) == expected
 
 
+@pytest.mark.thorough
 def test_generated_expressions_equal_timedelta_arithmetic() -> None:
     """Nested lengths of time, each compared with the same arithmetic on ``timedelta``."""
     rng = random.Random(0)

@@ -134,6 +134,7 @@ def test_list_functions_agree_with_polars(expr: f.Expr, reference: pl.Expr) -> N
     ]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("spread", [0, 6, 40, 900])
 def test_sums_and_means_are_rounded_once(spread: int) -> None:
     """The lists fill more than one block. Short ones often have a mean between two floats."""

@@ -29,6 +29,7 @@ LOOKUPS = [
 ]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("entries", "lookup", "expected"), LOOKUPS)
 def test_keys_are_converted(entries: str, lookup: str, expected: Any) -> None:
     assert value(entries + lookup) == expected

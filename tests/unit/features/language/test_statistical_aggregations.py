@@ -113,6 +113,7 @@ def test_decay_over_decades_is_small_and_accurate() -> None:
     assert compute(f.decayed_sum(X, f.seconds(3)), x=values, at=times) == result
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("excess", [0, 1])
 def test_values_above_a_limit_are_errors(excess: int) -> None:
     """An error stays null after fill_null, and its cause names the limit."""

@@ -86,6 +86,7 @@ def model_column(view: f.FeatureView, values: dict[str, Any], build: Any) -> Any
     )
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("path", [inside, joined, requested, model_column])
 def test_a_length_keeps_its_unit(path: Any) -> None:
     """Generated lengths in both units give the number of days that was put in."""

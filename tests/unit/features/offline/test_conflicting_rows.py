@@ -96,6 +96,7 @@ def test_replacing_does_not_revive_a_copy_of_a_recurring_id(tmp_path: Path) -> N
         replace_range(lake, WINDOWED, [file], (DAY, 2 * DAY))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", SEEDS)
 def test_the_first_load_of_an_id_decides(tmp_path: Path, seed: int) -> None:
     """In features and labels alike; every row that differs is reported."""

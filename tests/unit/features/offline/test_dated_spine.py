@@ -72,6 +72,7 @@ def spine_rows(
     return sorted(zip(keys.to_pylist(), times.cast(pa.int64()).to_pylist(), strict=True))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(24))
 def test_rows_equal_a_slow_reference(seed: int, tmp_path: Path) -> None:
     """Late and early arrivals, reused ids, lag and inclusive joins, with and without a step."""

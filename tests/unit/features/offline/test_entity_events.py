@@ -19,6 +19,7 @@ from tondo.features.online.materialize import entity_events
 CUT = 80_000
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("event_id", ["id", None, ("id", "k")])
 def test_other_entities_are_looked_at_only_for_its_ids(event_id: Any) -> None:
     """An id that another entity had first does not count again."""

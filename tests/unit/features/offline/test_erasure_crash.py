@@ -54,6 +54,7 @@ def filled(folder: Path) -> IcebergLake:
     return lake
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("step", ["look", "rewrite", "commit", "sweep"])
 def test_a_lake_erasure_that_is_cut_off(tmp_path: Path, step: str) -> None:
     """At each of its steps: all rows or none of the key are there; then it is finished."""

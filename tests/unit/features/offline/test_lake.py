@@ -98,6 +98,7 @@ def test_a_full_disk_adds_nothing(lake: IcebergLake, monkeypatch: pytest.MonkeyP
     assert lake.describe(SPEC.name).rows == 10
 
 
+@pytest.mark.thorough
 def test_many_appends_keep_few_manifests(lake: IcebergLake) -> None:
     """Small commits, as a stream makes them, do not make reading slower for ever."""
     for _ in range(60):

@@ -8,18 +8,25 @@ import signal
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from itertools import product
 from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 import pytest
+from pyiceberg.typedef import Record
 
 from tests.support.paths import ROOT
 from tondo.features.durations import DAY
 from tondo.features.errors import DamagedData
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.iceberg.files import ReferencedFileCollector
+from tondo.features.offline.iceberg.manifests import (
+    read_entries,
+    read_live_entries,
+    read_manifest_list,
+)
 from tondo.features.offline.lake import TableSpec
 from tondo.features.offline.lake_location import previous_locations
 from tondo.features.offline.maintenance import Retention, plan_retention
@@ -190,3 +197,37 @@ def test_a_relocation_that_is_killed_goes_on(tmp_path: Path) -> None:
     assert int(ran.stdout) > len(list(lake.root.rglob("*.avro")))
     assert told(lake) == before
     check_files(lake)
+
+
+@pytest.mark.parametrize("is_removed_first", [False, True])
+def test_a_process_that_had_the_lake_open_sees_a_restored_one(tmp_path, is_removed_first):
+    """Both catalogs have had the same number of commits, so SQLite would keep its cached pages."""
+    root = tmp_path / "lake"
+    for n in (1, 2):
+        shutil.rmtree(root, ignore_errors=True)
+        IcebergLake(root).create(PLAIN)
+        IcebergLake(root).append(PLAIN.name, pa.table({"n": [n]}))
+        assert IcebergLake(root).scan(PLAIN.name)["n"].to_pylist() == [n]
+        shutil.copytree(root, tmp_path / f"backup-{n}")
+    if is_removed_first:
+        shutil.rmtree(root)
+    shutil.copytree(tmp_path / "backup-1", root, dirs_exist_ok=True)
+    assert IcebergLake(root).scan(PLAIN.name)["n"].to_pylist() == [1]
+
+
+def test_manifests_are_read_as_pyiceberg_reads_them(tmp_path):
+    lake = filled(tmp_path)
+    for table in map(lake._table, lake.tables()):
+        for snapshot in table.snapshots():
+            manifests = read_manifest_list(table.io, snapshot.manifest_list)
+            assert [*map(fields, manifests)] == [*map(fields, snapshot.manifests(table.io))] != []
+            for manifest, read in product(manifests, (read_entries, read_live_entries)):
+                expected = manifest.fetch_manifest_entry(table.io, read is read_live_entries)
+                assert fields(read(table.io, manifest)) == fields(expected)
+
+
+def fields(value):
+    """All values of a record, whose own comparison looks only at its path."""
+    if isinstance(value, Record):
+        return type(value), fields(value._data)
+    return [*map(fields, value)] if isinstance(value, list) else value

@@ -118,6 +118,7 @@ def test_a_new_time_zone_database_needs_a_full_load(shop, monkeypatch):
     assert "time zone database" in shop.refresh().full_load_reason
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "change", [{"event_id": None}, {"lateness": 1}, {"available_at": "at"}, {"sequence": "id"}]
 )

@@ -135,6 +135,7 @@ def test_a_failure_before_the_flip_changes_nothing() -> None:
     assert found.heads == (None, None)
 
 
+@pytest.mark.thorough
 def test_progress_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """In events, after each block of whole entities."""
     monkeypatch.setattr("tondo.features.online.tail_cells._PACK_EVENTS", 10_000)

@@ -77,6 +77,7 @@ def expected_cells(view: FeatureView) -> list[Any]:
     return reference_cells(view, valid_events(EVENTS_BEFORE_CUT, view.source), CUT)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("features", [VIEW.features, WINDOWS, {"id": last(col("id"))}])
 @pytest.mark.parametrize("event_id", ["id", None, ("id", "k"), "at"])
 def test_tasks_produce_the_reference_cells(

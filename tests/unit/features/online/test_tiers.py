@@ -211,6 +211,7 @@ def test_cached_results_round_trip(
     assert [unpack_result(other, raw, version) for other in others] == [None] * 2
 
 
+@pytest.mark.thorough
 def test_concurrent_reads_share_one_fetch() -> None:
     """Ten thousand keys that four threads want at the same time are read once each."""
     clock, read = ManualClock(), list[tuple[str, bytes]]()

@@ -93,6 +93,7 @@ def test_nulls_are_counted(at: ExternalLocation) -> None:
     assert +counts.nulls == {name: payments()[there].null_count for name, there in columns.items()}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("most", "more"),
     [(0, {}), (0, {"event_id": "payment"}), (joining.IN_MEMORY_ROWS, {"lateness": days(1)})],
@@ -118,6 +119,7 @@ def test_joins_give_the_same_values(
     assert [path.name for path in tmp_path.iterdir() if path.name.startswith(".")] == []
 
 
+@pytest.mark.sampled
 def test_the_rest_is_the_same_too(at: ExternalLocation, rows: Path, tmp_path: Path) -> None:
     """Online values, statistics, and rows for every entity of a range of dates."""
     lake, dates = MemoryLake(), tmp_path / "dates.parquet"
@@ -168,6 +170,7 @@ def fresh(request: pytest.FixtureRequest, tmp_path: Path) -> ExternalLocation:
     return KINDS[request.param](tmp_path, payments())
 
 
+@pytest.mark.sampled
 def test_a_training_set_is_made_again_after_the_table_has_grown(
     fresh: ExternalLocation, tmp_path: Path
 ) -> None:
@@ -187,6 +190,7 @@ def test_a_training_set_is_made_again_after_the_table_has_grown(
         assert snapshots_as_of(wanted, lake, before) == made.snapshots
 
 
+@pytest.mark.sampled
 def test_a_snapshot_that_is_gone_is_named(fresh: ExternalLocation, tmp_path: Path) -> None:
     """Who maintains the table may remove old versions; a query can only show other rows."""
     lake, wanted = MemoryLake(), plan(*views(source(fresh)))
@@ -244,6 +248,7 @@ def test_a_table_is_stored_with_its_source(at: ExternalLocation) -> None:
     assert "at" not in to_data(source())
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["parquet", "delta", "iceberg"])
 @pytest.mark.parametrize(
     "where",

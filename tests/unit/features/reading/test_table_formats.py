@@ -62,6 +62,7 @@ def read_numbers(way, folder):
     return read_table(paths, SCHEMA)["n"].to_pylist()
 
 
+@pytest.mark.sampled
 @pytest.mark.filterwarnings("ignore:Delete operation did not match")
 @pytest.mark.parametrize("write", [delta, iceberg])
 @pytest.mark.parametrize("seed", range(6))

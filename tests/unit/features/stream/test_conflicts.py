@@ -16,6 +16,7 @@ from tondo.features.offline.lake import OFFSET_COLUMN
 from tondo.features.stream import conflicts, landing
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("originals", ["in the log", "removed from the log", "far apart"])
 @pytest.mark.parametrize("seed", range(2))
 def test_only_duplicates_that_differ_are_dead_letters(

@@ -43,6 +43,7 @@ def test_an_event_that_kills_is_put_aside(
     assert "died 3 times in a row" in letter[REASON_COLUMN]
 
 
+@pytest.mark.thorough
 @given(st.lists(st.booleans(), min_size=1, max_size=8))
 def test_however_many_kill(tmp_path_factory: pytest.TempPathFactory, which: list[bool]) -> None:
     """Each of them is put aside, and none of the others."""

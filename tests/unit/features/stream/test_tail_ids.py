@@ -83,6 +83,7 @@ class Table:
         return list(self.folder.glob(".ids/*/*.ids"))
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("seed", range(3))
 def test_served_tails_match_the_lake_after_any_change(
     tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
@@ -127,6 +128,7 @@ def test_indexed_data_files_are_never_read_again(tmp_path: Path) -> None:
         table.check(tail, version)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("pattern", ["manifest", "*.ids"])
 @pytest.mark.parametrize(
     "damage",

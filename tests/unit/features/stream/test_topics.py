@@ -77,6 +77,7 @@ def test_the_counts_add_up_and_no_message_counts_twice(partitions, feeds, is_app
             assert order == sorted(order)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_appended", [False, True])
 def test_a_slow_run_of_misfits_stops_the_stream_across_restarts(is_appended):
     """Once the source is corrected, exactly that run is replayed, before later messages."""

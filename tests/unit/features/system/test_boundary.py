@@ -100,6 +100,7 @@ def test_a_store_raises_errors_of_both_classes(tmp_path: Path) -> None:
     assert str(explained) == "describe(): ref cannot be 5 (int)\nHint: Pass a string."
 
 
+@pytest.mark.thorough
 def test_a_wrong_type_is_never_called_a_bug(tmp_path, monkeypatch):
     """Tries several wrong values for each named parameter of each method."""
     monkeypatch.chdir(tmp_path)

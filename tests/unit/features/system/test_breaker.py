@@ -253,6 +253,7 @@ class Steady(Store):
         return super().read(entities, at)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_timely", [False, True])
 def test_a_large_request_says_nothing_about_a_store(is_timely: bool) -> None:
     """It is read in parts: each has the time that there is, and none is taken for a slow answer."""

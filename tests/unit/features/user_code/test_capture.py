@@ -154,6 +154,7 @@ def restore(bundle):
     return getattr(module, bundle.manifest["entry"].partition(":")[2])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_captured_code_equals_the_original(define, name):
     original = define(PROGRAMS[name])
