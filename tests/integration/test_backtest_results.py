@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -141,6 +142,7 @@ def test_only_unchanged_folds_are_reused(shop: BacktestShop) -> None:
 
 def test_a_killed_backtest_resumes(shop: BacktestShop) -> None:
     expected = shop.backtest()
+    shutil.rmtree(shop.home / "steps")  # so the first run joins, and the second finds that join
     shop.define(DELAYED, "prepare=prepare", code=_KILLED)
     command = [sys.executable, "-m", "tondo.app.cli", "backtest", FAMILY, "--every", "7d", "--json"]
     command += ["--from", f"{day(56):%F}", "--to", f"{day(77):%F}"]

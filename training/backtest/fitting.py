@@ -93,7 +93,10 @@ class FoldFitter:
         folder.mkdir()
         path = folder / "rows.tmp"
         options = {"compression": "none", "use_dictionary": False, "write_statistics": False}
-        with pq.ParquetWriter(path, self.rows.schema, **options) as writer:
+        # The file's digest is in the cache key. Arrow's format renames the entries of maps, so rows
+        # from a cached join would otherwise give another file than the same rows from a new one.
+        schema = pa.ipc.read_schema(self.rows.schema.serialize())
+        with pq.ParquetWriter(path, schema, **options) as writer:
             indexes = fold.row_indexes()
             for start in range(0, len(indexes), _ROW_GROUP_ROWS):
                 part = select_rows(self.rows, indexes[start : start + _ROW_GROUP_ROWS])

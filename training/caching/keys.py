@@ -131,7 +131,11 @@ def _field_default(field: Any) -> Any:
 @lru_cache(maxsize=1)
 def _environment_fingerprint() -> list[str]:
     """Returns the Python version, CPU architecture and installed package versions."""
+    # Ray and setuptools add folders of their own when they are imported. Counting those would make
+    # the keys depend on what a process has done before.
     folders = [Path(folder) for folder in sys.path if Path(folder).is_dir()]
+    installed = [folder for folder in folders if any(folder.glob("*.dist-info"))]
+    folders = [folder for folder in installed if folder.parent.parent not in installed]
     distributions = {info.name for folder in folders for info in folder.glob("*.dist-info")}
     return [platform.python_version(), platform.machine(), *sorted(distributions)]
 

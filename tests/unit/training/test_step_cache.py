@@ -23,6 +23,7 @@ from tondo.features.errors import BadInput
 from tondo.features.testing import ManualClock
 from tondo.training import custom_model
 from tondo.training.artifacts import LocalArtifacts
+from tondo.training.caching import keys
 from tondo.training.caching.cache import StepCache
 from tondo.training.caching.code import trace_code
 from tondo.training.caching.keys import Project
@@ -234,3 +235,13 @@ def test_a_change_of_a_models_files_repeats_its_training(runner, tmp_path, monke
         assert runner.steps_run(model) == []
         change()
         assert runner.steps_run(model) == ["train"]
+
+
+def test_keys_count_installed_packages_but_not_those_inside_them(tmp_path, monkeypatch):
+    """Importing Ray puts the packages that it brings along on the path."""
+    fingerprints = [keys._environment_fingerprint.__wrapped__()]
+    for package in ("outer-1.dist-info", "outer/vendored/inner-1.dist-info"):
+        (tmp_path / package).mkdir(parents=True)
+        monkeypatch.syspath_prepend((tmp_path / package).parent)
+        fingerprints.append(keys._environment_fingerprint.__wrapped__())
+    assert fingerprints[0] != fingerprints[1] == fingerprints[2]
