@@ -18,9 +18,11 @@ from tondo.app.projects.service.loading.field_warnings import field_warnings
 
 ARMS, PARTS = [{"name": "a"}, {"name": "b"}], [{"name": n, "model": "m"} for n in "ab"]
 SMALLEST: dict[str, dict[str, Any]] = {
+    "Adapter": {"family": "m", "base": "b"},
     "Chain": {"parts": PARTS, "weights": {"a": 1}},
     "Deployment": {"family": "m", "rollout": {}, "replicas": "own", "gpus": 1, "memory_gb": 1},
     "Experiment": {"model": "m", "arms": ARMS},
+    "LanguageModel": {"model": "team/model"},
     "Monitor": {"family": "m"},
     "Project": {"members": {"ann": "owner"}, "shared": ["v"]},
     "Quota": {"given": "p", "views": 1, "sources": 1},
