@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Literal, overload
+from typing import TYPE_CHECKING, Any, Literal, cast, overload
 
 from tondo.app.client.arguments import to_json_row
+from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import as_result
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.resources.client import ResourceMethods
 from tondo.features.system.lazy import lazy_module
 from tondo.features.values.naming import short_name
 
@@ -22,12 +22,13 @@ if TYPE_CHECKING:
         RolloutStatus,
         UndoneRollout,
     )
+    from tondo.app.resources.client import ResourceMethods
     from tondo.serving.results import PredictionResponse
 else:
     operations = lazy_module("tondo.app.deployments.operations")
 
 
-class DeploymentMethods(ResourceMethods):
+class DeploymentMethods(OperationClient):
     """Rollout and prediction methods shared by ``Store`` and ``Remote``."""
 
     @overload
@@ -75,10 +76,11 @@ class DeploymentMethods(ResourceMethods):
         return self._has_resource("Adapter", name) and not self._has_resource("Deployment", name)
 
     def _has_resource(self, kind: str, name: str) -> bool:
+        client = cast("ResourceMethods", self)  # every client has both groups of methods
         # The list comes first, because a lookup that finds nothing is audited as a refusal.
         with suppress(NotFound, BadInput):  # an older platform does not know adapters
-            listed_names = {short_name(row["metadata"]["name"]) for row in self.resources(kind)}
-            return short_name(name) in listed_names and bool(self.resource(kind, name))
+            listed_names = {short_name(row["metadata"]["name"]) for row in client.resources(kind)}
+            return short_name(name) in listed_names and bool(client.resource(kind, name))
         return False
 
     def check_rollout(self, deployment: str) -> RolloutOutcomes:
