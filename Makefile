@@ -11,7 +11,8 @@ ROOMS  := actors app configs examples features genai_gateway serving training
 TYPES  := .types/tondo/__init__.py
 SUITE  ?= quick
 SUITES := $(BIN)/python -m tests.suites
-RESUMES := $(if $(filter 1 yes true,$(RESUME)),--resume)
+
+RESUME_FLAG := $(if $(filter 1 yes true,$(RESUME)),--resume)
 
 # Compilers and libraries for GPUs that XGBoost and PyTorch load only to use one.
 FOR_GPUS := triton nvidia-nccl-cu12 nvidia-cusolver
@@ -79,10 +80,10 @@ docs: setup ## write the generated pages in docs/reference
 	$(BIN)/python -m tests.reference
 
 test: setup ## run the fast tests, or others: make test SUITE=regular, or SUITE=kafka PYTEST="-k words"
-	@$(SUITES) run $(SUITE) $(RESUMES) --pytest="$$PYTEST"
+	@$(SUITES) run $(SUITE) $(RESUME_FLAG) --pytest="$$PYTEST"
 
 test-all: check ## run every suite (needs Linux and root); continue with RESUME=1
-	@CI=true $(SUITES) run all $(RESUMES)
+	@CI=true $(SUITES) run all $(RESUME_FLAG)
 
 suites: setup ## list the suites, and when each last passed
 	@$(SUITES) list

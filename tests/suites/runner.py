@@ -116,9 +116,8 @@ def _pytest(root: Path, suite: Suite, python: str, arguments: list[str], name: s
     run_id = uuid4().hex
     command = [python, "-m", "pytest", f"--suite={suite.name}", f"--suite-report={path}"]
     environment = {**os.environ, "HYPOTHESIS_PROFILE": suite.examples, _RUN_ID: run_id}
-    # Idle threads of XGBoost, PyTorch and NumPy would spin, on the core that other tests need.
-    environment.setdefault("OMP_NUM_THREADS", "1")
-    environment.setdefault("OPENBLAS_NUM_THREADS", "1")
+    if suite.workers > 1:  # idle threads of XGBoost and NumPy would spin on another worker's core
+        environment = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1", **environment}
     if not suite.on_disk and _has_memory_folder():
         environment.setdefault("TMPDIR", str(_MEMORY_FOLDER))
     try:
