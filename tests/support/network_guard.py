@@ -71,7 +71,7 @@ def has_ipv6() -> bool:
 
 
 def _destination(packet: bytes) -> str | None:
-    """What a TCP or UDP packet is for. Others are the kernel's own, such as router discovery."""
+    """Returns a packet's destination or DNS query, or None if it is neither TCP nor UDP."""
     if packet[0] >> 4 == 4:
         protocol, address = packet[9], socket.inet_ntop(socket.AF_INET, packet[16:20])
         segment = packet[4 * (packet[0] & 15) :]

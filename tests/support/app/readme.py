@@ -51,7 +51,7 @@ def type_line(installation: Installation, line: str) -> str:
 
 
 def deploy_and_predict(shop: Installation) -> list[str]:
-    """What the README's other commands print, typed in the project's folder."""
+    """Runs the README's commands after ``cd shop``, and returns their output."""
     init, enter, *commands = readme_block("sh")
     assert (init.partition(" --")[0], enter) == ("tondo init shop", "cd shop")
     return [type_line(shop, command) for command in commands]
