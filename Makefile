@@ -76,7 +76,8 @@ format: setup ## format the code and apply lint fixes
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 
-docs: setup ## write the generated pages in docs/reference
+docs: setup ## write the generated pages in docs/reference, and the clients' routes
+	$(BIN)/python -m tests.client_routes
 	$(BIN)/python -m tests.reference
 
 test: setup ## run the fast tests, or others: make test SUITE=regular, or SUITE=kafka PYTEST="-k words"

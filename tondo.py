@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from tondo.app.client.opening import Store, connect, open
     from tondo.app.edge.service.embedded import LocalModel, load
 
-__version__ = "0.2.0"
+__version__: str
 __all__ = ["LocalModel", "Store", "__version__", "connect", "load", "open"]
 
 # The packages are next to this file, in a checkout (tondo.py) and a wheel (tondo/__init__.py).
@@ -25,6 +25,10 @@ __path__ = [os.path.dirname(os.path.abspath(__file__))]
 
 def __getattr__(name: str) -> Any:
     """Imports the API on first use, which keeps `import tondo` fast."""
+    if name == "__version__":
+        from tondo.app.version import current_version
+
+        return current_version()
     if name in ("LocalModel", "load"):  # these must work without the platform's libraries
         from tondo.app.edge.service import embedded
 

@@ -12,10 +12,11 @@ from tondo.features.definitions.creations import record_creation
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.durations import SECOND, as_duration
 from tondo.features.errors import DefinitionError
-from tondo.features.language.expressions import Expr, to_epoch_micros
+from tondo.features.language.expressions import Expr
 from tondo.features.language.functions.gathering import MAX_GATHERED_KEYS
 from tondo.features.values.checks import set_fields, validate_duration
 from tondo.features.values.naming import did_you_mean
+from tondo.features.values.timestamps import to_epoch_micros
 from tondo.training.argument_types import check_fields
 from tondo.training.kinds import OUTPUT_KINDS, OutputKind, kind_for_objective
 from tondo.training.metric_names import DEFAULT_TOP_K, RANKED_KINDS, parse_top_k

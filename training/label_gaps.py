@@ -15,8 +15,8 @@ from tondo.features.definitions.periods import format_period
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND, duration
 from tondo.features.errors import BadInput
 from tondo.features.labels.timeline import format_time
-from tondo.features.language.expressions import to_epoch_micros
 from tondo.features.offline.splits import is_in_split
+from tondo.features.values.timestamps import to_epoch_micros
 from tondo.training.canvas import CanvasModel
 from tondo.training.import_leakage import CUTOFF_KEY
 from tondo.training.labeled_spine import LabeledSpine, read_times

@@ -19,9 +19,9 @@ import pyarrow.parquet as pq
 
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.errors import DamagedData, NotFound
-from tondo.features.language.expressions import to_epoch_micros
 from tondo.features.offline.splits import EntitySplit, is_in_split
 from tondo.features.offline.training_set import TrainingSet, load_training_set
+from tondo.features.values.timestamps import to_epoch_micros
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset
 from tondo.training.gallery import ModelVersion

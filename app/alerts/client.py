@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from tondo.app.client.arguments import DurationLike, format_duration_arg
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
-from tondo.features.system.lazy import lazy_module
+from tondo.app.client.lazy_operations import lazy_operations
 
 if TYPE_CHECKING:
     from tondo.app.alerts import operations
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
         SilencedResource,
     )
 else:
-    operations = lazy_module("tondo.app.alerts.operations")
+    operations = lazy_operations("tondo.app.alerts.operations")
 
 
 class AlertMethods(OperationClient):

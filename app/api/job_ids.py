@@ -13,9 +13,9 @@ from dataclasses import dataclass
 
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.api.results.ray_jobs import RayJobDetails
+from tondo.app.catalog.run_phases import job_id_for_run
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.jobs.ray_jobs import CHORE_KINDS, user_job_id
-from tondo.app.runs.service.request import job_id_for_run
 
 _LIST_HINT = "List the jobs: ray job list"
 

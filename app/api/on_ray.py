@@ -13,7 +13,7 @@ import httpx
 import ray
 from ray import serve
 
-from tondo.app.api.auth_middleware import AsgiApp, Receive, Scope, Send
+from tondo.app.api.auth_middleware import AsgiApp, Message, Receive, Scope, Send
 from tondo.app.api.problems import API_PREFIX
 from tondo.app.api.readiness import wait_for_route
 from tondo.app.api.recent_metrics import RecentMetrics
@@ -21,7 +21,9 @@ from tondo.app.backup.service.standby import open_primary_platform
 from tondo.app.diagnostics.service.status import API_APP_NAME
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.home import Home
+from tondo.app.installation.http import COMMIT_HEADER
 from tondo.app.installation.other_nodes import home_placement
+from tondo.app.version import current_commit
 from tondo.features.system.clock import Clock
 from tondo.features.system.fast_imports import fast_imports
 from tondo.features.system.ray_internals import bind_to_node_address, get_serve_applications
@@ -58,6 +60,27 @@ class FirstRequestMiddleware:
             self._event.set()
 
 
+class LocalCommandMiddleware:
+    """ASGI middleware that confirms to a local command that the API runs the same commit."""
+
+    def __init__(self, app: AsgiApp, app_for_others: AsgiApp) -> None:
+        self._app, self._app_for_others = app, app_for_others
+        self._header = (COMMIT_HEADER.encode(), current_commit().encode())
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Handles one ASGI connection."""
+
+        async def send_with_commit(message: Message) -> None:
+            if message["type"] == "http.response.start" and message["status"] == 200:
+                message["headers"] = [*message["headers"], self._header]
+            await send(message)
+
+        if self._header in map(tuple, scope.get("headers", ())):
+            await self._app(scope, receive, send_with_commit)
+        else:
+            await self._app_for_others(scope, receive, send)
+
+
 class ApiReplica:
     """The control API's Serve deployment: one process, separate from prediction replicas."""
 
@@ -73,7 +96,10 @@ class ApiReplica:
         should_scrape, http_settings = threading.Event(), platform.settings.http
         if http_settings.api == "on" or not http_settings.is_local:
             should_scrape.set()
-        self._app = FirstRequestMiddleware(FullPathMiddleware(app), should_scrape)
+        full_app = FullPathMiddleware(app)
+        self._app = LocalCommandMiddleware(
+            full_app, FirstRequestMiddleware(full_app, should_scrape)
+        )
         scrape_loop = partial(_run_scrape_loop, app.state.metrics, platform.clock, should_scrape)
         threading.Thread(target=scrape_loop, name="tondo:metrics", daemon=True).start()
 

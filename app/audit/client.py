@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING
 from tondo.app.client.arguments import DurationLike, format_since_arg
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing
-from tondo.features.system.lazy import lazy_module
+from tondo.app.client.lazy_operations import lazy_operations
 
 if TYPE_CHECKING:
     from tondo.app.audit import operations
     from tondo.app.audit.results import AuditLogEntry, AuditLogVerification
 else:
-    operations = lazy_module("tondo.app.audit.operations")
+    operations = lazy_operations("tondo.app.audit.operations")
 
 
 class AuditMethods(OperationClient):

@@ -6,13 +6,13 @@ from typing import TYPE_CHECKING
 
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import as_result
-from tondo.features.system.lazy import lazy_module
+from tondo.app.client.lazy_operations import lazy_operations
 
 if TYPE_CHECKING:
     from tondo.app.automation import operations
     from tondo.app.automation.results import ScheduleBackfillResult
 else:
-    operations = lazy_module("tondo.app.automation.operations")
+    operations = lazy_operations("tondo.app.automation.operations")
 
 
 class AutomationMethods(OperationClient):

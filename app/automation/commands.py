@@ -7,14 +7,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from tondo.app.client.session import current_client
-from tondo.app.terminal.output import (
-    Columns,
-    Output,
-    OutputOption,
-    confirm,
-    format_short_time,
-    show_list,
-)
+from tondo.app.terminal.output import Columns, Output, OutputOption, confirm, show_list
+from tondo.app.terminal.text import format_short_time
 
 if TYPE_CHECKING:
     from tondo.app.automation.results import ScheduleBackfillRun

@@ -15,9 +15,9 @@ from tondo.app.client.arguments import (
     stringify_values,
 )
 from tondo.app.client.display import as_result
+from tondo.app.client.lazy_operations import lazy_operations
 from tondo.app.errors import Usage
 from tondo.app.runs.client import RunMethods
-from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
     from tondo.app.backtests import operations
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from tondo.app.runs.results import FinishedRun
     from tondo.training.backtest.results import BacktestResult
 else:
-    operations = lazy_module("tondo.app.backtests.operations")
+    operations = lazy_operations("tondo.app.backtests.operations")
 
 
 class BacktestMethods(RunMethods):

@@ -30,8 +30,6 @@ _DURATION_FIELDS = frozenset(
 )
 _DERIVED_FIELDS = frozenset({"name", "keys", "types", "joined"})
 """Fields omitted from diffs, because they repeat the resource name or derive from other fields."""
-_MAX_LINE_WIDTH = 92
-"""Maximum width of a diff line, so that it fits in 100 columns when indented."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,33 +150,3 @@ def _nested_definitions(resource: Resource | None) -> dict[str, Any]:
         parts = [m.view if isinstance(m, ViewRole) else m for m in definition.views]
     definitions = (part for part in parts if not isinstance(part, str))
     return {f"{type(part).__name__}/{part.name}": to_data(part) for part in definitions}
-
-
-def format_differences(fields: Iterable[FieldDifference]) -> list[str]:
-    """Formats field differences for the terminal, splitting long values over three lines."""
-    return [
-        line
-        for difference in fields
-        for line in _format_difference(difference["field"], difference["old"], difference["new"])
-    ]
-
-
-def _format_difference(name: str, old: Any, new: Any) -> list[str]:
-    if old is None or new is None:
-        return [
-            f"{name}: {_format_value(new)}"
-            if old is None
-            else f"{name}: {_format_value(old)} -> (removed)"
-        ]
-    if isinstance(old, list) and isinstance(new, list):
-        items = [*(f"- {x}" for x in old if x not in new), *(f"+ {x}" for x in new if x not in old)]
-        if items:
-            return [f"{name}: {', '.join(items)}"]
-    line = f"{name}: {_format_value(old)} -> {_format_value(new)}"
-    if len(line) <= _MAX_LINE_WIDTH and "\n" not in line:
-        return [line]
-    return [f"{name}:", f"  - {_format_value(old)}", f"  + {_format_value(new)}"]
-
-
-def _format_value(value: Any) -> str:
-    return ", ".join(map(str, value)) if isinstance(value, list) else str(value)

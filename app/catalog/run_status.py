@@ -8,14 +8,17 @@ from typing import Any
 
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Resource, Status, StatusCondition, StoredResource, make
+from tondo.app.catalog.run_phases import (
+    ACTIVE_PHASES,
+    CANCELLED,
+    FAILED,
+    SUCCEEDED,
+    UNCHANGED,
+)
 from tondo.app.catalog.store import Catalog
 from tondo.features.errors import is_transient
 from tondo.training.gallery import ModelVersion
 
-PENDING, RUNNING, SUCCEEDED = "Pending", "Running", "Succeeded"
-UNCHANGED, FAILED, CANCELLED = "Unchanged", "Failed", "Cancelled"
-ACTIVE_PHASES = (PENDING, RUNNING)
-"""The phases of an unfinished run."""
 LOST_RUN_MESSAGE = "its process ended without a result: it was killed, or the platform went down"
 
 

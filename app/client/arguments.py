@@ -14,8 +14,10 @@ from tondo.app.errors import BadInput
 from tondo.app.times import check_microseconds
 from tondo.app.times import format_time as written_time
 from tondo.features.durations import MILLISECOND, is_duration
-from tondo.features.language.expressions import to_epoch_micros
 from tondo.features.values.checks import duration_hint, lacks_unit
+from tondo.features.values.timestamps import to_epoch_micros
+
+_PLAIN_TYPES = (type(None), bool, int, float, str, date, datetime, timedelta, Decimal, UUID)
 
 TimestampLike = datetime | str | int
 """A timestamp: a timezone-aware datetime, an RFC 3339 string, or UTC µs."""
@@ -56,17 +58,40 @@ def join_names(names: str | Iterable[str]) -> str:
 
 def to_json_row(name: str, row: Any) -> dict[str, Any]:
     """Converts a mapping, series or single-row table to a JSON-serializable dict."""
-    from tondo.features.frames.frame import read_row
-
     if isinstance(row, Mapping):  # an array or a series with one element becomes a scalar
         row = {
             key: value.item() if _is_singleton_array(value) else value for key, value in row.items()
         }
-    values = {} if row is None else read_row(name, row)
+    values = {} if row is None else _read_row(name, row)
     return {
         key: _int_if_whole(_to_json_value(f"{name}[{key!r}]", value))
         for key, value in values.items()
     }
+
+
+def _read_row(name: str, row: Any) -> Mapping[str, Any]:
+    if isinstance(row, dict) and _is_plain(row):
+        return row
+    from tondo.features.frames.frame import read_row
+
+    return read_row(name, row)
+
+
+def _python_value(value: Any) -> Any:
+    if _is_plain(value):
+        return value
+    from tondo.features.frames.values import python_value
+
+    return python_value(value)
+
+
+def _is_plain(value: Any) -> bool:
+    """Whether a value needs no conversion or warning, and so neither NumPy nor Arrow."""
+    if type(value) is dict:
+        return all(type(key) is str and _is_plain(item) for key, item in value.items())
+    if type(value) in (list, tuple):
+        return all(map(_is_plain, value))
+    return type(value) in _PLAIN_TYPES and value == value  # NaN does not equal itself
 
 
 def _is_singleton_array(value: Any) -> bool:
@@ -81,7 +106,7 @@ def _int_if_whole(value: Any) -> Any:
 
 
 def _to_json_value(path: str, value: Any) -> Any:
-    if isinstance(value, list):
+    if isinstance(value, list | tuple):
         return [_to_json_value(path, item) for item in value]
     if isinstance(value, dict):
         return {key: _to_json_value(path, item) for key, item in value.items()}
@@ -141,9 +166,7 @@ def format_time_arg(timestamp: TimestampLike | None) -> str | None:
     """Formats a timestamp as RFC 3339. Strings and None pass through."""
     if timestamp is None or isinstance(timestamp, str):
         return timestamp
-    from tondo.features.frames.values import python_value
-
-    value = python_value(timestamp)
+    value = _python_value(timestamp)
     if isinstance(value, bool) or not isinstance(value, datetime | int):
         hint = "Pass a timezone-aware datetime or a string such as 2025-03-01T00:00:00Z."
         raise BadInput(f"{timestamp!r} is not a valid timestamp", hint)
@@ -161,9 +184,7 @@ def format_duration_arg(duration: DurationLike | None) -> str | None:
     """Formats a duration as a string in milliseconds. Returns strings and None unchanged."""
     if duration is None or isinstance(duration, str):
         return duration
-    from tondo.features.frames.values import python_value
-
-    value = python_value(duration)
+    value = _python_value(duration)
     if isinstance(value, bool) or not (isinstance(value, timedelta | int) or is_duration(value)):
         raise BadInput(f"{duration!r} is not a duration", "Use a timedelta or a string such as 7d.")
     if isinstance(value, int) and not is_duration(value) and lacks_unit(value):

@@ -2,25 +2,21 @@
 
 from __future__ import annotations
 
-import os
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
 
-from tondo.app.client.python_wording import rewrite_errors_for_python
-from tondo.app.errors import BadInput, TondoError
+from tondo.app.client.input_files import as_paths
+from tondo.app.errors import TondoError
 from tondo.features.frames.files import (
     restore_columns,
     restore_string_views,
     to_storable_table,
     with_row_numbers,
-    write_frame,
 )
 from tondo.features.frames.frame import read_frame
 from tondo.features.reading.files import skipped_file_warnings
@@ -28,7 +24,6 @@ from tondo.features.reading.names import normalize_name
 
 if TYPE_CHECKING:
     from tondo.app.data.results.loading import IngestResult
-    from tondo.app.operations.declaring import AnyOperation
 
 
 def to_arrow_table(rows: Any) -> pa.Table:
@@ -42,47 +37,6 @@ def to_arrow_table(rows: Any) -> pa.Table:
         if column.problem is not None:
             raise column.problem
     return to_storable_table(frame)
-
-
-def as_paths(rows: Any) -> list[Path]:
-    """Returns ``rows`` as a list of paths, or an empty list if it is in-memory data."""
-    paths = rows if isinstance(rows, Sequence) and not isinstance(rows, str) else [rows]
-    if not all(isinstance(path, str | os.PathLike) for path in paths):
-        return []
-    return [Path(path) for path in paths]
-
-
-@contextmanager
-def as_files(rows: Any, home: Path) -> Iterator[list[Path]]:
-    """Yields file paths for ``rows``, writing in-memory data to a temporary file first."""
-    with ExitStack() as stack:
-        paths = as_paths(rows)
-        stack.enter_context(rewrite_errors_for_python(is_in_memory=not paths))
-        yield paths or [write_frame(read_frame(rows), stack.enter_context(scratch_directory(home)))]
-
-
-@contextmanager
-def prepare_input_files(
-    operation: AnyOperation, files: Mapping[str, Any], home: Path
-) -> Iterator[dict[str, str | list[str]]]:
-    """Yields an operation's input file paths, keyed by request field.
-
-    Raises BadInput if a single-file field receives several files.
-    """
-    paths_by_field: dict[str, str | list[str]] = {}
-    with ExitStack() as stack:
-        for name, rows in files.items():
-            if rows is None:
-                continue
-            paths = [str(path) for path in stack.enter_context(as_files(rows, home))]
-            if operation.accepts_many_files(name):
-                paths_by_field[name] = paths
-            elif len(paths) == 1:
-                paths_by_field[name] = paths[0]
-            else:
-                hint = "Pass the folder that contains the files."
-                raise BadInput(f"expected a single data file, got {len(paths)}", hint)
-        yield paths_by_field
 
 
 def with_added_columns(
@@ -134,14 +88,6 @@ def ingest_valid_columns(rows: Any, load: Callable[[Any], IngestResult]) -> Inge
         **{name: problem.what for name, problem in column_errors.items()},
     }
     return {**report, "ignored": list(skipped_columns), "leftOut": skipped_columns}
-
-
-@contextmanager
-def scratch_directory(home: Path) -> Iterator[Path]:
-    """Yields a temporary directory inside the Tondo home, protected by the home's permissions."""
-    home.mkdir(parents=True, exist_ok=True)
-    with TemporaryDirectory(prefix="scratch-", dir=home) as folder:
-        yield Path(folder)
 
 
 def read_arrow(file: Path) -> pa.Table:

@@ -10,11 +10,12 @@ from pathlib import Path
 from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any
 
+from tondo.app.access.json_requests import default_ssl_context
+from tondo.app.access.private_urls import is_loopback_url
 from tondo.app.access.roles import PROJECT_HEADER
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.http import error_from_response
-from tondo.features.reading.files import is_partition, list_data_files
-from tondo.features.system.files import atomic_write
+from tondo.features.system.files import atomic_write, is_partition
 from tondo.features.system.progress import ProgressCallback
 
 if TYPE_CHECKING:
@@ -116,6 +117,8 @@ class Connection:
         partition_depth = len([*takewhile(is_partition, path.parents)])
         if not (path.is_dir() or partition_depth):
             return self.send(path)
+        from tondo.features.reading.files import list_data_files
+
         files = list_data_files([path])
         # The server rejects names such as "sales/..", which define no partition columns anyway.
         root = (
@@ -165,11 +168,7 @@ class Connection:
         """Sends a request and yields the streaming response."""
         import httpx
 
-        from tondo.app.access.json_requests import default_ssl_context
-        from tondo.app.access.login import bearer
-        from tondo.app.access.private_urls import is_loopback_url
-
-        key = self.key or bearer(self.url)
+        key = self.key or _login_token(self.url)
         try:
             with httpx.stream(
                 method,
@@ -190,3 +189,9 @@ class Connection:
         except (httpx.HTTPError, httpx.InvalidURL, UnicodeError) as error:
             message = f"{self.url} is not responding: {error or type(error).__name__}"
             raise Unavailable(message, _CONNECTION_HINT) from error
+
+
+def _login_token(url: str) -> str:
+    from tondo.app.access.login import bearer
+
+    return bearer(url)

@@ -8,7 +8,7 @@ from contextvars import ContextVar
 from html import escape
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from tondo.app.terminal.output import align_columns, format_cell, format_yaml, to_json_types
+from tondo.app.terminal.text import align_columns, format_cell, format_yaml, to_json_types
 
 if TYPE_CHECKING:
     import pyarrow as pa

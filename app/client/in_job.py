@@ -24,8 +24,8 @@ from tondo.app.installation.current_project import detect_project
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.ray_jobs import user_job_id
 from tondo.app.installation.jobs.submitters import Submitter, job_token
-from tondo.app.projects.service.loading.paths import model_files
 from tondo.features.system.progress import ProgressCallback, ignore_progress
+from tondo.features.system.project_folders import model_files
 from tondo.serving.errors import Forbidden
 
 if TYPE_CHECKING:

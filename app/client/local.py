@@ -11,12 +11,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from tondo.app.catalog.names import STORED
 from tondo.app.client.display import as_result
 from tondo.app.client.installation import Installation
 from tondo.app.errors import BadInput
 from tondo.app.installation.cluster import in_ray_job
-from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.terminal.progress import progress
 from tondo.features.system.progress import ProgressCallback, ignore_progress
 from tondo.features.values.frozen import ByValue
@@ -25,6 +23,7 @@ if TYPE_CHECKING:
     from tondo.app.access.roles import Identity
     from tondo.app.audit.results import WatchedChange
     from tondo.app.catalog.resources import Resource
+    from tondo.app.installation.compose import Platform
     from tondo.app.operations.declaring import AnyOperation
     from tondo.app.runs.results import FinishedRun
     from tondo.app.runs.service.request import RunRequest
@@ -48,6 +47,8 @@ class Store(Installation):
 
     def with_stored_names(self) -> Store:
         """Returns a client that takes stored names instead of project-relative names."""
+        from tondo.app.catalog.names import STORED
+
         return Store(replace(self._platform, project=STORED))
 
     # The platform
@@ -55,6 +56,7 @@ class Store(Installation):
     def up(self) -> None:
         """Starts Ray and the platform's services."""
         from tondo.app.cluster.service.starting import up
+        from tondo.app.installation.compose import open_platform
 
         with progress("up") as on_progress:
             up(self._platform, None, on_progress)
@@ -132,7 +134,7 @@ class Store(Installation):
         out: str | Path = "",
         **arguments: Any,
     ) -> Any:
-        from tondo.app.client.arrow_tables import prepare_input_files
+        from tondo.app.client.input_files import prepare_input_files
 
         home = self._platform.home.root
         with (
@@ -228,7 +230,7 @@ class Store(Installation):
 
     @contextmanager
     def _scratch_directory(self) -> Iterator[Path]:
-        from tondo.app.client.arrow_tables import scratch_directory
+        from tondo.app.client.input_files import scratch_directory
 
         with scratch_directory(self._platform.home.root) as folder:
             yield folder

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 
 from tondo.app.client.local import Store
 from tondo.app.errors import Usage
-from tondo.app.installation.compose import open_platform
 from tondo.app.installation.current_project import detect_project
 from tondo.app.installation.jobs.submitters import current_submitter
 from tondo.features.system.boundary import boundary
@@ -31,6 +30,8 @@ def open(home: str | os.PathLike[str] | None = None, *, config: Path | None = No
         config: A settings file that overrides the defaults. While the platform is running,
             the settings that it was started with apply.
     """
+    from tondo.app.installation.compose import open_platform
+
     config = None if config is None else Path(config)
     if (submitter := current_submitter()) is not None:
         from tondo.app.client.in_job import open_in_job

@@ -9,12 +9,8 @@ from functools import partial
 
 from tondo.app.client.display import in_cli_command
 from tondo.app.errors import TondoError
-from tondo.features.frames.files import FRAME_FILE_NAMES
 from tondo.features.reading.format import DATE_CHOICES, DECIMAL_MARKS, TICKS_PER_SECOND
 
-_FILE_NAME_PATTERN = re.compile(
-    "|".join(rf"(?:\S*/)?{re.escape(name)}" for name in FRAME_FILE_NAMES)
-)
 _OPTION_VALUE_PATTERNS = {
     "times": "|".join(["UTC", r"[A-Z]\w+(?:/[\w+-]+)+", *TICKS_PER_SECOND]),
     "dates": "|".join(DATE_CHOICES),
@@ -38,9 +34,7 @@ def rewrite_errors_for_python(*, is_in_memory: bool) -> Iterator[None]:
         yield
     except TondoError as error:
         if not in_cli_command.get():
-            message = (
-                _FILE_NAME_PATTERN.sub("the table", error.what) if is_in_memory else error.what
-            )
+            message = _hide_file_names(error.what) if is_in_memory else error.what
             hint = error.hint if "tondo " in error.hint else _options_to_kwargs(error.hint)
             if is_in_memory:
                 hint = hint.replace(" the file", " the table")
@@ -48,6 +42,13 @@ def rewrite_errors_for_python(*, is_in_memory: bool) -> Iterator[None]:
                 error.args = (message, hint, *error.args[2:])
             error.what, error.hint = message, hint
         raise
+
+
+def _hide_file_names(message: str) -> str:
+    from tondo.features.frames.files import FRAME_FILE_NAMES
+
+    pattern = "|".join(rf"(?:\S*/)?{re.escape(name)}" for name in FRAME_FILE_NAMES)
+    return re.sub(pattern, "the table", message)
 
 
 def _options_to_kwargs(hint: str) -> str:

@@ -1,6 +1,7 @@
 """The client returned by ``tondo.connect()``, which uses a remote control API.
 
-Its methods have the same names and return values as the ``Store`` methods.
+Its methods have the same names and return values as the ``Store`` methods. Only those that handle
+tables or projects import Arrow and the definitions.
 """
 
 from __future__ import annotations
@@ -14,26 +15,21 @@ from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.access.private_urls import is_secure_url
-from tondo.app.catalog.definitions import extract_views
-from tondo.app.catalog.names import project_qualified_views
-from tondo.app.catalog.resources import read_document
-from tondo.app.client.arrow_tables import prepare_input_files
+from tondo.app.catalog.run_phases import job_id_for_run
 from tondo.app.client.code_uploads import upload_code
 from tondo.app.client.connection import Connection
+from tondo.app.client.input_files import prepare_input_files
 from tondo.app.client.installation import Installation
 from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.installation.current_project import detect_project
-from tondo.app.models.service.batch_predictions import is_lake_table
-from tondo.app.operations.declaring import ROWS_FIELD, AnyOperation, Page
-from tondo.app.projects.service.loading.paths import model_files
-from tondo.app.projects.service.sending import pack_project
-from tondo.app.runs.service.request import job_id_for_run
+from tondo.app.operations.route import ROWS_FIELD
 from tondo.app.terminal.progress import progress
-from tondo.features.offline.outputs import check_output
 from tondo.features.system.progress import ProgressCallback, ignore_progress
+from tondo.features.system.project_folders import model_files
 
 if TYPE_CHECKING:
     from tondo.app.audit.results import ChangeFeedPage, WatchedChange
+    from tondo.app.operations.declaring import AnyOperation
     from tondo.app.runs.results import FinishedRun
     from tondo.features.definitions.views import FeatureView
 
@@ -56,8 +52,8 @@ class Remote(Installation):
         return f"tondo.connect({self._connection.url!r})"
 
     def _run_operation(self, operation: AnyOperation, **arguments: Any) -> Any:
-        method, path, body, query = operation.request(**arguments)
-        if operation.signature.return_annotation is Page:
+        method, path, body, query = operation.route.request(**arguments)
+        if operation.route.returns_page:
             return self._connection.get_html(path, **query)
         connection = upload_code(self._connection, body)
         return connection.ask(method, path, body, **query)
@@ -73,17 +69,8 @@ class Remote(Installation):
         out: str | Path = "",
         **arguments: Any,
     ) -> Any:
-        if operation.name == "predict_rows" and is_lake_table(str(out)):
-            raise BadInput(
-                f"predictions cannot be written to the table {out} through the control API",
-                "Write the predictions to a file, such as scores.parquet, or ask an operator to "
-                "run this on the platform's machine.",
-            )
-        has_type_field = "type" in operation.fields
-        if out and has_type_field:
-            check_output(Path(out))  # fail early, before minutes of work
-        elif out and not Path(out).absolute().parent.is_dir():
-            raise BadInput(f"folder {Path(out).absolute().parent} not found", "Create it first.")
+        if out:
+            _check_output(operation, out)
         upload_code(self._connection, arguments.get("request"))
         with (
             progress(title, is_timed=operation.name == "derive") as on_progress,
@@ -91,9 +78,9 @@ class Remote(Installation):
         ):
             if upload_ids:
                 arguments["request"] = {**arguments["request"], **upload_ids}
-            if out and has_type_field:
+            if out and operation.route.has_output_type:
                 arguments["request"]["type"] = Path(out).suffix.removeprefix(".").lower()
-            _, path, body, _ = operation.request(**arguments)
+            _, path, body, _ = operation.route.request(**arguments)
             result = self._connection.work(path, body, Path(out) if out else None, on_progress)
         return {**result, "out": str(out)} if "out" in result else result
 
@@ -103,10 +90,11 @@ class Remote(Installation):
     ) -> Iterator[dict[str, Any]]:
         """Uploads files, in-memory tables and project folders, and yields their IDs."""
         with ExitStack() as stack:
-            folder = files.get("code")
-            code = (
-                {} if folder is None else {"code": stack.enter_context(pack_project(Path(folder)))}
-            )
+            code = {}
+            if (folder := files.get("code")) is not None:
+                from tondo.app.projects.service.sending import pack_project
+
+                code["code"] = stack.enter_context(pack_project(Path(folder)))
             paths_by_field = stack.enter_context(
                 prepare_input_files(operation, {**files, **code}, Path(gettempdir()))
             )
@@ -117,6 +105,10 @@ class Remote(Installation):
         return upload(Path(paths)) if isinstance(paths, str) else [upload(Path(p)) for p in paths]
 
     def _applied_views(self) -> Sequence[FeatureView]:
+        from tondo.app.catalog.definitions import extract_views
+        from tondo.app.catalog.names import project_qualified_views
+        from tondo.app.catalog.resources import read_document
+
         resources = [
             read_document(document, self._connection.url)
             for document in self.ask("GET", "/definitions")
@@ -124,7 +116,7 @@ class Remote(Installation):
         return extract_views(resources) + project_qualified_views(resources)
 
     def _read_with_retry(self, operation: AnyOperation, **arguments: Any) -> Any:
-        _, path, _, query = operation.request(**arguments)
+        _, path, _, query = operation.route.request(**arguments)
         return self._connection.get_with_retry(path, **query)
 
     def watch(self, since: str = "now") -> Iterator[WatchedChange]:
@@ -148,6 +140,8 @@ class Remote(Installation):
         folder = self._code_folder_to_upload(model, None if project is None else Path(project))
         if folder is None:
             return ""
+        from tondo.app.projects.service.sending import pack_project
+
         with pack_project(folder) as file:
             return self._connection.send(file)
 
@@ -202,3 +196,19 @@ class Remote(Installation):
             **query: The query parameters.
         """
         return self._connection.ask(method, path, body, **query)
+
+
+def _check_output(operation: AnyOperation, out: str | Path) -> None:
+    """Raises BadInput before minutes of work whose result could not be saved."""
+    from tondo.features.offline.outputs import check_output, is_lake_table
+
+    if operation.name == "predict_rows" and is_lake_table(str(out)):
+        raise BadInput(
+            f"predictions cannot be written to the table {out} through the control API",
+            "Write the predictions to a file, such as scores.parquet, or ask an operator to "
+            "run this on the platform's machine.",
+        )
+    if operation.route.has_output_type:
+        check_output(Path(out))
+    elif not Path(out).absolute().parent.is_dir():
+        raise BadInput(f"folder {Path(out).absolute().parent} not found", "Create it first.")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -10,10 +11,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tondo.app.errors import Usage
+from tondo.app.installation.variables import URL_VARIABLE, remote_endpoint
 
 if TYPE_CHECKING:
     from tondo.app.client.local import Store
     from tondo.app.client.remote import Remote
+    from tondo.app.installation.cluster import Cluster
     from tondo.app.installation.compose import Platform
     from tondo.app.installation.jobs.submitters import Submitter
     from tondo.features.definitions.library import Library
@@ -24,6 +27,14 @@ class _CliSession:
     command: str
     config: Path | None = None
     platform: Platform | None = None
+
+    def local_platform(self) -> Platform:
+        from tondo.app.installation.compose import open_platform
+        from tondo.app.installation.current_project import detect_project
+
+        if self.platform is None:
+            self.platform = replace(open_platform(self.config), project=detect_project())
+        return self.platform
 
 
 _current_session: ContextVar[_CliSession] = ContextVar("tondo_session")
@@ -56,9 +67,6 @@ def platform() -> Platform:
     Raises Forbidden in a non-operator's job, because the platform object bypasses permission
     checks.
     """
-    from tondo.app.installation.compose import open_platform
-    from tondo.app.installation.current_project import detect_project
-    from tondo.app.installation.settings import URL_VARIABLE, remote_endpoint
 
     session = _current_session.get()
     if (submitter := _effective_submitter()) is not None:
@@ -70,14 +78,11 @@ def platform() -> Platform:
     if (endpoint := remote_endpoint()) is not None:
         message = f"this command is not available through the control API at {endpoint[0]}"
         raise Usage(message, f"Run the command on the platform's machine, or unset {URL_VARIABLE}.")
-    if session.platform is None:
-        session.platform = replace(open_platform(session.config), project=detect_project())
-    return session.platform
+    return session.local_platform()
 
 
 def current_client() -> Store | Remote:
     """Returns the local or remote client for the current command."""
-    from tondo.app.installation.settings import remote_endpoint
 
     if (submitter := _effective_submitter()) is not None:
         from tondo.app.client.in_job import JobStore, OperatorStore, is_operator
@@ -88,9 +93,25 @@ def current_client() -> Store | Remote:
         from tondo.app.client.opening import connect
 
         return connect(*endpoint)
+    from tondo.app.client.command_store import CommandStore
     from tondo.app.client.local import Store
 
+    session = _current_session.get()
+    if session.platform is None and (cluster := _cluster_with_api(session.config)):
+        # Ray reads these when it is imported, which may be before the installation is opened.
+        os.environ.update(cluster.environment)
+        return CommandStore(cluster, session.local_platform)
     return Store(platform())
+
+
+def _cluster_with_api(config: Path | None) -> Cluster | None:
+    from tondo.app.installation.cluster import running_cluster
+    from tondo.app.installation.home import Home
+    from tondo.app.installation.settings import load_settings
+
+    cluster = running_cluster(Home(load_settings(config, warns=False).home).cluster)
+    has_api = cluster and cluster.http and cluster.settings.get("http", {}).get("api") != "off"
+    return cluster if has_api else None
 
 
 def require_operator_in_job() -> None:
@@ -110,7 +131,6 @@ def require_operator_in_job() -> None:
 def _effective_submitter() -> Submitter | None:
     """Returns the current job's submitter, unless ``TONDO_URL`` points to another platform."""
     from tondo.app.installation.jobs.submitters import current_submitter
-    from tondo.app.installation.settings import remote_endpoint
 
     submitter, endpoint = current_submitter(), remote_endpoint()
     return (

@@ -8,7 +8,8 @@ from pathlib import Path
 
 from tondo.app.access.roles import Identity
 from tondo.app.catalog.changes import Delete, Put
-from tondo.app.catalog.differences import diff_resources, format_differences
+from tondo.app.catalog.difference_text import format_differences
+from tondo.app.catalog.differences import diff_resources
 from tondo.app.catalog.history import CHANGE_ACTIONS, CREATE
 from tondo.app.catalog.resources import Resource, is_same_except_origin
 from tondo.app.catalog.specs import DeploymentSpec

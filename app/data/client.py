@@ -22,9 +22,10 @@ from tondo.app.client.arguments import (
 )
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result, in_cli_command
+from tondo.app.client.input_files import as_paths
+from tondo.app.client.lazy_operations import lazy_operations
 from tondo.app.data.service.load_remarks import rejection_warnings
 from tondo.app.errors import BadInput
-from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -52,10 +53,10 @@ if TYPE_CHECKING:
     from tondo.app.data.results.statistics import ComputedStatistics
     from tondo.features.definitions.labels import Label
 else:
-    loading_operations = lazy_module("tondo.app.data.operations.loading")
-    join_operations = lazy_module("tondo.app.data.operations.joins")
-    feature_operations = lazy_module("tondo.app.data.operations.features")
-    lake_operations = lazy_module("tondo.app.data.operations.lake")
+    loading_operations = lazy_operations("tondo.app.data.operations.loading")
+    join_operations = lazy_operations("tondo.app.data.operations.joins")
+    feature_operations = lazy_operations("tondo.app.data.operations.features")
+    lake_operations = lazy_operations("tondo.app.data.operations.lake")
 
 
 class DataMethods(OperationClient):
@@ -113,8 +114,6 @@ class DataMethods(OperationClient):
             project: A project to read the definitions from.
             **written: Parsing options, such as ``times="Europe/Berlin"``.
         """
-        from tondo.app.client.arrow_tables import ingest_valid_columns
-
         request: dict[str, Any] = {
             "stream": stream,
             "again": again,
@@ -127,9 +126,14 @@ class DataMethods(OperationClient):
         run_ingest = partial(
             self._run_long_operation, loading_operations.ingest, f"ingest {source}", source=source
         )
-        result = ingest_valid_columns(
-            rows, lambda table: run_ingest(files={"rows": table}, request=request)
-        )
+        if (files := as_paths(rows)) and not any(map(Path.is_dir, files)):
+            result = run_ingest(files={"rows": files}, request=request)  # needs no Arrow here
+        else:
+            from tondo.app.client.arrow_tables import ingest_valid_columns
+
+            result = ingest_valid_columns(
+                rows, lambda table: run_ingest(files={"rows": table}, request=request)
+            )
         if not in_cli_command.get():  # a command prints these counts in its summary
             result["remarks"] = [*result.get("remarks", ()), *rejection_warnings(result)]
         return as_result(result)

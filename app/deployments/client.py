@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, Literal, cast, overload
 from tondo.app.client.arguments import to_json_row
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import as_result
+from tondo.app.client.lazy_operations import lazy_operations
 from tondo.app.errors import BadInput, NotFound
-from tondo.features.system.lazy import lazy_module
 from tondo.features.values.naming import short_name
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from tondo.app.resources.client import ResourceMethods
     from tondo.serving.results import PredictionResponse
 else:
-    operations = lazy_module("tondo.app.deployments.operations")
+    operations = lazy_operations("tondo.app.deployments.operations")
 
 
 class DeploymentMethods(OperationClient):

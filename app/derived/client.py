@@ -6,13 +6,13 @@ from typing import TYPE_CHECKING
 
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import as_result
-from tondo.features.system.lazy import lazy_module
+from tondo.app.client.lazy_operations import lazy_operations
 
 if TYPE_CHECKING:
     from tondo.app.derived import operations
     from tondo.app.derived.results import DeriveResult
 else:
-    operations = lazy_module("tondo.app.derived.operations")
+    operations = lazy_operations("tondo.app.derived.operations")
 
 
 class DerivedTableMethods(OperationClient):

@@ -11,7 +11,8 @@ from tondo.app.client.session import current_client
 from tondo.app.errors import TondoError
 from tondo.app.installation import entry_point
 from tondo.app.row_values import redact_all_values
-from tondo.app.terminal.output import Output, OutputOption, format_count, print_note, show_result
+from tondo.app.terminal.output import Output, OutputOption, print_note, show_result
+from tondo.app.terminal.text import format_count
 
 if TYPE_CHECKING:
     from tondo.app.derived.results import DerivedTable, DeriveResult

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from tondo.app.client.arguments import DurationLike, format_duration_arg
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
-from tondo.features.system.lazy import lazy_module
+from tondo.app.client.lazy_operations import lazy_operations
 
 if TYPE_CHECKING:
     from tondo.app.diagnostics.operations import overview as overview_operations
@@ -20,8 +20,8 @@ if TYPE_CHECKING:
         ProcessStatus,
     )
 else:
-    status_operations = lazy_module("tondo.app.diagnostics.operations.status")
-    overview_operations = lazy_module("tondo.app.diagnostics.operations.overview")
+    status_operations = lazy_operations("tondo.app.diagnostics.operations.status")
+    overview_operations = lazy_operations("tondo.app.diagnostics.operations.overview")
 
 
 class DiagnosticMethods(OperationClient):

@@ -6,13 +6,13 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
-from tondo.features.system.lazy import lazy_module
+from tondo.app.client.lazy_operations import lazy_operations
 
 if TYPE_CHECKING:
     from tondo.app.discovery import operations
     from tondo.app.discovery.results import Description, FeatureMatches, ListedFeature
 else:
-    operations = lazy_module("tondo.app.discovery.operations")
+    operations = lazy_operations("tondo.app.discovery.operations")
 
 _PAGE_SIZE = 10_000
 """The maximum number of rows per request."""

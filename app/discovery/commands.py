@@ -15,12 +15,12 @@ from tondo.app.terminal.output import (
     Columns,
     Output,
     OutputOption,
-    format_yaml,
     print_note,
     show_list,
     show_result,
 )
 from tondo.app.terminal.shared_options import ProjectOption, with_options
+from tondo.app.terminal.text import format_yaml
 
 if TYPE_CHECKING:
     from tondo.app.discovery.results import Description, FeatureMatches, ListedFeature

@@ -10,11 +10,11 @@ from typing import Annotated
 
 import typer
 
-from tondo import __version__
 from tondo.app.errors import Usage, usage
 from tondo.app.installation import entry_point
 from tondo.app.terminal.output import print_note
 from tondo.app.times import parse_duration
+from tondo.app.version import current_version
 
 _SIZE_UNITS = {"kb": 10**3, "mb": 10**6, "gb": 10**9}
 _FOLLOWER_DEFAULTS = {"--poll": "2s", "--alert-after": "5m", "--log-limit": "1GB"}
@@ -85,7 +85,8 @@ def serve(
     with entry_point.fast_command_imports(), ThreadPoolExecutor(1) as background:
         from tondo.app.access.signing import validate_public_key
         from tondo.app.edge.service.model_file import ModelFile
-        from tondo.app.installation.settings import api_key, load_settings, with_address
+        from tondo.app.installation.settings import load_settings, with_address
+        from tondo.app.installation.variables import api_key
 
         with usage():
             settings = with_address(load_settings(config), host, port)
@@ -121,7 +122,7 @@ def serve(
         poll=interval,
         alert_after=patience,
         log_bytes=_parse_size(values["--log-limit"]),
-        release=__version__,
+        release=current_version(),
     )
     serve_following(following, options)
 

@@ -14,7 +14,6 @@ from tondo.app.terminal.output import (
     Columns,
     Output,
     OutputOption,
-    align_columns,
     confirm,
     print_note,
     show_list,
@@ -22,6 +21,7 @@ from tondo.app.terminal.output import (
 )
 from tondo.app.terminal.progress import progress
 from tondo.app.terminal.shared_options import ProjectOption
+from tondo.app.terminal.text import align_columns
 
 if TYPE_CHECKING:
     from tondo.app.erasure.results import ErasurePlan, ErasureResult, ErasureStatus

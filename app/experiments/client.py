@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING
 from tondo.app.client.arguments import TimestampLike, format_time_arg
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import as_result
-from tondo.features.system.lazy import lazy_module
+from tondo.app.client.lazy_operations import lazy_operations
 
 if TYPE_CHECKING:
     from tondo.app.experiments import operations
     from tondo.app.experiments.results import AdaptedExperiment, DecidedExperiment, ExperimentReport
 else:
-    operations = lazy_module("tondo.app.experiments.operations")
+    operations = lazy_operations("tondo.app.experiments.operations")
 
 
 class ExperimentMethods(OperationClient):

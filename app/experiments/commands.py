@@ -8,16 +8,9 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from tondo.app.client.session import current_client
-from tondo.app.terminal.output import (
-    Output,
-    OutputOption,
-    align_columns,
-    format_cell,
-    format_short_time,
-    print_note,
-    show_result,
-)
+from tondo.app.terminal.output import Output, OutputOption, print_note, show_result
 from tondo.app.terminal.progress import progress
+from tondo.app.terminal.text import align_columns, format_cell, format_short_time
 
 if TYPE_CHECKING:
     from tondo.app.experiments.results import ArmComparison, ExperimentReport

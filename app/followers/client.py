@@ -6,13 +6,13 @@ from typing import TYPE_CHECKING
 
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
-from tondo.features.system.lazy import lazy_module
+from tondo.app.client.lazy_operations import lazy_operations
 
 if TYPE_CHECKING:
     from tondo.app.followers import operations
     from tondo.app.followers.results import ListedFollower, RemovedFollower
 else:
-    operations = lazy_module("tondo.app.followers.operations")
+    operations = lazy_operations("tondo.app.followers.operations")
 
 
 class FollowerMethods(OperationClient):

@@ -7,16 +7,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from tondo.app.client.session import current_client
-from tondo.app.terminal.output import (
-    Columns,
-    Output,
-    OutputOption,
-    echo,
-    format_count,
-    format_short_time,
-    print_note,
-    show_list,
-)
+from tondo.app.terminal.output import Columns, Output, OutputOption, echo, print_note, show_list
+from tondo.app.terminal.text import format_count, format_short_time
 
 if TYPE_CHECKING:
     from tondo.app.followers.results import ListedFollower

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import yaml
 
-from tondo.app.installation.settings import PROJECT_VARIABLE
+from tondo.app.installation.variables import PROJECT_VARIABLE
 from tondo.features.system.project_folders import PROJECT_FILES
 from tondo.features.values.yaml_text import StrictYamlLoader
 

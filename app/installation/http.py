@@ -8,12 +8,15 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.errors import AppError, BadInput, Conflict, NotFound, TondoError, Unavailable
-from tondo.app.installation.compose import Platform
 from tondo.serving.errors import ServerError
 
 if TYPE_CHECKING:
     import httpx
 
+    from tondo.app.installation.compose import Platform
+
+COMMIT_HEADER = "x-tondo-commit"
+"""The commit of a local command in its requests, and of the control API in its responses."""
 _TIMEOUT_S = 30.0
 _JSON_HEADERS = {"Content-Type": "application/json"}
 _ERRORS_BY_STATUS: Mapping[int, type[TondoError]] = {

@@ -6,7 +6,8 @@ import os
 from pathlib import Path
 
 from tondo.app.errors import SettingsError
-from tondo.app.installation.settings import CONFIG_VARIABLE, Settings
+from tondo.app.installation.settings import Settings
+from tondo.app.installation.variables import CONFIG_VARIABLE
 from tondo.features.system.telemetry import NO_RAY_REPORTS_ENV, NO_TELEMETRY_ENV
 
 LOCAL = "/var/tmp/tondo"

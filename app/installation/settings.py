@@ -1,6 +1,6 @@
 """Loads and validates settings from the defaults, a settings file and environment variables.
 
-No other module reads configuration or ``TONDO_*`` variables.
+No other module reads them.
 """
 
 from __future__ import annotations
@@ -29,33 +29,17 @@ from tondo.app.access.private_urls import LOOPBACK_HOSTS, is_secure_url
 from tondo.app.catalog.validation import find_suspicious_values, validate_model
 from tondo.app.errors import SettingsError
 from tondo.app.installation.disks import is_shared
+from tondo.app.installation.variables import (
+    CONFIG_VARIABLE,
+    ENV_PREFIX,
+    NON_SETTING_VARIABLES,
+)
 from tondo.features.values.naming import did_you_mean
 from tondo.features.values.yaml_text import read_yaml_text
 
 _log = logging.getLogger("tondo.settings")
 CONFIG_DIR = Path(__file__).resolve().parents[2] / "configs"
 _DEFAULTS_FILE = CONFIG_DIR / "base.yaml"
-ENV_PREFIX = "TONDO_"
-CONFIG_VARIABLE = "TONDO_CONFIG"
-CLUSTER_VARIABLE = "TONDO_CLUSTER"
-SERVERS_VARIABLE = "TONDO_SERVERS_DIR"  # where the tests keep the servers that they start
-URL_VARIABLE = "TONDO_URL"
-KEY_VARIABLE = "TONDO_API_KEY"
-PROJECT_VARIABLE = "TONDO_PROJECT"
-"""Selects the project for commands, regardless of the working directory."""
-SUBMITTER_VARIABLE = "TONDO_SUBMITTER"
-"""Set by the platform in each job to identify its submitter."""
-_NON_SETTING_VARIABLES = frozenset(
-    {
-        CONFIG_VARIABLE,
-        CLUSTER_VARIABLE,
-        SERVERS_VARIABLE,
-        URL_VARIABLE,
-        KEY_VARIABLE,
-        PROJECT_VARIABLE,
-        SUBMITTER_VARIABLE,
-    }
-)
 
 Port = Annotated[int, Field(ge=1, le=65535)]
 _HttpUrl = Annotated[str, Field(pattern=r"^https?://[^\s/]+\S*$")]
@@ -526,6 +510,8 @@ def load_settings(
     config: Path | None = None,
     environ: Mapping[str, str] | None = None,
     directory: Path | None = None,
+    *,
+    warns: bool = True,
 ) -> Settings:
     """Loads ``configs/base.yaml``, overridden by a settings file and then the environment.
 
@@ -537,7 +523,7 @@ def load_settings(
     overrides = _read_settings_file(Path(file)) if file else {}
     data = _merge_settings(_load_defaults(), overrides, str(file))
     settings = validate_settings(_apply_environment(data, environ))
-    if file:
+    if file and warns:
         _warn_about_coerced_values(overrides, settings, str(file))
     try:
         home = (directory or Path.cwd()) / settings.home.expanduser()
@@ -577,17 +563,6 @@ def config_file(config: Path | None, environ: Mapping[str, str]) -> str:
     """Returns the absolute path of the active settings file, or ""."""
     file = config or environ.get(CONFIG_VARIABLE)
     return str(Path(file).absolute()) if file else ""
-
-
-def remote_endpoint() -> tuple[str, str] | None:
-    """Returns the remote installation's URL and API key, or None if ``TONDO_URL`` is unset."""
-    url = os.environ.get(URL_VARIABLE, "")
-    return (url, os.environ.get(KEY_VARIABLE, "")) if url else None
-
-
-def api_key() -> str:
-    """Returns the API key in ``TONDO_API_KEY``, or ""."""
-    return os.environ.get(KEY_VARIABLE, "").strip()
 
 
 def parse_saved_settings(data: Mapping[str, Any], home: Path | str) -> Settings:
@@ -727,7 +702,7 @@ def _apply_environment(data: dict[str, Any], environ: Mapping[str, str]) -> dict
     keys = variables()
     merged_data = copy.deepcopy(data)
     for name in sorted(
-        n for n in environ if n.startswith(ENV_PREFIX) and n not in _NON_SETTING_VARIABLES
+        n for n in environ if n.startswith(ENV_PREFIX) and n not in NON_SETTING_VARIABLES
     ):
         if name not in keys:
             raise SettingsError(

@@ -8,14 +8,13 @@ from typing import TYPE_CHECKING
 from tondo.app.client.arguments import DurationLike, format_duration_arg
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result, in_cli_command
-from tondo.app.terminal.output import print_note
-from tondo.features.system.lazy import lazy_module
+from tondo.app.client.lazy_operations import lazy_operations
 
 if TYPE_CHECKING:
     from tondo.app.keys import operations
     from tondo.app.keys.results import ListedApiKey
 else:
-    operations = lazy_module("tondo.app.keys.operations")
+    operations = lazy_operations("tondo.app.keys.operations")
 
 
 class KeyMethods(OperationClient):
@@ -52,6 +51,8 @@ class KeyMethods(OperationClient):
         }
         result = as_result(self._run_operation(operations.create_key, request=request))
         for remark in result.get("remarks", ()) if in_cli_command.get() else ():
+            from tondo.app.terminal.output import print_note
+
             print_note(f"warning: {remark}")  # printed here, since only the key is returned
         return result["key"]
 

@@ -9,15 +9,8 @@ import typer
 from tondo.app.access.roles import ROLES
 from tondo.app.client.session import current_client
 from tondo.app.errors import usage
-from tondo.app.terminal.output import (
-    Columns,
-    Output,
-    OutputOption,
-    echo,
-    format_short_time,
-    print_note,
-    show_list,
-)
+from tondo.app.terminal.output import Columns, Output, OutputOption, echo, print_note, show_list
+from tondo.app.terminal.text import format_short_time
 
 if TYPE_CHECKING:
     from tondo.app.keys.results import ListedApiKey

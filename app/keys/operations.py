@@ -14,7 +14,7 @@ from tondo.app.keys.service.api_keys import active_keys
 from tondo.app.keys.service.api_keys import create_key as make_key
 from tondo.app.keys.service.api_keys import revoke_key as revoke
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.project_lookup import ESCAPED_SLASH
+from tondo.app.operations.route import ESCAPED_SLASH
 from tondo.app.times import parse_duration
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.web.project_keys import project_of_key

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
+from tondo.app.client.lazy_operations import lazy_operations
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.terminal.progress import progress
 from tondo.features.durations import as_duration, is_duration
-from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
     from tondo.app.catalog.results import ResourceDocument
@@ -22,9 +22,9 @@ if TYPE_CHECKING:
     from tondo.app.projects import operations as project_operations
     from tondo.app.resources import operations as resource_operations
 else:
-    operations = lazy_module("tondo.app.llm.operations")
-    project_operations = lazy_module("tondo.app.projects.operations")
-    resource_operations = lazy_module("tondo.app.resources.operations")
+    operations = lazy_operations("tondo.app.llm.operations")
+    project_operations = lazy_operations("tondo.app.projects.operations")
+    resource_operations = lazy_operations("tondo.app.resources.operations")
 
 
 class LlmMethods(OperationClient):

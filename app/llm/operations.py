@@ -31,7 +31,7 @@ from tondo.app.llm.service import spending
 from tondo.app.llm.service.keys import LlmKeyFile
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import require_role, scope_to_caller
-from tondo.app.operations.project_lookup import ESCAPED_SLASH
+from tondo.app.operations.route import ESCAPED_SLASH
 from tondo.features.durations import DAY
 from tondo.genai_gateway.errors import GatewayError
 from tondo.genai_gateway.prompts.store import PRODUCTION_LABEL, prompt_project

@@ -18,9 +18,9 @@ from tondo.app.client.arguments import (
 )
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
+from tondo.app.client.lazy_operations import lazy_operations
 from tondo.app.errors import BadInput
 from tondo.app.models.service.model_source import resolve_model_file
-from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     )
     from tondo.app.runs.results import TrainingResult
 else:
-    operations = lazy_module("tondo.app.models.operations")
+    operations = lazy_operations("tondo.app.models.operations")
 
 
 class ModelMethods(OperationClient):

@@ -16,19 +16,21 @@ from tondo.app.terminal.output import (
     Columns,
     Output,
     OutputOption,
-    align_columns,
     confirm,
     echo,
-    format_cell,
-    format_count,
-    format_short_time,
-    format_yaml,
     print_note,
     show_list,
     show_result,
 )
 from tondo.app.terminal.progress import progress
 from tondo.app.terminal.shared_options import with_file_format_options
+from tondo.app.terminal.text import (
+    align_columns,
+    format_cell,
+    format_count,
+    format_short_time,
+    format_yaml,
+)
 from tondo.app.times import format_time, parse_time
 from tondo.features.values.number_text import format_score
 

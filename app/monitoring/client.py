@@ -12,7 +12,7 @@ from tondo.app.client.arguments import (
 )
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
-from tondo.features.system.lazy import lazy_module
+from tondo.app.client.lazy_operations import lazy_operations
 
 if TYPE_CHECKING:
     from tondo.app.monitoring import operations
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from tondo.app.monitoring.results.quality import LiveQuality, ModelHealth
     from tondo.app.monitoring.results.served import ConsistencyCheck
 else:
-    operations = lazy_module("tondo.app.monitoring.operations")
+    operations = lazy_operations("tondo.app.monitoring.operations")
 
 
 class MonitoringMethods(OperationClient):

@@ -8,16 +8,9 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from tondo.app.client.session import current_client, platform
-from tondo.app.terminal.output import (
-    Output,
-    OutputOption,
-    align_columns,
-    format_short_time,
-    print_note,
-    show_list,
-    show_result,
-)
+from tondo.app.terminal.output import Output, OutputOption, print_note, show_list, show_result
 from tondo.app.terminal.progress import progress
+from tondo.app.terminal.text import align_columns, format_short_time
 
 if TYPE_CHECKING:
     from tondo.app.monitoring.results.drift import ColumnDrift, MonitorCheck, SourceFreshness

@@ -10,7 +10,7 @@ from pydantic import BaseModel
 
 from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.names import STORED
-from tondo.app.catalog.run_status import CANCELLED
+from tondo.app.catalog.run_phases import CANCELLED
 from tondo.app.errors import TondoError
 from tondo.app.installation.audit_log.entries import DONE, DRY_RUN, FAILED
 from tondo.app.installation.audit_log.record import PLATFORM_KIND

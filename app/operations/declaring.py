@@ -9,7 +9,7 @@ from __future__ import annotations
 import inspect
 import pkgutil
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
@@ -17,7 +17,6 @@ from enum import Enum
 from functools import cached_property
 from importlib import import_module
 from typing import Any, Generic, NewType, ParamSpec, TypeVar
-from urllib.parse import quote
 
 from pydantic import BaseModel, Field, ValidationError
 
@@ -36,7 +35,8 @@ from tondo.app.operations.permissions import (
     require_visible,
     scope_to_caller,
 )
-from tondo.app.operations.project_lookup import ESCAPED_SLASH, PROJECT_LOOKUPS, resolve_path_names
+from tondo.app.operations.project_lookup import PROJECT_LOOKUPS, resolve_path_names
+from tondo.app.operations.route import Route
 from tondo.app.operations.starting_runs import check_run_recorded
 from tondo.features.system.progress import ProgressCallback
 from tondo.serving.web.problem import error_status
@@ -51,8 +51,6 @@ R = TypeVar("R", covariant=True)
 Body = TypeVar("Body", bound=BaseModel)
 Page = NewType("Page", str)
 """An HTML page returned by an operation."""
-ROWS_FIELD = "rows"
-"""The request field for data files. It is the only field that also accepts folders."""
 _FILE_SCHEMA: dict[str, Any] = {"format": "file"}
 
 
@@ -134,16 +132,20 @@ class Operation(Generic[P, R]):
         """Whether the operation writes an output file."""
         return any(param.annotation is NewFile for param in self.signature.parameters.values())
 
-    @property
-    def fields(self) -> Collection[str]:
-        """The field names of the request body."""
-        body_models = (p.annotation for p in self.parts.values() if is_body_model(p.annotation))
-        return {name for body in body_models for name in body.model_fields}
-
-    def accepts_many_files(self, field: str) -> bool:
-        """Checks whether a request field accepts multiple files."""
-        body_models = [p.annotation for p in self.parts.values() if is_body_model(p.annotation)]
-        return any(body.model_fields[field].annotation == list[str] for body in body_models)
+    @cached_property
+    def route(self) -> Route:
+        """How clients call the operation."""
+        body = next((name for name, p in self.parts.items() if is_body_model(p.annotation)), "")
+        model = self.parts[body].annotation if body else None
+        fields, files = (model.model_fields, file_fields(model)) if model else ({}, ())
+        return Route(
+            self.method,
+            self.path,
+            body,
+            file_lists=[name for name in files if fields[name].annotation == list[str]],
+            has_output_type="type" in fields,
+            returns_page=self.signature.return_annotation is Page,
+        )
 
     @property
     def parts(self) -> Mapping[str, inspect.Parameter]:
@@ -188,24 +190,6 @@ class Operation(Generic[P, R]):
         except TondoError as error:
             self._record_refusal(platform, arguments, error)
             raise
-
-    def request(self, **arguments: Any) -> tuple[str, str, Any, dict[str, Any]]:
-        """Returns the HTTP method, path, body and query for a call to the control API."""
-        path_params = self._path_params(arguments)
-        names = {
-            name: quote(text.replace("/", ESCAPED_SLASH), safe="")
-            for name, text in path_params.items()
-        }
-        path = self.path.format(**names)
-        query = {
-            name: value
-            for name, value in arguments.items()
-            if name not in path_params and value is not None
-        }
-        bodies = [
-            query.pop(name) for name in [*query] if is_body_model(self.parts[name].annotation)
-        ]
-        return self.method, path, next(iter(bodies), None), query
 
     @contextmanager
     def audit_errors(

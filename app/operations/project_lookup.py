@@ -11,6 +11,7 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.installation.audit_log.record import MLFLOW_KIND
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.run_lookup import find_stored_run
+from tondo.app.operations.route import ESCAPED_SLASH
 from tondo.training.gallery import read_reference
 
 ProjectLookup = Callable[[Platform, Mapping[str, str]], str]
@@ -125,8 +126,6 @@ def resolve_path_names(platform: Platform, path_params: Mapping[str, str]) -> di
     }
 
 
-ESCAPED_SLASH = "%2F"
-"""The escape for the slash in ``project/name``. It is URL-encoded again in API paths."""
 _KIND_BY_PARAMETER: Mapping[str, str] = {
     "adapter": "Adapter",
     "deployment": "Deployment",

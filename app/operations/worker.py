@@ -29,7 +29,6 @@ from tondo.app.installation.jobs.files import write_error, write_progress, write
 from tondo.app.installation.jobs.submitters import resolve_submitter, submitter_variables
 from tondo.app.installation.jobs.work import REQUEST_FILE, OperationStore, entry_file_path
 from tondo.app.operations.declaring import (
-    ROWS_FIELD,
     AnyOperation,
     NewFile,
     file_fields,
@@ -37,6 +36,7 @@ from tondo.app.operations.declaring import (
     validate_body,
 )
 from tondo.app.operations.results import StartedWork
+from tondo.app.operations.route import ROWS_FIELD
 from tondo.features.system.fast_imports import collect_garbage_rarely
 from tondo.features.system.progress import ProgressCallback
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from tondo.app.client.arguments import project_paths
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import as_result
-from tondo.features.system.lazy import lazy_module
+from tondo.app.client.lazy_operations import lazy_operations
 
 if TYPE_CHECKING:
     from tondo.app.catalog.results import (
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from tondo.app.projects import operations
     from tondo.app.projects.results import ProjectDiff, UndoResult
 else:
-    operations = lazy_module("tondo.app.projects.operations")
+    operations = lazy_operations("tondo.app.projects.operations")
 
 
 Changes = TypeVar("Changes", "ChangeSet", "ProjectDiff")

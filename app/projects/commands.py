@@ -144,7 +144,7 @@ def format_plan(planned: ChangeSet) -> str:
 
 def format_diff(changes: Sequence[ResourceDiff], warnings: Sequence[str]) -> str:
     """Formats changes field by field, followed by the warnings."""
-    from tondo.app.catalog.differences import format_differences
+    from tondo.app.catalog.difference_text import format_differences
 
     lines = []
     for change in changes:

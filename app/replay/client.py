@@ -15,15 +15,15 @@ from tondo.app.client.arguments import (
 )
 from tondo.app.client.calls import OperationClient, as_documents
 from tondo.app.client.display import as_result
+from tondo.app.client.lazy_operations import lazy_operations
 from tondo.app.errors import Usage
 from tondo.features.durations import is_duration
-from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
     from tondo.app.replay import operations
     from tondo.app.replay.results.replay import ReplayReport
 else:
-    operations = lazy_module("tondo.app.replay.operations")
+    operations = lazy_operations("tondo.app.replay.operations")
 
 
 class ReplayMethods(OperationClient):
@@ -73,7 +73,7 @@ class ReplayMethods(OperationClient):
             out: Report files to write: ``.html``, ``.md`` or ``.json``.
             show_values: Include keys and feature values in Markdown.
         """
-        from tondo.app.client.arrow_tables import as_paths
+        from tondo.app.client.input_files import as_paths
         from tondo.app.replay.service.reports import write_report
         from tondo.app.reports.files import check_report_path
 

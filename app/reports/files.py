@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from tondo.app.errors import Usage
-from tondo.app.terminal.output import escape_control_chars, format_json
+from tondo.app.terminal.text import escape_control_chars, format_json
 
 
 def check_report_path(path: Path) -> None:

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from tondo.app.terminal.output import align_columns, escape_control_chars
+from tondo.app.terminal.text import align_columns, escape_control_chars
 
 _WORD_PATTERN = re.compile(r"([(“]*)(.+?)([.,:;)”]*)$")
 _PLAIN_PATTERN = re.compile(

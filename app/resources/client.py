@@ -6,8 +6,7 @@ from typing import TYPE_CHECKING
 
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result, in_cli_command
-from tondo.app.terminal.output import print_note
-from tondo.features.system.lazy import lazy_module
+from tondo.app.client.lazy_operations import lazy_operations
 
 if TYPE_CHECKING:
     from tondo.app.catalog.results import (
@@ -16,7 +15,7 @@ if TYPE_CHECKING:
     from tondo.app.resources import operations
     from tondo.app.resources.results import ResourceDetails
 else:
-    operations = lazy_module("tondo.app.resources.operations")
+    operations = lazy_operations("tondo.app.resources.operations")
 
 _PAGE_SIZE = 10_000
 """The maximum number of rows that one request returns."""
@@ -64,4 +63,6 @@ class ResourceMethods(OperationClient):
         """
         result = as_result(self._run_operation(operations.delete, kind=kind, name=name))
         for warning in result.get("warnings", ()) if in_cli_command.get() else ():
+            from tondo.app.terminal.output import print_note
+
             print_note(f"warning: {warning}")

@@ -18,11 +18,10 @@ from tondo.app.terminal.output import (
     OutputOption,
     confirm,
     echo,
-    format_short_time,
-    format_yaml,
     show_list,
     show_result,
 )
+from tondo.app.terminal.text import format_short_time, format_yaml
 
 if TYPE_CHECKING:
     from tondo.app.catalog.results import (
@@ -174,7 +173,7 @@ def _missing_status_text(kind: str) -> str:
 
 
 def _format_history(events: Sequence[ResourceEvent]) -> str:
-    from tondo.app.catalog.differences import format_differences
+    from tondo.app.catalog.difference_text import format_differences
 
     lines = ["history:"]
     for event in events:

@@ -5,25 +5,31 @@ from __future__ import annotations
 import logging
 from abc import abstractmethod
 from collections.abc import Callable, Mapping
+from contextlib import suppress
+from importlib import import_module
 from pathlib import Path
 from time import sleep
 from typing import TYPE_CHECKING, Any
 
+from tondo.app.catalog.run_phases import ACTIVE_PHASES, CANCELLED, FAILED
 from tondo.app.client.arguments import DurationLike, format_duration_arg, stringify_values
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
+from tondo.app.client.lazy_operations import lazy_operations
 from tondo.app.errors import AppError, TondoError, Usage
+from tondo.app.installation.cluster import in_ray_job
 from tondo.app.installation.current_project import detect_project
+from tondo.app.installation.jobs.files import deserialize_error
 from tondo.app.terminal.progress import progress
-from tondo.features.system.lazy import lazy_module
 from tondo.features.system.progress import ProgressCallback, ignore_progress
+from tondo.features.system.project_folders import model_files
 
 if TYPE_CHECKING:
     from tondo.app.catalog.results import ResourceDocument
     from tondo.app.runs import operations
     from tondo.app.runs.results import FinishedRun, ListedRun, ResultOnlyKeys, RunDetails, RunState
 else:
-    operations = lazy_module("tondo.app.runs.operations")
+    operations = lazy_operations("tondo.app.runs.operations")
 
 _log = logging.getLogger("tondo.training")
 _POLL_INTERVAL_S = 0.5
@@ -153,8 +159,6 @@ class RunMethods(OperationClient):
 
     def _warn_if_code_differs(self, model: str, project: str | Path | None) -> None:
         """Warns if training will use the applied code instead of the current directory's code."""
-        from tondo.app.installation.cluster import in_ray_job
-        from tondo.app.projects.service.loading.paths import model_files
 
         if project is not None or in_ray_job() or not model_files(Path.cwd()):
             return
@@ -227,10 +231,10 @@ class RunMethods(OperationClient):
 
     def _to_finished_run(self, run: RunDetails) -> FinishedRun:
         """Merges a run with its result. Raises the run's error if it failed."""
-        from tondo.app.catalog.run_status import CANCELLED, FAILED
-        from tondo.app.installation.jobs.files import deserialize_error
 
         if error := run.get("error"):
+            with suppress(ImportError):  # the client package has only the basic error classes
+                import_module("tondo.app.runs.operations")
             raise deserialize_error(error["type"], error["what"], error["hint"])
         if run["phase"] in (CANCELLED, FAILED):
             raise AppError(run["message"], f"Run: tondo why Run/{run['run']}")
@@ -248,7 +252,6 @@ class RunMethods(OperationClient):
 
     def follow_run(self, name: str, advance: ProgressCallback = ignore_progress) -> RunDetails:
         """Waits for a run to finish, reporting progress to ``advance``. Returns its details."""
-        from tondo.app.catalog.run_status import ACTIVE_PHASES
 
         while (run := self._read_with_retry(operations.show_run, run=name))[
             "phase"

@@ -6,13 +6,13 @@ from typing import TYPE_CHECKING
 
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import as_result
-from tondo.features.system.lazy import lazy_module
+from tondo.app.client.lazy_operations import lazy_operations
 
 if TYPE_CHECKING:
     from tondo.app.streams import operations
     from tondo.app.streams.results import ReplayedTopic, ResumedTopic
 else:
-    operations = lazy_module("tondo.app.streams.operations")
+    operations = lazy_operations("tondo.app.streams.operations")
 
 
 class StreamMethods(OperationClient):

@@ -7,7 +7,8 @@ from typing import Annotated
 import typer
 
 from tondo.app.client.session import current_client
-from tondo.app.terminal.output import Output, OutputOption, format_count, show_result
+from tondo.app.terminal.output import Output, OutputOption, show_result
+from tondo.app.terminal.text import format_count
 
 SourceArgument = Annotated[str, typer.Argument(help="A source that reads a Kafka topic.")]
 

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from tondo.app.terminal.output import escape_control_chars
+from tondo.app.terminal.text import escape_control_chars
 from tondo.features.system.progress import ProgressCallback, ignore_progress
 
 _MIN_LOG_INTERVAL_S, _LOG_INTERVAL_FRACTION = 10.0, 0.05

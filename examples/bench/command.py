@@ -10,7 +10,8 @@ import typer
 
 from tondo.app.client.session import platform
 from tondo.app.errors import BadInput
-from tondo.app.terminal.output import echo, format_json, print_note
+from tondo.app.terminal.output import echo, print_note
+from tondo.app.terminal.text import format_json
 
 
 def bench(

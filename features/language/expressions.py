@@ -19,7 +19,7 @@ from tondo.features.durations import (
     remove_float_noise,
     to_plain_number,
 )
-from tondo.features.errors import BadInput, DefinitionError
+from tondo.features.errors import DefinitionError
 from tondo.features.language.attributes import SuggestsMethods, raising_method
 from tondo.features.language.functions.calendar import CalendarMethods
 from tondo.features.language.functions.casts import CastMethods
@@ -44,13 +44,14 @@ from tondo.features.language.hints import METHOD_HINTS
 from tondo.features.language.uncalled import Uncalled, require_parentheses
 from tondo.features.values.checks import check_pandas_timedelta
 from tondo.features.values.dtypes import DType, dtype_of
+from tondo.features.values.timestamps import to_epoch_micros
 
 if TYPE_CHECKING:
     from tondo.features.language.aggregations import Aggregation, EventCount
     from tondo.features.user_code.specs import FunctionSpec
 
 Scalar = bool | int | float | str | None
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+
 
 OPERATOR_SYMBOLS = {
     op: function.symbol
@@ -348,13 +349,6 @@ def _power_constant(value: DurationPower) -> DurationLit:
 def fits_int64(value: int) -> bool:
     """Checks whether an integer is within the signed 64-bit range."""
     return -(2**63) <= value < 2**63
-
-
-def to_epoch_micros(timestamp: datetime) -> int:
-    """Converts a datetime to epoch microseconds. Raises BadInput if it is naive."""
-    if timestamp.tzinfo is None:
-        raise BadInput("naive timestamps are not supported", "Add a time zone, as in tzinfo=UTC.")
-    return (timestamp - _EPOCH) // timedelta(microseconds=1)
 
 
 def is_utf8_encodable(text: str) -> bool:

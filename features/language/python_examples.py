@@ -13,9 +13,9 @@ import pyarrow as pa
 from tondo.features.durations import DAY
 from tondo.features.errors import DefinitionError
 from tondo.features.language.columns import storage_type
-from tondo.features.language.expressions import to_epoch_micros
 from tondo.features.user_code.specs import FunctionSpec, Parameter
 from tondo.features.values.dtypes import DType, element_dtype
+from tondo.features.values.timestamps import to_epoch_micros
 
 SAMPLE_ROWS = 48
 _MAX_EXAMPLES_LENGTH = 100_000

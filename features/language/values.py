@@ -10,8 +10,9 @@ import numpy as np
 
 from tondo.features.durations import Duration
 from tondo.features.errors import BadInput
-from tondo.features.language.expressions import fits_int64, is_utf8_encodable, to_epoch_micros
+from tondo.features.language.expressions import fits_int64, is_utf8_encodable
 from tondo.features.values.dtypes import DType, element_dtype
+from tondo.features.values.timestamps import to_epoch_micros
 
 
 def validate_value(context: str, value: Any, dtype: DType) -> Any:

@@ -38,7 +38,6 @@ from tondo.features.reading.files import (
     COMPRESSION_BY_SUFFIX,
     FILE_KIND_BY_SUFFIX,
     DataFile,
-    is_partition,
     parse_partition_values,
     visible_names,
 )
@@ -46,6 +45,7 @@ from tondo.features.reading.piece import FileBatch, row_ranges
 from tondo.features.reading.spark_streams import UNCOMMITTED_REASON, commit_filter
 from tondo.features.reading.table import TypedRows, cast_batch, open_file
 from tondo.features.reading.table_formats import METADATA_FOLDERS, check_files_are_current
+from tondo.features.system.files import is_partition
 from tondo.features.values.frozen import FrozenMap
 
 _CHECKSUM_BITS = 22

@@ -23,6 +23,7 @@ from tondo.features.reading.table_formats import (
     check_has_all_files,
     is_iceberg_metadata,
 )
+from tondo.features.system.files import is_partition
 from tondo.features.values.frozen import FrozenMap
 from tondo.features.values.naming import short_name
 
@@ -195,11 +196,6 @@ def visible_names(is_folder_by_name: Mapping[str, bool]) -> set[str]:
         for name, is_folder in is_folder_by_name.items()
         if is_folder and name.startswith("_") and "=" in name
     }
-
-
-def is_partition(folder: Path) -> bool:
-    """Checks whether a folder is a Hive partition (``key=value``)."""
-    return folder.name.find("=") > 0
 
 
 def parse_partition_values(path: Path) -> dict[str, str | None]:

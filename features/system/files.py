@@ -99,3 +99,8 @@ def _fsync_path(path: Path, flags: int) -> None:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
+
+
+def is_partition(folder: Path) -> bool:
+    """Checks whether a folder is a Hive partition (``key=value``)."""
+    return folder.name.find("=") > 0

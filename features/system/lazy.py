@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 from importlib import import_module
-from types import ModuleType
 
 TYPE_CHECKING = False  # importing `typing` would take longer than this module
 if TYPE_CHECKING:
@@ -39,10 +38,3 @@ def is_mistaken_name(package: str, name: str) -> bool:
     from importlib.util import find_spec
 
     return name.isidentifier() and name[0] != "_" and find_spec(f"{package}.{name}") is None
-
-
-def lazy_module(name: str) -> ModuleType:
-    """Returns a proxy that imports the module on first attribute access."""
-    module = ModuleType(name)
-    vars(module)["__getattr__"] = lambda attribute: getattr(import_module(name), attribute)
-    return module

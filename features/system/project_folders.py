@@ -6,6 +6,7 @@ import os
 from pathlib import Path
 
 PROJECT_FILE, DEFINITIONS_FILE = "project.yaml", "definitions.py"
+MODEL_FILE = "model.py"
 PROJECT_FILES = (PROJECT_FILE, "project.yml")
 
 
@@ -19,3 +20,8 @@ def find_import_roots(file: Path) -> tuple[Path, Path]:
     markers = (*PROJECT_FILES, DEFINITIONS_FILE)
     project_roots = (p for p in file.parents if any((p / name).exists() for name in markers))
     return file.parent, next(project_roots, file.parent)
+
+
+def model_files(directory: Path) -> list[Path]:
+    """Lists a project's ``models/*/model.py`` files."""
+    return sorted(p for p in directory.glob("models/*/*") if p.name.lower() == MODEL_FILE)

@@ -32,8 +32,8 @@ from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.compose import open_platform
 from tondo.app.models.service.active_entities import select_active_entities
 from tondo.app.projects.service.permissions import resolve_resources
-from tondo.features.language.expressions import to_epoch_micros
 from tondo.features.offline.lake import TableSpec
+from tondo.features.values.timestamps import to_epoch_micros
 from tondo.serving.errors import Forbidden
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training import load_training_set

@@ -24,8 +24,8 @@ from tondo import features as f
 from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.plan import ViewPlan
-from tondo.features.language.expressions import to_epoch_micros
 from tondo.features.values.dtypes import to_arrow
+from tondo.features.values.timestamps import to_epoch_micros
 
 X, N, S, AT = map(f.col, ("x", "n", "s", "at"))
 FEATURES = {

@@ -20,7 +20,7 @@ import pyarrow.feather as feather
 
 from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.errors import BadInput, DamagedData
-from tondo.features.language.expressions import to_epoch_micros
+from tondo.features.values.timestamps import to_epoch_micros
 from tondo.training.package import Package, load_package
 from tondo.training.spilling import collect_array, collect_table, should_spill
 

@@ -38,7 +38,7 @@ from tondo.app.alerts.service.fallback_alerts import FallbackCheck
 from tondo.app.alerts.service.follower_alerts import follower_alerts
 from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.platform_parts import PLATFORM_COMPONENTS, REGION
-from tondo.app.catalog.run_status import ACTIVE_PHASES
+from tondo.app.catalog.run_phases import ACTIVE_PHASES
 from tondo.app.catalog.store import Catalog
 from tondo.app.check_failures import Unknown, to_inconclusive_check
 from tondo.app.control.client import control

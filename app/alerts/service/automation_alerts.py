@@ -7,7 +7,8 @@ from typing import NamedTuple
 
 from tondo.app.alerts.policy.findings import Alert, AutomationKind, Finding
 from tondo.app.catalog.resources import StoredResource
-from tondo.app.catalog.run_status import FAILED, SUCCEEDED, UNCHANGED, run_message
+from tondo.app.catalog.run_phases import FAILED, SUCCEEDED, UNCHANGED
+from tondo.app.catalog.run_status import run_message
 from tondo.app.catalog.store import Catalog
 from tondo.app.check_failures import Unknown
 from tondo.app.installation.home import Home

@@ -113,7 +113,7 @@ class McpTool:
                     files_and_work.send_rows, request={_ROWS_FIELD: file}
                 )
                 file = upload["file"]
-            is_single_file = not self.operation.accepts_many_files(_ROWS_FIELD)
+            is_single_file = _ROWS_FIELD not in self.operation.route.file_lists
             arguments = {
                 **arguments,
                 "request": {**body, _ROWS_FIELD: file if is_single_file else [file]},
@@ -132,7 +132,7 @@ class McpTool:
                     work=response["work"], progress=state["progress"], next=_STILL_RUNNING_HINT
                 )
             sleep(_POLL_INTERVAL_S)
-        if "type" in self.operation.fields:
+        if self.operation.route.has_output_type:
             rows = run_operation(files_and_work.read_rows, file=response["work"])
             return {**state["result"], "file": response["work"], "first": rows}
         return state["result"]

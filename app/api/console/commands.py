@@ -29,7 +29,7 @@ def _sign_in_url() -> str:
     """Returns a sign-in URL for the current user, valid for one minute."""
     from tondo.app.client.opening import connect
     from tondo.app.errors import Unavailable
-    from tondo.app.installation.settings import remote_endpoint
+    from tondo.app.installation.variables import remote_endpoint
 
     endpoint = remote_endpoint()
     if endpoint is None:

@@ -6,7 +6,8 @@ import logging
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from tondo.app.catalog.run_status import CANCELLED, FAILED, SUCCEEDED, build_run_status
+from tondo.app.catalog.run_phases import CANCELLED, FAILED, SUCCEEDED
+from tondo.app.catalog.run_status import build_run_status
 from tondo.app.control.client import control
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform

@@ -8,7 +8,8 @@ import typer
 
 from tondo.app.client.session import current_client
 from tondo.app.errors import DamagedData, usage
-from tondo.app.terminal.output import Columns, Output, OutputOption, format_short_time, show_list
+from tondo.app.terminal.output import Columns, Output, OutputOption, show_list
+from tondo.app.terminal.text import format_short_time
 
 if TYPE_CHECKING:
     from tondo.app.audit.results import AuditLogEntry, AuditLogVerification

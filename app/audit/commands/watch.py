@@ -11,7 +11,8 @@ import typer
 from tondo.app.audit.commands.audit import format_action
 from tondo.app.client.session import current_client
 from tondo.app.errors import usage
-from tondo.app.terminal.output import Output, OutputOption, echo, format_short_time, format_yaml
+from tondo.app.terminal.output import Output, OutputOption, echo
+from tondo.app.terminal.text import format_short_time, format_yaml
 
 if TYPE_CHECKING:
     from tondo.app.audit.results import WatchedChange

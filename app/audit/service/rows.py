@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from tondo.app.audit.results import AuditedAction
 from tondo.app.automation.service.feed import rule_cursor
-from tondo.app.catalog import run_status
+from tondo.app.catalog import run_phases
 from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.store import PHASE_ACTION, Catalog, CatalogEvent
 from tondo.app.installation.audit_log.entries import (
@@ -26,9 +26,9 @@ from tondo.app.installation.audit_log.entries import (
 from tondo.training.gallery import AuditEntry
 
 _RUN_OUTCOMES = {
-    **dict.fromkeys(run_status.ACTIVE_PHASES, RUNNING),
-    run_status.FAILED: FAILED,
-    run_status.CANCELLED: CANCELLED,
+    **dict.fromkeys(run_phases.ACTIVE_PHASES, RUNNING),
+    run_phases.FAILED: FAILED,
+    run_phases.CANCELLED: CANCELLED,
 }
 _RULE_FAILED = "failed"
 _KEY_KIND = "Key"

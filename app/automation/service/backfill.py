@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from tondo.app.automation.results import ScheduleBackfillRun
 from tondo.app.catalog.cron import occurrences_between
-from tondo.app.catalog.run_status import ACTIVE_PHASES
+from tondo.app.catalog.run_phases import ACTIVE_PHASES
 from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.errors import BadInput, Cancelled, Conflict, TondoError
 from tondo.app.installation.compose import Platform

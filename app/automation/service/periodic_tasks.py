@@ -12,7 +12,7 @@ from operator import itemgetter
 from tondo.app.catalog.deployment_status import STAGED_ROLLOUT_PHASES, progress_from_status
 from tondo.app.catalog.experiment_status import RUNNING, stored_experiment_state
 from tondo.app.catalog.resources import StoredResource
-from tondo.app.catalog.run_status import ACTIVE_PHASES
+from tondo.app.catalog.run_phases import ACTIVE_PHASES
 from tondo.app.catalog.served_models import label_delay
 from tondo.app.catalog.specs import DeploymentSpec, ExperimentSpec, MonitorSpec
 from tondo.app.catalog.store import Catalog

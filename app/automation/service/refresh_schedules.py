@@ -15,7 +15,7 @@ from tondo.app.automation.policy.schedules import (
 from tondo.app.automation.service.schedules import build_error_status, next_due_time
 from tondo.app.catalog.cron import occurrences_after
 from tondo.app.catalog.resources import Status, StatusCondition, StoredResource
-from tondo.app.catalog.run_status import FAILED, SUCCEEDED
+from tondo.app.catalog.run_phases import FAILED, SUCCEEDED
 from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import TondoError

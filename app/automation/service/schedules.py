@@ -18,13 +18,16 @@ from tondo.app.automation.policy.schedules import (
 )
 from tondo.app.catalog.cron import occurrences_after
 from tondo.app.catalog.resources import Status, StatusCondition, StoredResource
-from tondo.app.catalog.run_status import (
+from tondo.app.catalog.run_phases import (
     ACTIVE_PHASES,
     FAILED,
-    LOST_RUN_MESSAGE,
     PENDING,
     SUCCEEDED,
     UNCHANGED,
+    job_id_for_run,
+)
+from tondo.app.catalog.run_status import (
+    LOST_RUN_MESSAGE,
     build_run_status,
     failure_detail,
     final_status,
@@ -36,7 +39,7 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.model_files import find_project_dir
-from tondo.app.runs.service.request import RunRequest, job_id_for_run, new_run_id
+from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.training_quota import TrainingQuotas
 from tondo.app.times import format_time, parse_time
 from tondo.features.definitions.library import resolve

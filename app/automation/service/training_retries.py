@@ -7,19 +7,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tondo.app.catalog.resources import StoredResource
-from tondo.app.catalog.run_status import (
-    FAILED,
-    PENDING,
-    build_run_status,
-    failure_detail,
-    final_status,
-    save_run,
-)
+from tondo.app.catalog.run_phases import FAILED, PENDING, job_id_for_run
+from tondo.app.catalog.run_status import build_run_status, failure_detail, final_status, save_run
 from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
 from tondo.app.retries import backoff_delay
 from tondo.app.runs.service.model_files import find_project_dir
-from tondo.app.runs.service.request import BACKTEST_REASON, RunRequest, job_id_for_run, new_run_id
+from tondo.app.runs.service.request import BACKTEST_REASON, RunRequest, new_run_id
 from tondo.app.runs.service.training_quota import TrainingQuotas
 from tondo.features.durations import HOUR, MINUTE
 

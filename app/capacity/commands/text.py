@@ -8,7 +8,7 @@ from tondo.app.capacity.service.nodes import NodeGroup
 from tondo.app.capacity.service.plan import CapacityEstimate
 from tondo.app.capacity.service.prices import NodeType, Prices
 from tondo.app.capacity.service.workload import Workload
-from tondo.app.terminal.output import align_columns, format_count
+from tondo.app.terminal.text import align_columns, format_count
 
 _BYTE_UNITS = ("bytes", "kB", "MB", "GB", "TB", "PB", "EB")
 _UNKNOWN_PLACEHOLDER = "-"

@@ -18,7 +18,7 @@ from tondo.app.cluster.service.ports import find_free_port
 from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import LOOPBACK_ONLY_ENV, Cluster
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.settings import CLUSTER_VARIABLE
+from tondo.app.installation.variables import CLUSTER_VARIABLE
 from tondo.features.system.child_process import with_tondo_on_path
 from tondo.features.system.ray_internals import HEAD_PROGRAM
 from tondo.features.system.telemetry import NO_TELEMETRY_ENV

@@ -10,7 +10,7 @@ from contextlib import suppress
 import psutil
 
 from tondo.app.installation.cluster import Cluster
-from tondo.app.installation.settings import CLUSTER_VARIABLE
+from tondo.app.installation.variables import CLUSTER_VARIABLE
 
 # On a busy machine a killed process takes a while to disappear.
 _KILL_TIMEOUT_S = 10.0

@@ -17,17 +17,10 @@ from tondo.app.data.commands import preview
 from tondo.app.data.commands.statistics import stats
 from tondo.app.data.service.load_remarks import skipped_column_warnings
 from tondo.app.errors import TondoError, Usage
-from tondo.app.terminal.output import (
-    Output,
-    OutputOption,
-    align_columns,
-    format_count,
-    format_yaml,
-    print_note,
-    show_result,
-)
+from tondo.app.terminal.output import Output, OutputOption, print_note, show_result
 from tondo.app.terminal.progress import progress
 from tondo.app.terminal.shared_options import ProjectOption, with_file_format_options
+from tondo.app.terminal.text import align_columns, format_count, format_yaml
 
 if TYPE_CHECKING:
     from tondo.app.data.results.loading import IngestResult

@@ -8,14 +8,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from tondo.app.client.session import current_client
-from tondo.app.terminal.output import (
-    Columns,
-    Output,
-    OutputOption,
-    format_short_time,
-    print_note,
-    show_list,
-)
+from tondo.app.terminal.output import Columns, Output, OutputOption, print_note, show_list
+from tondo.app.terminal.text import format_short_time
 
 if TYPE_CHECKING:
     from tondo.app.data.results.lake import (

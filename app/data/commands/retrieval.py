@@ -14,13 +14,12 @@ from tondo.app.terminal.output import (
     Columns,
     Output,
     OutputOption,
-    format_count,
-    format_yaml,
     print_note,
     show_list,
     show_result,
 )
 from tondo.app.terminal.shared_options import ProjectOption, with_file_format_options, with_options
+from tondo.app.terminal.text import format_count, format_yaml
 
 if TYPE_CHECKING:
     from tondo.app.data.results.joins import JoinSummary, TrainingSetRecord

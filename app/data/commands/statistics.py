@@ -8,15 +8,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from tondo.app.client.session import current_client
-from tondo.app.terminal.output import (
-    Output,
-    OutputOption,
-    align_columns,
-    format_count,
-    format_short_time,
-    print_note,
-    show_result,
-)
+from tondo.app.terminal.output import Output, OutputOption, print_note, show_result
+from tondo.app.terminal.text import align_columns, format_count, format_short_time
 from tondo.app.times import format_time
 
 if TYPE_CHECKING:

@@ -19,8 +19,8 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import resolve_batch_table
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import scope_to_caller
-from tondo.app.operations.project_lookup import ESCAPED_SLASH
 from tondo.app.operations.requests import DefinitionsField
+from tondo.app.operations.route import ESCAPED_SLASH
 from tondo.features.system.progress import ProgressCallback
 
 

@@ -14,7 +14,7 @@ from tondo.app.data.service.derived_state import (
 )
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.settings import PROJECT_VARIABLE
+from tondo.app.installation.variables import PROJECT_VARIABLE
 from tondo.app.projects.service.permissions import check_source_readable
 from tondo.features.definitions.derivations import map_inputs, upstream_sources
 from tondo.features.definitions.library import Library

@@ -10,15 +10,8 @@ import typer
 from tondo.app.client.session import current_client
 from tondo.app.errors import Usage
 from tondo.app.installation.entry_point import fast_command_imports
-from tondo.app.terminal.output import (
-    Output,
-    OutputOption,
-    align_columns,
-    format_json,
-    format_short_time,
-    print_note,
-    show_result,
-)
+from tondo.app.terminal.output import Output, OutputOption, print_note, show_result
+from tondo.app.terminal.text import align_columns, format_json, format_short_time
 
 if TYPE_CHECKING:
     from tondo.app.deployments.results import PredictionExplanation

@@ -9,14 +9,8 @@ import typer
 
 from tondo.app.client.session import current_client
 from tondo.app.errors import usage
-from tondo.app.terminal.output import (
-    Output,
-    OutputOption,
-    align_columns,
-    echo,
-    format_short_time,
-    show_result,
-)
+from tondo.app.terminal.output import Output, OutputOption, echo, show_result
+from tondo.app.terminal.text import align_columns, format_short_time
 
 if TYPE_CHECKING:
     from tondo.app.deployments.results import RolloutOutcomes, RolloutStage, RolloutStatus

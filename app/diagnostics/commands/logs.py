@@ -8,15 +8,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from tondo.app.client.session import current_client, platform
-from tondo.app.terminal.output import (
-    Columns,
-    Output,
-    OutputOption,
-    echo,
-    format_short_time,
-    print_note,
-    show_list,
-)
+from tondo.app.terminal.output import Columns, Output, OutputOption, echo, print_note, show_list
+from tondo.app.terminal.text import format_short_time
 
 if TYPE_CHECKING:
     from tondo.app.diagnostics.results.status import LogEntry

@@ -10,7 +10,8 @@ from typing import Annotated
 import typer
 
 from tondo.app.client.session import current_client
-from tondo.app.terminal.output import Output, OutputOption, escape_nested, show_result
+from tondo.app.terminal.output import Output, OutputOption, show_result
+from tondo.app.terminal.text import escape_nested
 
 _REFRESH_INTERVAL_S = 2.0
 

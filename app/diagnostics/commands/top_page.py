@@ -13,7 +13,7 @@ from rich.text import Text
 
 from tondo.app.deployments.policy.serving_health import add_unhealthy_deployments
 from tondo.app.diagnostics.commands.recent_traffic import traffic_between
-from tondo.app.terminal.output import format_count, format_short_time
+from tondo.app.terminal.text import format_count, format_short_time
 
 if TYPE_CHECKING:
     from tondo.app.deployments.results import AttentionItem

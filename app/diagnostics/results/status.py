@@ -38,3 +38,15 @@ class LogEntry(TypedDict):
     level: str
     text: str
     about: dict[str, Any]
+
+
+DRAINING_PREFIX = "model "
+"""Row name prefix for models whose deployment was deleted."""
+
+
+def is_draining_row(process: str, model: str) -> bool:
+    """Returns whether a status row refers to a model whose deployment was deleted.
+
+    If ``model`` is empty, any such model matches.
+    """
+    return process == DRAINING_PREFIX + model if model else process.startswith(DRAINING_PREFIX)

@@ -9,6 +9,7 @@ from dataclasses import replace
 from tondo.app.access.hints import ASK_OPERATOR_HINT, adapt_hint_to_role
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.ownership import projects_by_subject
+from tondo.app.catalog.run_phases import job_id_for_run
 from tondo.app.deployments.results import AttentionItem
 from tondo.app.diagnostics.service.doctor import BROKEN, NOTICE, OK, CheckOutcome
 from tondo.app.diagnostics.service.status import DOWN, JOB_SUBJECT_PREFIX, UP, StatusRow
@@ -16,7 +17,6 @@ from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.ray_jobs import unfinished_jobs
 from tondo.app.operations.project_lookup import projects_by_family, resource_project
-from tondo.app.runs.service.request import job_id_for_run
 
 _NOT_RUNNING_STATES = (DOWN, "not answering", "-", "0")
 

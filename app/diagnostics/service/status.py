@@ -14,7 +14,7 @@ from tondo.app.catalog.served_models import deployed_models, services_by_family
 from tondo.app.cluster.service.processes import cluster_processes, total_private_memory
 from tondo.app.data.service.placement import placement_problems
 from tondo.app.deployments.policy.serving_health import not_serving_reason
-from tondo.app.diagnostics.results.status import ProcessStatus
+from tondo.app.diagnostics.results.status import DRAINING_PREFIX, ProcessStatus
 from tondo.app.diagnostics.service.next_step import views_to_materialize
 from tondo.app.errors import DamagedData
 from tondo.app.installation.cluster import NAMESPACE, Cluster, connect, read_cluster
@@ -33,8 +33,6 @@ from tondo.serving.models.desired import load_state
 T = TypeVar("T")
 _TIMEOUT_S = 10.0
 UP, DOWN = "up", "down"
-_DRAINING_PREFIX = "model "
-"""Row name prefix for models whose deployment was deleted."""
 JOB_SUBJECT_PREFIX = "jobs/"
 """Subject prefix for Ray jobs."""
 API_APP_NAME = "tondo-api"
@@ -385,17 +383,9 @@ def _draining_rows(home: Home, stored_resources: tuple[StoredResource, ...]) -> 
         m.name: m.version for m in models if m.name not in deployed_names and m.arm == CURRENT_ARM
     }
     return [
-        StatusRow(f"{_DRAINING_PREFIX}{name}", "-", f"version {version}", subject=f"models/{name}")
+        StatusRow(f"{DRAINING_PREFIX}{name}", "-", f"version {version}", subject=f"models/{name}")
         for name, version in draining_versions.items()
     ]
-
-
-def is_draining_row(process: str, model: str) -> bool:
-    """Returns whether a status row refers to a model whose deployment was deleted.
-
-    If ``model`` is empty, any such model matches.
-    """
-    return process == _DRAINING_PREFIX + model if model else process.startswith(_DRAINING_PREFIX)
 
 
 def _deployment_row(deployment: StoredResource) -> StatusRow:

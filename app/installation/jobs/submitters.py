@@ -29,7 +29,7 @@ from tondo.app.errors import SettingsError, Unavailable
 from tondo.app.installation.cluster import current_ray_job_id, job_variable
 from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import job_secret_file, sync_home
-from tondo.app.installation.settings import SUBMITTER_VARIABLE
+from tondo.app.installation.variables import SUBMITTER_VARIABLE
 from tondo.serving.errors import Unauthorized
 
 if TYPE_CHECKING:

@@ -16,11 +16,11 @@ from tondo.app.terminal.output import (
     Output,
     OutputOption,
     echo,
-    format_yaml,
     print_note,
     show_list,
     show_result,
 )
+from tondo.app.terminal.text import format_yaml
 
 if TYPE_CHECKING:
     from tondo.app.llm.results.prompts import ListedPrompt, PromptCaseResult, PromptEvaluation

@@ -38,8 +38,8 @@ from tondo.features.definitions.sources import Source
 from tondo.features.offline.empty_features import empty_feature_remarks
 from tondo.features.offline.lake import Lake, TableSpec
 from tondo.features.offline.outputs import (
-    OUTPUT_SUFFIXES,
     check_output,
+    is_lake_table,
     remote_scratch_dir,
     sibling_scratch_dir,
     write_tables,
@@ -59,7 +59,6 @@ if TYPE_CHECKING:
     from tondo.app.models.service.active_entities import ActiveEntities
 
 _RUN_ID_PATTERN = re.compile(r"[\w.-]+")
-_FILE_SUFFIXES = (*OUTPUT_SUFFIXES, ".ndjson", ".jsonl", ".json", ".gz")
 
 
 def predict_rows(
@@ -245,11 +244,6 @@ def _build_lineage_entries(lake: Lake, origin: RowLineage, output_table: str) ->
         ):
             entries |= origin_summary_entry(RowLineage())
     return entries
-
-
-def is_lake_table(name: str) -> bool:
-    """Returns whether a name refers to a lake table rather than a file."""
-    return name.startswith("lake.") and not name.lower().endswith(_FILE_SUFFIXES)
 
 
 def _predict(

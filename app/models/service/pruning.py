@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import cache, partial
 from typing import Any
 
-from tondo.app.catalog.run_status import ACTIVE_PHASES
+from tondo.app.catalog.run_phases import ACTIVE_PHASES
 from tondo.app.catalog.specs import SPEC_TYPES, DeploymentSpec
 from tondo.app.control.client import control, controlled_gallery
 from tondo.app.data.service.served_log import logged_version_filter

@@ -46,7 +46,8 @@ class ModelChange:
 
 def summarize_models(project: Path) -> Iterator[ModelFileSummary]:
     """Runs a project's model files, and describes each of them."""
-    from tondo.app.projects.service.loading.paths import load_model, model_files
+    from tondo.app.projects.service.loading.paths import load_model
+    from tondo.features.system.project_folders import model_files
 
     for file in model_files(project):
         model = load_model(file)

@@ -23,7 +23,7 @@ from tondo.app.replay.service.parts import LogPart, group_by_plan
 from tondo.app.replay.service.reasons import Reason, ReasonCounts
 from tondo.app.replay.service.reproduction import reproduce
 from tondo.app.replay.service.traffic import Traffic
-from tondo.app.terminal.output import format_count
+from tondo.app.terminal.text import format_count
 from tondo.app.times import format_time
 from tondo.features.system.progress import ProgressCallback
 

@@ -8,8 +8,7 @@ from collections.abc import Callable, Iterable
 from tondo.app.catalog.results import (
     ResourceDocument,
 )
-from tondo.app.diagnostics.results.status import ProcessStatus
-from tondo.app.diagnostics.service.status import is_draining_row
+from tondo.app.diagnostics.results.status import ProcessStatus, is_draining_row
 from tondo.app.errors import NotFound, Unavailable
 
 DELETED = "deleted"

@@ -8,20 +8,15 @@ import typer
 
 from tondo.app.client.session import current_client
 from tondo.app.errors import usage
-from tondo.app.terminal.output import (
-    Columns,
-    Output,
-    OutputOption,
+from tondo.app.terminal.output import Columns, Output, OutputOption, echo, show_list, show_result
+from tondo.app.terminal.progress import progress
+from tondo.app.terminal.text import (
     align_columns,
-    echo,
     format_cell,
     format_count,
     format_short_time,
     format_yaml,
-    show_list,
-    show_result,
 )
-from tondo.app.terminal.progress import progress
 
 if TYPE_CHECKING:
     from tondo.app.runs.results import ListedRun, RunComparison, RunState
@@ -111,7 +106,7 @@ def follow(run: RunArgument, output: OutputOption = Output.table) -> None:
 @app.command()
 def cancel(run: RunArgument, output: OutputOption = Output.table) -> None:
     """Cancel a training run without registering a version."""
-    from tondo.app.catalog.run_status import ACTIVE_PHASES
+    from tondo.app.catalog.run_phases import ACTIVE_PHASES
 
     run_details = current_client().run(run)
     name = run_details["run"]

@@ -13,15 +13,9 @@ import typer
 
 from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.session import current_client, parse_pairs
-from tondo.app.terminal.output import (
-    Output,
-    OutputOption,
-    format_cell,
-    print_note,
-    prompt_yes_no,
-    show_result,
-)
+from tondo.app.terminal.output import Output, OutputOption, print_note, prompt_yes_no, show_result
 from tondo.app.terminal.progress import progress
+from tondo.app.terminal.text import format_cell
 from tondo.training.metric_names import parse_top_k
 
 if TYPE_CHECKING:

@@ -18,14 +18,8 @@ from tondo.app.runs.commands.training import (
     format_training_result,
     run_training,
 )
-from tondo.app.terminal.output import (
-    Output,
-    OutputOption,
-    align_columns,
-    format_cell,
-    format_count,
-    show_result,
-)
+from tondo.app.terminal.output import Output, OutputOption, show_result
+from tondo.app.terminal.text import align_columns, format_cell, format_count
 
 if TYPE_CHECKING:
     from tondo.training.results import TuningSummary

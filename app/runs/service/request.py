@@ -116,11 +116,6 @@ class RunRequest:
         return fields | {"job": job, "why": self.why}
 
 
-def job_id_for_run(run_id: str) -> str:
-    """Returns the Ray job ID for a run."""
-    return f"train-{run_id}"
-
-
 def family_from_run_id(run_id: str) -> str:
     """Extracts the model family from a generated run ID."""
     return run_id.rsplit("-", 3)[0]

@@ -11,15 +11,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from tondo.app.catalog.production import production_version
-from tondo.app.catalog.run_status import (
-    CANCELLED,
-    FAILED,
-    RUNNING,
-    SUCCEEDED,
-    UNCHANGED,
-    build_run_status,
-    failure_detail,
-)
+from tondo.app.catalog.run_phases import CANCELLED, FAILED, RUNNING, SUCCEEDED, UNCHANGED
+from tondo.app.catalog.run_status import build_run_status, failure_detail
 from tondo.app.catalog.specs import CHAMPION
 from tondo.app.control.client import Control, controlled_gallery
 from tondo.app.control.warnings.replacement import replacement_warning

@@ -6,7 +6,7 @@ import hashlib
 from typing import Any
 
 from tondo.app.catalog.model_versions import overall_test_metrics
-from tondo.app.catalog.run_status import SUCCEEDED
+from tondo.app.catalog.run_phases import SUCCEEDED
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.runs.results import TrainingDetails, TrainingResult

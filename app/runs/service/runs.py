@@ -13,16 +13,15 @@ from typing import Any
 from tondo.app.catalog.documents import serialize_status
 from tondo.app.catalog.model_versions import overall_test_metrics
 from tondo.app.catalog.resources import Resource, Status, StoredResource
-from tondo.app.catalog.run_status import (
+from tondo.app.catalog.run_phases import (
     ACTIVE_PHASES,
     CANCELLED,
     FAILED,
-    LOST_RUN_MESSAGE,
     SUCCEEDED,
     UNCHANGED,
-    final_status,
-    run_message,
+    job_id_for_run,
 )
+from tondo.app.catalog.run_status import LOST_RUN_MESSAGE, final_status, run_message
 from tondo.app.catalog.store import Catalog
 from tondo.app.control.client import Control, control
 from tondo.app.errors import NotFound
@@ -36,7 +35,6 @@ from tondo.app.installation.settings import Settings
 from tondo.app.runs.results import ListedRun, RunDetails, RunOutputs, RunState, TrainingResult
 from tondo.app.runs.service.compute_usage import USAGE_FILE, load_usage
 from tondo.app.runs.service.costs import run_costs
-from tondo.app.runs.service.request import job_id_for_run
 from tondo.app.runs.service.run_folder import (
     claim_outcome,
     is_run_active,

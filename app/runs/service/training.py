@@ -8,7 +8,8 @@ from pathlib import Path
 
 from tondo.app.access.roles import Identity, caller
 from tondo.app.catalog.documents import serialize_status
-from tondo.app.catalog.run_status import FAILED, PENDING, build_run_status, failure_detail
+from tondo.app.catalog.run_phases import FAILED, PENDING, job_id_for_run
+from tondo.app.catalog.run_status import build_run_status, failure_detail
 from tondo.app.control.client import control
 from tondo.app.errors import (
     AppError,
@@ -30,7 +31,6 @@ from tondo.app.installation.jobs.submitters import (
     resolve_submitter,
     submitter_variables,
 )
-from tondo.app.projects.service.loading.paths import model_files
 from tondo.app.projects.service.training_settings import parse_training_settings
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service import run_folder
@@ -44,7 +44,6 @@ from tondo.app.runs.service.model_files import (
 from tondo.app.runs.service.request import (
     RunRequest,
     TuningOptions,
-    job_id_for_run,
     load_run_request,
     new_run_id,
     save_run_request,
@@ -55,6 +54,7 @@ from tondo.app.runs.service.trainers import with_import_metadata
 from tondo.app.runs.service.training_quota import check_training_quota, training_slot
 from tondo.app.runs.service.training_slots import admission_lock
 from tondo.features.system.progress import ProgressCallback
+from tondo.features.system.project_folders import model_files
 from tondo.training.canvas import CanvasModel, Resources
 
 _MAX_LOCAL_ROWS = 1_000_000

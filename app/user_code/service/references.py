@@ -5,9 +5,10 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from tondo.app.catalog.resources import Resource
+if TYPE_CHECKING:
+    from tondo.app.catalog.resources import Resource
 
 FUNCTION, RAY_DATA, QUERY = "python_function", "captured_function", "select"
 _CODE_KINDS = (FUNCTION, RAY_DATA, QUERY)

@@ -17,7 +17,8 @@ from tondo.app.catalog.deployment_status import (
     status_from_progress,
 )
 from tondo.app.catalog.resources import make
-from tondo.app.catalog.run_status import FAILED, build_run_status, save_run
+from tondo.app.catalog.run_phases import FAILED
+from tondo.app.catalog.run_status import build_run_status, save_run
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.training.gallery import Metric, ModelVersion
 

@@ -13,7 +13,8 @@ import yaml
 
 from tondo.app.alerts.service.alert_store import AlertStore
 from tondo.app.catalog.documents import to_resource_document
-from tondo.app.catalog.run_status import RUNNING, build_run_status, save_run
+from tondo.app.catalog.run_phases import RUNNING
+from tondo.app.catalog.run_status import build_run_status, save_run
 from tondo.app.cli import run
 from tondo.app.client.local import Store
 from tondo.app.data.operations import features as feature_operations

@@ -13,9 +13,9 @@ from tests.support.app.labeled_shop import day, purchase_rows
 from tondo import features as f
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.errors import BadInput, DefinitionError
-from tondo.features.language.expressions import to_epoch_micros
 from tondo.features.offline.lake import TableSpec
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.values.timestamps import to_epoch_micros
 from tondo.training import CanvasModel, Label, RandomSplit, RollingSplit, Spine, TimeSplit
 from tondo.training.caching.keys import serialize_definition
 from tondo.training.dataset import split_rows

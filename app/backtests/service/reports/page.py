@@ -9,7 +9,7 @@ from tondo.app.backtests.service.reports.text import MODELS, describe_scope, for
 from tondo.app.reports.numbers import format_number, format_times
 from tondo.app.reports.pages import render_page
 from tondo.app.reports.time_chart import Estimate, TimeChart, TimeSeries
-from tondo.app.terminal.output import format_count
+from tondo.app.terminal.text import format_count
 from tondo.training.backtest.results import BacktestEstimate, BacktestPeriod, BacktestResult
 from tondo.training.evaluation_page.charts import Axis, fit_axis
 from tondo.training.evaluation_page.drawing import describe_metric

@@ -7,7 +7,7 @@ from typing import Literal
 
 from tondo.app.reports.numbers import MISSING, format_interval, format_number, format_times
 from tondo.app.reports.text import Block, Table, to_markdown, to_terminal
-from tondo.app.terminal.output import format_count
+from tondo.app.terminal.text import format_count
 from tondo.training.backtest.results import BacktestEstimate, BacktestPeriod, BacktestResult
 from tondo.training.evaluation_page.drawing import describe_metric
 

@@ -21,7 +21,8 @@ from tondo.app.cluster.service.kubernetes.pod_settings import (
 )
 from tondo.app.installation.libraries import required_extras
 from tondo.app.installation.node_environment import LOCAL, node_environment
-from tondo.app.installation.settings import CONFIG_DIR, CONFIG_VARIABLE, Settings
+from tondo.app.installation.settings import CONFIG_DIR, Settings
+from tondo.app.installation.variables import CONFIG_VARIABLE
 from tondo.features.system.extras import EXTRA_BY_MODULE, is_module_missing
 
 _TEMPLATE_DIR = CONFIG_DIR / "kubernetes"

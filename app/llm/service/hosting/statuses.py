@@ -7,7 +7,7 @@ from typing import NamedTuple
 from tondo.app.catalog.language_models import DEGRADED, FAILED, PENDING, READY, STARTING
 from tondo.app.catalog.specs import LanguageModelSpec
 from tondo.app.llm.service.hosting.port import ServerObservation
-from tondo.app.terminal.output import format_count
+from tondo.app.terminal.text import format_count
 from tondo.app.times import format_time
 from tondo.features.durations import MINUTE
 

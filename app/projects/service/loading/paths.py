@@ -46,13 +46,13 @@ from tondo.features.system.project_folders import (
     PROJECT_FILE,
     PROJECT_FILES,
     find_import_roots,
+    model_files,
 )
 from tondo.features.values.naming import did_you_mean
 
 if TYPE_CHECKING:
     from tondo.training.canvas import CanvasModel
 
-MODEL_FILE = "model.py"
 _DEFINITION_TYPES = (Entity, FeatureService, FeatureView, RequestView, Source)
 
 
@@ -170,11 +170,6 @@ def _extract_model(module: ModuleType, path: Path) -> CanvasModel:
     if not isinstance(model, CanvasModel):
         raise DefinitionError(f"{path} does not define MODEL", "Add MODEL = CanvasModel(…).")
     return model
-
-
-def model_files(directory: Path) -> list[Path]:
-    """Lists a project's ``models/*/model.py`` files."""
-    return sorted(p for p in directory.glob("models/*/*") if p.name.lower() == MODEL_FILE)
 
 
 def find_model(family: str, directories: Iterable[Path]) -> Path:

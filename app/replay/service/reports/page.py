@@ -13,7 +13,7 @@ from tondo.app.replay.service.reports import sentences
 from tondo.app.reports.numbers import format_times
 from tondo.app.reports.pages import render_page
 from tondo.app.reports.time_chart import Estimate, TimeChart, TimeSeries
-from tondo.app.terminal.output import format_count
+from tondo.app.terminal.text import format_count
 from tondo.app.times import format_time, parse_time
 from tondo.training.evaluation_page.charts import fit_axis
 

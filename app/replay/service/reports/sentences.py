@@ -23,7 +23,7 @@ from tondo.app.reports.numbers import (
     format_times,
 )
 from tondo.app.reports.text import shorten
-from tondo.app.terminal.output import format_count
+from tondo.app.terminal.text import format_count
 from tondo.training.evaluation_page.drawing import describe_metric
 
 _DECISION_METRICS = {

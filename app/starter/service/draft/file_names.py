@@ -12,8 +12,8 @@ import pyarrow.compute as pc
 
 from tondo.app.starter.service.draft.event_times import find_event_time
 from tondo.app.starter.service.draft.tables import Table
-from tondo.features.reading.files import is_partition
 from tondo.features.reading.spelled_dates import is_month_name
+from tondo.features.system.files import is_partition
 
 _CHUNK_NAME_PATTERN = re.compile(r"(?<![a-z])(part|chunk|batch|shard|page)[ _-]?\d")
 _PERIOD_PATTERN = re.compile(

@@ -15,13 +15,13 @@ from tondo.features.reading.files import (
     FILE_KIND_BY_SUFFIX,
     DataFile,
     data_file,
-    is_partition,
     list_data_files,
 )
 from tondo.features.reading.format import Format
 from tondo.features.reading.names import normalize_name
 from tondo.features.reading.spelled_dates import is_month_name
 from tondo.features.reading.table import open_file
+from tondo.features.system.files import is_partition
 
 _WORD_PATTERN = re.compile(r"\d+|[^\W\d_]+")
 _PARTITION_WORDS = frozenset({"q", "h", "w", "kw", "week", "month", "part", "chunk", "batch"})

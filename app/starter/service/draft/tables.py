@@ -48,10 +48,11 @@ from tondo.app.starter.service.draft.unread_times import UnparsedTime
 from tondo.app.starter.service.draft.utc_columns import infer_utc_from_names, other_zone_notes
 from tondo.features.reading.column import AmbiguousValue, BadColumn, ConversionWarnings
 from tondo.features.reading.file_ranges import range_warnings
-from tondo.features.reading.files import DataFile, is_partition
+from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
 from tondo.features.reading.names import header_warnings
 from tondo.features.reading.table import TypedRows
+from tondo.features.system.files import is_partition
 from tondo.features.values.dtypes import DType
 
 SERIES_COLUMN = "series"

@@ -14,7 +14,7 @@ import tondo as api
 from tests.conftest import Tondo
 from tondo.app.audit.commands.watch import _format_change
 from tondo.app.audit.service.log import NOW_TOKEN, changes_since, list_changes, verify_logs
-from tondo.app.catalog import run_status
+from tondo.app.catalog import run_phases, run_status
 from tondo.app.errors import BadInput, Cancelled, Conflict, NotFound, QuotaUsedUp, TondoError
 from tondo.app.installation.audit_log import record as change_record
 from tondo.app.installation.audit_log.record import audit_attempt, record_change
@@ -135,8 +135,8 @@ def test_operations_have_their_true_outcomes(tondo: Tondo, shop: Path, tmp_path:
 @pytest.mark.parametrize(
     ("operation", "result", "outcome"),
     [
-        ("cancel", {"phase": run_status.CANCELLED}, "done"),
-        ("cancel", {"phase": run_status.SUCCEEDED}, "failed"),
+        ("cancel", {"phase": run_phases.CANCELLED}, "done"),
+        ("cancel", {"phase": run_phases.SUCCEEDED}, "failed"),
         ("publish", [{"problem": ""}], "done"),
         ("publish", [{"problem": ""}, {"problem": "the catalog is down"}], "failed"),
     ],
@@ -149,13 +149,13 @@ def test_a_result_may_report_a_failure(operation: str, result: Any, outcome: str
 def test_a_training_has_the_outcome_of_its_run(platform: Platform) -> None:
     """It is listed when it begins, but is not done before it has succeeded."""
     ends = {
-        run_status.RUNNING: "running",
-        run_status.SUCCEEDED: "done",
-        run_status.FAILED: "failed",
+        run_phases.RUNNING: "running",
+        run_phases.SUCCEEDED: "done",
+        run_phases.FAILED: "failed",
     }
     with platform.catalog_writer("a test") as catalog:
         for end in ends:
-            for phase in (run_status.PENDING, end):
+            for phase in (run_phases.PENDING, end):
                 status = run_status.build_run_status(phase, "", 1, {})
                 run_status.save_run(catalog, f"m-{end.lower()}", {"model": "shop.m"}, status)
     assert outcomes(platform) == [("create", outcome) for outcome in ends.values()]

@@ -31,7 +31,8 @@ from tondo.app.installation.jobs.submitters import (
     resolve_submitter,
     submitter_variables,
 )
-from tondo.app.installation.settings import SUBMITTER_VARIABLE, load_settings
+from tondo.app.installation.settings import load_settings
+from tondo.app.installation.variables import SUBMITTER_VARIABLE
 from tondo.app.runs.service import training
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.training_quota import TrainingQuotas, training_slot

@@ -53,7 +53,7 @@ from tondo.app.installation.cluster import (
 )
 from tondo.app.installation.compose import Platform, open_platform, platform_at
 from tondo.app.installation.home import Home
-from tondo.app.installation.settings import CLUSTER_VARIABLE
+from tondo.app.installation.variables import CLUSTER_VARIABLE
 from tondo.features.definitions.library import Library
 
 

@@ -14,7 +14,8 @@ from tests.support.app.erasure_teams import apply, ingest, source, view
 from tests.support.app.erasure_world import KEY, NOON, held
 from tests.support.result_types import mismatches
 from tondo.app.alerts.policy.findings import Alert
-from tondo.app.catalog.run_status import FAILED, build_run_status
+from tondo.app.catalog.run_phases import FAILED
+from tondo.app.catalog.run_status import build_run_status
 from tondo.app.check_failures import to_inconclusive_check
 from tondo.app.erasure.results import ErasureResult
 from tondo.app.erasure.service.proof import write_proof

@@ -6,7 +6,8 @@ from pathlib import Path
 from typing import Any
 
 from tests.conftest import Tondo
-from tondo.app.catalog.differences import diff_resources, format_differences
+from tondo.app.catalog.difference_text import format_differences
+from tondo.app.catalog.differences import diff_resources
 from tondo.app.catalog.resources import Resource, make, resource_from_definition
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, last
 

@@ -17,7 +17,8 @@ from tests.conftest import Tondo
 from tests.support.training.learnable_flights import flights_frame, flights_plan
 from tests.support.training.made_packages import FAMILY, put
 from tondo.app.access.signing import Signature, installation_public_key, sign
-from tondo.app.catalog.run_status import SUCCEEDED, build_run_status, save_run
+from tondo.app.catalog.run_phases import SUCCEEDED
+from tondo.app.catalog.run_status import build_run_status, save_run
 from tondo.app.errors import BadInput, DamagedData
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.models.service import bundle

@@ -15,7 +15,8 @@ from tests.conftest import Tondo
 from tests.support.logged import bare, logged
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Status, make
-from tondo.app.catalog.run_status import RUNNING, build_run_status, save_run
+from tondo.app.catalog.run_phases import RUNNING
+from tondo.app.catalog.run_status import build_run_status, save_run
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.models.service.pruning import plan_pruning, prune

@@ -16,7 +16,8 @@ from tests.support.app.hidden_projects import call, send, source
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.names import assign_stored_names
 from tondo.app.catalog.resources import Resource, make
-from tondo.app.catalog.run_status import SUCCEEDED, build_run_status, save_run
+from tondo.app.catalog.run_phases import SUCCEEDED
+from tondo.app.catalog.run_status import build_run_status, save_run
 from tondo.app.data.service.served_log import find_logged_row
 from tondo.app.errors import Conflict, NotFound, TondoError
 from tondo.app.installation.compose import Platform, open_platform

@@ -140,7 +140,7 @@ class Recorder(Installation):
         given = {n: str(file) for n, file in (files or {}).items() if file is not None}
         if given:
             many = {
-                n: [file] if operation.accepts_many_files(n) else file for n, file in given.items()
+                n: [file] if n in operation.route.file_lists else file for n, file in given.items()
             }
             rest["request"] = {**rest["request"], **many}
         return self._run_operation(operation, **rest)

@@ -212,7 +212,9 @@ def finished(client: httpx.Client, work: str) -> Answer:
 def by_api(team: Team, change: Change, key: str) -> Answer:
     """Sends a change as plain HTTP."""
     with http(team, key) as client:
-        method, path, body, query = change.operation.request(**uploaded(client, change.arguments))
+        method, path, body, query = change.operation.route.request(
+            **uploaded(client, change.arguments)
+        )
         answer = client.request(method, f"/api/v1{path}", json=body, params=query)
         if answer.is_success and change.operation.is_long_running:
             return finished(client, answer.json()["work"])

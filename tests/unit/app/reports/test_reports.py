@@ -25,7 +25,7 @@ from tondo.app.replay.service.reports.sentences import format_value
 from tondo.app.reports.numbers import format_number, format_pair, format_share
 from tondo.app.reports.text import Table, to_markdown
 from tondo.app.reports.time_chart import Estimate, TimeChart, TimeSeries
-from tondo.app.terminal.output import escape_control_chars
+from tondo.app.terminal.text import escape_control_chars
 from tondo.training.evaluation_page.charts import Axis
 from tondo.training.package.answer import Answer
 

@@ -10,16 +10,8 @@ import sys
 import pytest
 
 from tondo.app.models.commands import _metric_cells
-from tondo.app.terminal.output import (
-    Output,
-    align_columns,
-    echo,
-    format_cell,
-    format_short_time,
-    print_note,
-    show_list,
-    show_result,
-)
+from tondo.app.terminal.output import Output, echo, print_note, show_list, show_result
+from tondo.app.terminal.text import align_columns, format_cell, format_short_time
 
 LONG = "flights.arrival_delay-20261124-211936-259d"
 ROWS = [

@@ -35,8 +35,8 @@ from tondo.features import col, days, hours, minutes, ref, seconds
 from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.errors import DefinitionError
 from tondo.features.language.compile_row import compile_row
-from tondo.features.language.expressions import to_epoch_micros
 from tondo.features.language.units import Units
+from tondo.features.values.timestamps import to_epoch_micros
 
 
 def test_a_duration_works_as_an_int() -> None:

@@ -10,7 +10,7 @@ import tondo.features as f
 from tests.support.features.four_events import AT, parse, value, view
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.language.compile_row import compile_row
-from tondo.features.language.expressions import to_epoch_micros
+from tondo.features.values.timestamps import to_epoch_micros
 
 LOOKUPS = [
     ("f.histogram(x)", ".get(2)", 1),

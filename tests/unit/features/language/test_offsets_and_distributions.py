@@ -12,7 +12,7 @@ import pytest
 import tondo.features as f
 from tests.support.features.four_events import parse
 from tests.support.features.functions import evaluate
-from tondo.features.language.expressions import to_epoch_micros
+from tondo.features.values.timestamps import to_epoch_micros
 
 
 @pytest.mark.parametrize("zone", ["UTC", "America/New_York", "Australia/Lord_Howe"])

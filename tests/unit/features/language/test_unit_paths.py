@@ -15,7 +15,7 @@ from tondo.features import col, days, ref
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.resolution import convert_output_units
 from tondo.features.language.compile_row import compile_row
-from tondo.features.language.expressions import to_epoch_micros
+from tondo.features.values.timestamps import to_epoch_micros
 
 NOW = datetime(2026, 6, 1, tzinfo=UTC)
 AT = NOW - timedelta(1)

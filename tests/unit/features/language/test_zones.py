@@ -21,11 +21,11 @@ from tondo.features.durations import DAY, SECOND
 from tondo.features.errors import ValueStateError
 from tondo.features.language.compile_columns import compile_columns
 from tondo.features.language.compile_row import compile_row
-from tondo.features.language.expressions import to_epoch_micros
 from tondo.features.language.types import infer_dtype
 from tondo.features.language.zones import zone_names
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.training_set import build_training_set
+from tondo.features.values.timestamps import to_epoch_micros
 
 SCHEMA = {"t": "time", "zone": "str"}
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)

@@ -43,7 +43,6 @@ from tondo.features.errors import (
     NotFound,
     Unavailable,
 )
-from tondo.features.language.expressions import to_epoch_micros
 from tondo.features.offline import join as joining
 from tondo.features.offline.dated_spine import DateRange, write_dated_spine
 from tondo.features.offline.iceberg import IcebergLake
@@ -64,6 +63,7 @@ from tondo.features.online.tail_cells import tail_cells
 from tondo.features.outside.places import ExternalLocation
 from tondo.features.outside.table import open_external
 from tondo.features.system.clock import SystemClock
+from tondo.features.values.timestamps import to_epoch_micros
 
 NOW, TIME = datetime(2026, 6, 1, tzinfo=UTC), pa.timestamp("us", "UTC")
 MIDDLE = to_epoch_micros(START) + days(1)

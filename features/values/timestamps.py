@@ -1,0 +1,16 @@
+"""Converts datetimes to the microseconds in which Tondo keeps time."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+
+from tondo.features.errors import BadInput
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+def to_epoch_micros(timestamp: datetime) -> int:
+    """Converts a datetime to epoch microseconds. Raises BadInput if it is naive."""
+    if timestamp.tzinfo is None:
+        raise BadInput("naive timestamps are not supported", "Add a time zone, as in tzinfo=UTC.")
+    return (timestamp - _EPOCH) // timedelta(microseconds=1)
