@@ -177,10 +177,13 @@ def _create_backend(
         adapter = _create_adapter(config, base_url)
         authentication = create_authentication(config, secret, clock)
     except ImportError as error:
-        extra, library = "azure" if config.auth == "azure" else "aws", str(error.name)
+        package, library = (
+            "azure-identity" if config.auth == "azure" else "botocore",
+            str(error.name),
+        )
         raise ConfigurationError(
             f"providers.{config.name} needs {library.split('.')[0]}, which is not installed",
-            f'Run `pip install "tondo[{extra}]"`.',
+            f"Run `pip install {package}`.",
         ) from None
     return RemoteBackend(adapter, upstream, base_url, clock, secret, config.headers, authentication)
 

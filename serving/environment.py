@@ -37,6 +37,13 @@ _BASE_ENV: Mapping[str, str] = {
     "RAY_SERVE_PROXY_HEALTH_CHECK_PERIOD_S": "2",
 }
 
+WITHOUT_HAPROXY_ENV: Mapping[str, str] = {
+    "RAY_SERVE_ENABLE_HA_PROXY": "0",
+    # Only HAProxy would use the replicas' own ports.
+    "RAY_SERVE_ENABLE_DIRECT_INGRESS": "0",
+}
+"""Overrides that select Serve's own proxy. Serve does not check whether HAProxy is installed."""
+
 MULTI_NODE_ENV: Mapping[str, str] = {
     # A lost machine is noticed within fifteen seconds. Ray's own limits add up to a minute.
     "RAY_health_check_period_ms": "1000",

@@ -17,7 +17,7 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from tondo.training.errors import TrainingError
-from tondo.training.package.memory import release_memory
+from tondo.training.package.operating_system import release_memory
 
 MAX_IN_MEMORY_BYTES = 16 << 20
 """The size above which a table or array spills to disk."""

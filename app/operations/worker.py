@@ -10,7 +10,6 @@ import logging
 import os
 import sys
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import asdict, replace
 from importlib import import_module
 from pathlib import Path
@@ -28,6 +27,7 @@ from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs.files import write_error, write_progress, write_result
 from tondo.app.installation.jobs.submitters import resolve_submitter, submitter_variables
 from tondo.app.installation.jobs.work import REQUEST_FILE, OperationStore, entry_file_path
+from tondo.app.installation.operating_system import volunteer_for_oom_kill
 from tondo.app.operations.declaring import (
     AnyOperation,
     NewFile,
@@ -90,8 +90,7 @@ def _to_json(value: Any) -> Any:
 
 def main(folder: Path) -> int:
     """Runs the request stored in ``folder``, and returns the exit code."""
-    with suppress(OSError):  # Linux only
-        Path("/proc/self/oom_score_adj").write_text("1000")  # OOM-kill this, not a replica
+    volunteer_for_oom_kill()  # rather than a replica
     request = orjson.loads((folder / REQUEST_FILE).read_bytes())
     os.environ.update(request.pop("variables", {}))  # model code also runs as the caller
     try:

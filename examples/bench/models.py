@@ -43,7 +43,7 @@ from tondo.serving.replica import tune_interpreter
 from tondo.serving.web.access import OpenAccess
 from tondo.serving.web.shell import PredictionApp
 from tondo.training.package import validate_in_child
-from tondo.training.package.memory import release_memory
+from tondo.training.package.operating_system import release_memory
 
 SEED = 28
 MODEL_COUNT, ZIPF_EXPONENT, OVERCOMMIT_FACTOR = 5_000, 1.1, 4

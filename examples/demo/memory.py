@@ -12,6 +12,7 @@ import psutil
 
 from tondo.app.cluster.service.processes import cluster_processes
 from tondo.app.installation.cluster import read_cluster
+from tondo.app.installation.operating_system import memory_bytes
 
 
 @dataclass(slots=True)
@@ -56,12 +57,4 @@ def platform_memory_bytes(cluster_file: Path) -> int:
 
 def total_memory_bytes(processes: Iterable[psutil.Process]) -> int:
     """Returns the processes' total memory in bytes, counting shared pages proportionally."""
-    return sum(_memory_bytes(process) for process in processes)
-
-
-def _memory_bytes(process: psutil.Process) -> int:
-    try:
-        info = process.memory_full_info()
-    except psutil.Error:
-        return 0
-    return int(getattr(info, "pss", info.uss))
+    return sum(memory_bytes(process, with_share=True) for process in processes)

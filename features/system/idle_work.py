@@ -6,15 +6,13 @@ thread's time slice ends. Threads in the idle class are preempted at once, but t
 
 from __future__ import annotations
 
-import os
-import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from typing import TypeVar
 
 from tondo.features.durations import MINUTE, SECOND
 from tondo.features.system.clock import Clock
+from tondo.features.system.operating_system import enter_idle_class
 
 T = TypeVar("T")
 _STARVED_US = SECOND // 4
@@ -26,7 +24,7 @@ class IdleWorker:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._thread = ThreadPoolExecutor(1, "tondo:idle", _enter_idle_class)
+        self._thread = ThreadPoolExecutor(1, "tondo:idle", enter_idle_class)
         self._paused_until = 0
         self._is_warm = False
 
@@ -50,9 +48,3 @@ class IdleWorker:
     def pause(self) -> None:
         """Uses the caller's own priority for a minute, for example because someone is waiting."""
         self._paused_until = self._clock.now() + _RETRY_AFTER_US
-
-
-def _enter_idle_class() -> None:
-    if sys.platform == "linux":
-        with suppress(OSError):  # some sandboxes do not support it
-            os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))

@@ -5,18 +5,18 @@ from __future__ import annotations
 import mmap
 import os
 import struct
-import tempfile
 import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
 
 import orjson
 import pyarrow as pa
 
 from tondo.features.durations import SECOND
 from tondo.features.errors import TondoError
+from tondo.features.system.operating_system import anonymous_file, cpu_delay_s
 from tondo.features.system.requirements import install_requirements
 from tondo.features.system.supervised_process import (
     MemoryExceeded,
@@ -175,7 +175,7 @@ class FunctionProcess(SupervisedProcess):
             "PYTHONHASHSEED": str(conditions.hash_seed),
             "TZ": conditions.time_zone,
         }
-        with _anonymous_file() as file:
+        with anonymous_file() as file:
             descriptor = file.fileno()
             os.write(descriptor, _PROGRESS.pack(NO_CALL, 0))
             self._progress = mmap.mmap(descriptor, PROGRESS_BYTES)
@@ -229,7 +229,7 @@ class FunctionProcess(SupervisedProcess):
 
     def _check_time_limit(self) -> None:
         """Times each call separately, without the time that it waits for a busy CPU."""
-        call, now, delay_s = self._read_progress(), time.monotonic(), _cpu_delay_s(self.pid)
+        call, now, delay_s = self._read_progress(), time.monotonic(), cpu_delay_s(self.pid)
         limit_s = self.spec.time_limit / SECOND
         if call != self._running_call:
             self._running_call = call
@@ -282,17 +282,3 @@ def _pickle_hint(message: str, modules: Sequence[str]) -> str | None:
                 f"`import {module}` inside load. Otherwise, add its package to requirements=."
             )
     return None
-
-
-def _anonymous_file() -> IO[bytes]:
-    if hasattr(os, "memfd_create"):
-        return os.fdopen(os.memfd_create("progress"), "r+b")
-    return tempfile.TemporaryFile()
-
-
-def _cpu_delay_s(pid: int) -> float:
-    """Returns how long a process has waited for a CPU, or 0 if the system does not say."""
-    try:
-        return int(Path(f"/proc/{pid}/schedstat").read_bytes().split()[1]) / 1e9
-    except (OSError, IndexError):
-        return 0.0

@@ -1,6 +1,6 @@
 """Named entity recognition with Presidio and spaCy.
 
-Install both with ``pip install "tondo[names]"``. Recognition needs the full text, so it applies to
+The extra ``names`` installs both. Recognition needs the full text, so it applies to
 requests but not to streams. It takes milliseconds, compared with microseconds for a regex.
 """
 
@@ -67,7 +67,7 @@ def _open_analyzer(model: str, language: str) -> Any:
         if find_spec(package) is None:
             raise ConfigurationError(
                 f"the entities guardrail requires {package}, which is not installed",
-                f'Run `pip install "tondo[names]"`, then `python -m spacy download {model}`.',
+                f"Run `pip install presidio-analyzer`, then `python -m spacy download {model}`.",
             )
     from presidio_analyzer import AnalyzerEngine, RecognizerRegistry
     from presidio_analyzer.nlp_engine import SpacyNlpEngine

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 import orjson
-import psutil
 
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.hosting import vocabulary
@@ -29,6 +28,7 @@ from tondo.genai_gateway.hosting.spec import (
     ServerSpec,
     context_length,
 )
+from tondo.genai_gateway.operating_system import usable_core_count
 
 INSTALL_HINT = (
     "Run `brew install llama.cpp` or `conda install -c conda-forge llama.cpp`. If it is not on "
@@ -170,10 +170,7 @@ class LlamaCpp(Engine):
 
 def _threads(spec: ServerSpec) -> int:
     """By default one core stays free, because all threads wait whenever one is interrupted."""
-    cores = psutil.cpu_count(logical=False) or 1
-    if hasattr(psutil.Process, "cpu_affinity"):
-        cores = min(cores, len(psutil.Process().cpu_affinity() or range(cores)))
-    return spec.threads or max(cores - 1, 1)
+    return spec.threads or max(usable_core_count() - 1, 1)
 
 
 def _configured_shape(config: Mapping[str, Any]) -> tuple[int, int]:

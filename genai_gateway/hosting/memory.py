@@ -5,15 +5,14 @@ from __future__ import annotations
 import os
 import subprocess
 from contextlib import suppress
-from pathlib import Path
 
 import psutil
 
 from tondo.genai_gateway.hosting.spec import HostingError
+from tondo.genai_gateway.operating_system import available_memory_bytes
 
 _RESERVE_BYTES = 500_000_000
 """What must remain for the machine's other processes."""
-_CGROUP = Path("/sys/fs/cgroup")
 
 
 def require_memory(model: str, weight_bytes: int, working_bytes: int) -> None:
@@ -46,13 +45,8 @@ def require_gpu_memory(model: str, weight_bytes: int) -> None:
 
 
 def _available_bytes() -> int:
-    available = psutil.virtual_memory().available
-    with suppress(OSError, ValueError, LookupError):  # there may be no container, or no limit
-        limit = int((_CGROUP / "memory.max").read_text())
-        usage = dict(line.split() for line in (_CGROUP / "memory.stat").read_text().splitlines())
-        available = min(available, limit - int(usage["anon"]) - int(usage["shmem"]))
     # The system counts mapped weights as a cache that it could free, but their servers need them.
-    return available - _mapped_weight_bytes()
+    return available_memory_bytes() - _mapped_weight_bytes()
 
 
 def _mapped_weight_bytes() -> int:

@@ -20,18 +20,9 @@ from typing import Any
 import orjson
 
 from tondo.genai_gateway.hosting.spec import HostingError
+from tondo.genai_gateway.operating_system import SERVER_LAUNCHER
 
 HOST = "127.0.0.1"
-# The server is the first to be killed when memory runs out, and yields the CPU to predictions. When
-# the pipe on its standard input closes, as it does if this process dies, its whole group is killed.
-# Linux may share the CPU by session first, which is what the autogroup's niceness is for.
-_LAUNCHER = """
-{ echo 1000 > /proc/self/oom_score_adj; } 2> /dev/null
-{ echo 10 > /proc/self/autogroup; } 2> /dev/null
-exec 3<&0
-{ read -r _ <&3; kill -9 0; } > /dev/null 2>&1 &
-exec nice -n 10 "$@" < /dev/null 3<&-
-"""
 _INHERITED_NAMES = frozenset({"HOME", "LANG", "PATH", "TMPDIR", "XDG_CACHE_HOME"})
 _INHERITED_PREFIXES = ("CUDA_", "DYLD_", "GGML_", "HIP_", "LD_", "NCCL_", "ROCR_", "VLLM_")
 """The server gets only these variables. Others may have secrets, or set its options."""
@@ -66,7 +57,7 @@ class ServerProcess:
         }
         address = "--host", HOST, "--port", str(self._port)
         self._process = subprocess.Popen(
-            ["/bin/sh", "-c", _LAUNCHER, "sh", *command, *address],
+            ["/bin/sh", "-c", SERVER_LAUNCHER, "sh", *command, *address],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

@@ -17,6 +17,7 @@ from urllib.parse import SplitResult, urlsplit
 import httptools
 
 from tondo.genai_gateway.errors import UpstreamFailed
+from tondo.genai_gateway.operating_system import KEEP_ALIVE_OPTIONS
 from tondo.genai_gateway.upstreams.addresses import resolve_host
 
 MAX_RESPONSE_BYTES = 64 * 1024 * 1024
@@ -25,14 +26,6 @@ MAX_RESPONSE_BYTES = 64 * 1024 * 1024
 _CONNECT_TIMEOUT_S = 5.0
 _IDLE_S = 30.0
 _HIGH_WATER_BYTES = 1024 * 1024
-
-# TCP keepalive settings: idle time (s), probe interval (s) and probe count. Some platforms do not
-# support all of these options.
-_KEEP_ALIVE_OPTIONS = [
-    (getattr(socket, name), value)
-    for name, value in (("TCP_KEEPIDLE", 30), ("TCP_KEEPINTVL", 10), ("TCP_KEEPCNT", 3))
-    if hasattr(socket, name)
-]
 
 _Origin = tuple[str, str, int]
 
@@ -233,7 +226,7 @@ class _Connection(asyncio.Protocol):
         self._transport = transport  # type: ignore[assignment]
         sock = transport.get_extra_info("socket")
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        for option, value in _KEEP_ALIVE_OPTIONS:
+        for option, value in KEEP_ALIVE_OPTIONS:
             sock.setsockopt(socket.IPPROTO_TCP, option, value)
 
     def data_received(self, data: bytes) -> None:

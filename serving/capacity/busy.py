@@ -7,17 +7,16 @@ their deadlines in socket buffers, and finished responses are not sent.
 from __future__ import annotations
 
 import asyncio
-import socket
-import struct
 from collections.abc import Callable, Sequence
 from time import perf_counter_ns, process_time_ns
 from typing import Any
+
+from tondo.serving.operating_system import socket_wait_ms
 
 ARRIVAL_KEY = "tondo.came"
 """The key in an ASGI scope for the arrival time of the request (``perf_counter_ns``)."""
 _LONG_REQUEST_NS = 1_000_000
 _RECENT_NS = 5_000_000
-_TCP_INFO_BYTES, _LAST_DATA_RECV_OFFSET = 56, 52
 
 
 class BusyLoop:
@@ -57,7 +56,7 @@ class BusyLoop:
         """
         if now - self._busy_until > _RECENT_NS:
             return now
-        wait_ns = _socket_wait_ms(connection) * 1_000_000
+        wait_ns = socket_wait_ms(connection) * 1_000_000
         self._max_wait_ns = max(self._max_wait_ns, wait_ns)
         return now - wait_ns
 
@@ -72,16 +71,6 @@ class BusyLoop:
 
 BUSY_LOOP = BusyLoop()
 """The event loop of this process."""
-
-
-def _socket_wait_ms(connection: Any) -> int:
-    """Returns the approximate time (ms) since a socket last received data, or 0 if unknown."""
-    try:
-        info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_BYTES)
-        (idle_ms,) = struct.unpack_from("=I", info, _LAST_DATA_RECV_OFFSET)
-    except (AttributeError, OSError, struct.error):  # no TCP, or not Linux
-        return 0
-    return int(idle_ms)
 
 
 LoadSample = Sequence[int]

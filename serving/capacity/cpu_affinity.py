@@ -10,21 +10,23 @@ Cores are chosen regardless of load, so a replica may share a busy core for up t
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import os
 import random
 import socket
-import sys
-import threading
 from collections.abc import Callable, Iterable
-from pathlib import Path
+
+from tondo.serving.operating_system import (
+    move_other_threads,
+    pin_thread,
+    pinnable_cores,
+    read_siblings,
+    run_queue_wait_ns,
+    try_claim,
+)
 
 _CHECK_INTERVAL_S = 10.0
 _MAX_WAIT_FRACTION = 0.25
 """The fraction of time spent in the run queue above which a loop moves to another core."""
 _MOVE_PROBABILITY = 0.5
-_SIBLINGS_PATH = "/sys/devices/system/cpu/cpu{}/topology/thread_siblings_list"
-_SCHEDSTAT_PATH = Path("/proc/thread-self/schedstat")
 _everywhere: set[int] = set()
 
 
@@ -34,24 +36,15 @@ def pin_event_loop() -> None:
     If no core is free, the loop remains unpinned. Threads started from the loop inherit its
     affinity for a few seconds, unless they call ``unpin_thread`` first.
     """
-    if sys.platform != "linux":
-        return
-    _everywhere.update(os.sched_getaffinity(0))
-    CorePinner(_everywhere).rebalance()
+    _everywhere.update(pinnable_cores())
+    if _everywhere:
+        CorePinner(_everywhere).rebalance()
 
 
 def unpin_thread() -> None:
     """Lets the calling thread run on all cores of the process."""
     if _everywhere:
-        os.sched_setaffinity(0, _everywhere)
-
-
-def run_queue_wait_ns() -> int:
-    """Returns the calling thread's total run queue wait (ns), or 0 if unavailable."""
-    try:
-        return int(_SCHEDSTAT_PATH.read_text().split()[1])
-    except (OSError, IndexError):
-        return 0
+        pin_thread(_everywhere)
 
 
 class CorePinner:
@@ -82,53 +75,22 @@ class CorePinner:
         self._last_wait_ns = wait_ns
         is_contended = wait_ns - previous_ns > _MAX_WAIT_FRACTION * _CHECK_INTERVAL_S * 1e9
         if self.core is not None:
-            self._unpin_threads()
+            move_other_threads(self.core, self._cores)  # libraries' threads inherit the affinity
         if self.core is None or (is_contended and self._random() < _MOVE_PROBABILITY):
             self._move_to_free_core()
         asyncio.get_running_loop().call_later(_CHECK_INTERVAL_S, self.rebalance)
 
     def _move_to_free_core(self) -> None:
         for core in _shuffle_cores(self._cores - {self.core}):
-            claim = _try_claim(f"{self._name}-{core}")
+            claim = try_claim(f"{self._name}-{core}")
             if claim is not None:
-                os.sched_setaffinity(0, {core})
+                pin_thread({core})
                 if self._claim is not None:
                     self._claim.close()
                 self._claim, self.core = claim, core
                 return
 
-    def _unpin_threads(self) -> None:
-        """Unpins library threads that inherited the event loop's CPU affinity."""
-        current_id = threading.get_native_id()
-        for thread_id in map(int, os.listdir("/proc/self/task")):
-            with contextlib.suppress(OSError):  # the thread has ended
-                if thread_id != current_id and os.sched_getaffinity(thread_id) == {self.core}:
-                    os.sched_setaffinity(thread_id, self._cores)
-
-
-def _try_claim(name: str) -> socket.socket | None:
-    claim = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-    try:
-        claim.bind("\0" + name)
-    except OSError:
-        claim.close()
-        return None
-    return claim
-
 
 def _shuffle_cores(cores: Iterable[int]) -> list[int]:
     """Shuffles cores, with second hyperthreads last because they share a core's caches."""
-    return sorted(cores, key=lambda core: (_read_siblings(core).index(core), random.random()))
-
-
-def _read_siblings(core: int) -> list[int]:
-    """Returns a core's hyperthread siblings, or ``[core]`` if the topology is unknown."""
-    try:
-        cpu_list = Path(_SIBLINGS_PATH.format(core)).read_text().strip()
-    except OSError:
-        return [core]
-    siblings: list[int] = []
-    for cpu_range in cpu_list.split(","):
-        start, _, end = cpu_range.partition("-")
-        siblings.extend(range(int(start), int(end or start) + 1))
-    return siblings
+    return sorted(cores, key=lambda core: (read_siblings(core).index(core), random.random()))

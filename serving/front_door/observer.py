@@ -6,14 +6,12 @@ reloaded or killed, and a request never waits for a disk.
 
 from __future__ import annotations
 
-import fcntl
 import logging
 import os
 import select
-import sys
 import threading
 from collections import deque
-from contextlib import closing, suppress
+from contextlib import closing
 from http.client import HTTPConnection, HTTPException
 from secrets import token_hex
 
@@ -21,6 +19,7 @@ from tondo.features.durations import SECOND
 from tondo.features.system.clock import Clock
 from tondo.serving.front_door.report import Report
 from tondo.serving.front_door.request_counts import DeployedModels, RequestCounts
+from tondo.serving.operating_system import enlarge_pipe
 
 _PIPE_BYTES = 1024 * 1024
 """The log pipe's capacity, enough for about 20,000 requests."""
@@ -47,7 +46,7 @@ class Observer:
         self._probed_at = clock.now()
         self._read_fd, self.log_fd = os.pipe()
         os.set_blocking(self._read_fd, False)
-        self._capacity = _enlarge_pipe(self._read_fd)
+        self._capacity = enlarge_pipe(self._read_fd, _PIPE_BYTES)
         self._lock = threading.Lock()
         self._closed = threading.Event()
         self._threads = [
@@ -130,13 +129,3 @@ class Observer:
                     (self._uptime_periods.pop()[0] if is_same_period else now, now)
                 )
             self._is_up, self._probed_at = is_up, now
-
-
-def _enlarge_pipe(pipe: int) -> int:
-    """Enlarges a pipe if the system allows it, and returns its capacity in bytes."""
-    capacity = 64 * 1024
-    if sys.platform == "linux":
-        with suppress(OSError):
-            fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, _PIPE_BYTES)
-        capacity = fcntl.fcntl(pipe, fcntl.F_GETPIPE_SZ)
-    return capacity

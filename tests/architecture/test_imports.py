@@ -124,6 +124,7 @@ ONLY_HERE_MAY = {
     "genai_gateway/hosting/": {"gguf", "numpy", "psutil"},
     "genai_gateway/hosting/sources": {"huggingface_hub", "tqdm"},
     "genai_gateway/hosting/vocabulary": {"tokenizers"},
+    "genai_gateway/operating_system": {"psutil"},
     "genai_gateway/on_ray": {"ray"},
     "genai_gateway/testing": {"uvloop"},
     "genai_gateway/money/price_data": {"genai_prices"},
@@ -210,6 +211,23 @@ def test_one_file_uses_internals_of_ray(modules: list[Any]) -> None:
     )
     using = [module.path for module in modules if internal.search(module.text)]
     assert using == ["features/system/ray_internals.py"]
+
+
+def test_calls_that_macos_lacks_are_in_one_module_per_package(modules: list[Any]) -> None:
+    linux_only = re.compile(
+        r"/proc/|/sys/|/dev/shm|\bCDLL|\.(setrlimit|sched_\w+|memfd_create|fdatasync|posix_f\w+"
+        r"|F_SETPIPE_SZ|TCP_INFO|memory_full_info|cpu_affinity\()|sys\.platform"
+    )
+    assert {module.path for module in modules if linux_only.search(module.text)} == {
+        "app/installation/operating_system.py",
+        "features/system/operating_system.py",
+        "genai_gateway/operating_system.py",
+        "serving/operating_system.py",
+        "training/package/operating_system.py",
+        # These run in users' own environments, where they cannot import Tondo.
+        "features/user_code/child/memory.py",
+        "training/package/own_code/main.py",
+    }
 
 
 def test_nothing_is_pickled(all_modules: list[Any]) -> None:

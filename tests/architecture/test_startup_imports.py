@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.client_routes import ROUTES_FILE, routes_text
+
 UNWANTED = ["jsonschema", "python_calamine", "pyarrow.parquet", "tondo.genai_gateway.exchange"]
 
 
@@ -58,3 +60,12 @@ from tondo.app.cluster.service.actor_factories import open_predictions
 open_predictions({str(tmp_path)!r})
 """
     assert loaded_modules(root, code, ["ray.serve", "pyiceberg"]) == []
+
+
+def test_connecting_loads_no_engine_and_no_command_line(root: Path) -> None:
+    code = "import tondo; tondo.connect('https://tondo.example.com', 'key')"
+    assert loaded_modules(root, code, ["numpy", "pyarrow", "pydantic", "ray", "typer"]) == []
+
+
+def test_the_clients_routes_are_current() -> None:
+    assert ROUTES_FILE.read_text() == routes_text(), "Run: make docs"

@@ -577,7 +577,9 @@ def test_a_missing_library_is_named(
     with pytest.raises(ConfigurationError) as refused:
         open_test_gateway(config)
     assert refused.value.what == f"providers.server needs {library}, which is not installed"
-    assert f'"tondo[{auth}]"' in refused.value.hint
+    assert {"aws": "install botocore", "azure": "install azure-identity"}[
+        auth
+    ] in refused.value.hint
 
 
 @pytest.mark.thorough

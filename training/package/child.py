@@ -16,6 +16,7 @@ from tondo.features.system.child_failure import ChildFailure
 from tondo.features.system.child_process import with_tondo_on_path
 from tondo.features.system.extras import install_hint
 from tondo.features.system.fast_imports import collect_garbage_rarely
+from tondo.training.package.operating_system import limit_resources
 from tondo.training.package.reasons import summarize_error
 
 CHILD_TIMEOUT_S = 120.0
@@ -90,7 +91,7 @@ def child_main() -> None:
     """Runs the function named in argv under resource limits (the child's entry point)."""
     memory_bytes, cpu_seconds, function, *arguments = sys.argv[1:]
     collect_garbage_rarely()
-    _set_limits(int(memory_bytes), int(cpu_seconds))
+    limit_resources(int(memory_bytes), int(cpu_seconds))
     sys.modules["sklearn"] = None  # type: ignore[assignment]  # importing it would take seconds
     module, _, name = function.partition(":")
     with os.fdopen(os.dup(1), "wb") as parent_pipe:
@@ -103,16 +104,3 @@ def child_main() -> None:
                 ChildFailure.from_exception(error, default_what=message, default_hint=hint).encode()
             )
             sys.exit(_FAILURE_STATUS)
-
-
-def _set_limits(memory_bytes: int, cpu_seconds: int) -> None:
-    import resource
-
-    for kind, limit in (
-        (resource.RLIMIT_DATA, memory_bytes),
-        (resource.RLIMIT_CPU, cpu_seconds),
-        (resource.RLIMIT_CORE, 0),
-    ):
-        hard_limit = resource.getrlimit(kind)[1]
-        effective_limit = limit if hard_limit == resource.RLIM_INFINITY else min(limit, hard_limit)
-        resource.setrlimit(kind, (effective_limit, hard_limit))

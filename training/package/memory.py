@@ -1,8 +1,7 @@
-"""Profiles a model's memory use and latency, and releases freed memory to the OS."""
+"""Profiles a model's memory use and latency."""
 
 from __future__ import annotations
 
-import ctypes
 import statistics
 import time
 from collections.abc import Sequence
@@ -11,6 +10,7 @@ import psutil
 
 from tondo.training.package.columns import PrepareRows
 from tondo.training.package.digest import list_files
+from tondo.training.package.operating_system import release_memory
 from tondo.training.package.package import HELD_OUT_FOLDER, Package, load_package
 from tondo.training.package.runtimes import Runtime
 from tondo.training.package.samples import to_serving_rows
@@ -21,13 +21,6 @@ _MIN_BYTES = 4_096
 _PROFILE_ROWS, _PROFILE_BATCHES = 200, 5
 _TIME_BUDGET_NS = 500_000_000
 """The time budget for profiling a slow model."""
-
-
-def release_memory() -> None:
-    """Releases freed heap memory to the OS. Does nothing without glibc."""
-    trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
-    if trim is not None:
-        trim(0)
 
 
 def measure_resident_bytes(package: Package) -> int:

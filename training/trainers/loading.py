@@ -5,17 +5,16 @@ Spilled rows are memory-mapped from an anonymous file, which is freed even if th
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import chain
-from pathlib import Path
 
 import numpy as np
 
 from tondo.training.dataset import PART_VALUES, TrainingRows, concat_rows
 from tondo.training.package.arrays import Matrix
 from tondo.training.package.columns import CATEGORY_DROPOUT
+from tondo.training.package.operating_system import usable_memory_bytes
 from tondo.training.spilling import collect_array, release_freed_memory, spill_file
 from tondo.training.trainers.port import TrainingJob
 
@@ -24,12 +23,11 @@ _MEMORY_DIVISOR = 8
 
 Libraries copy matrices in memory, and there is one each for training and validation.
 """
-_CGROUP_LIMIT_FILE = Path("/sys/fs/cgroup/memory.max")
 
 
 def collect_rows(job: TrainingJob, parts: Iterable[TrainingRows]) -> TrainingRows:
     """Concatenates parts, spilling to disk if they exceed the job's memory budget."""
-    max_bytes, size = (job.memory or _memory_limit()) // _MEMORY_DIVISOR, 0
+    max_bytes, size = (job.memory or usable_memory_bytes()) // _MEMORY_DIVISOR, 0
     buffered_parts: list[TrainingRows] = []
     remaining_parts = iter(parts)
     for part in remaining_parts:
@@ -107,10 +105,3 @@ def _spill_to_disk(parts: Iterable[TrainingRows]) -> TrainingRows:
         rows = concat_rows(metadata)
         shape = len(rows.label), rows.matrix.shape[1]
         return replace(rows, matrix=np.memmap(file, np.float32, "r+", shape=shape))
-
-
-def _memory_limit() -> int:
-    """Returns the machine's memory in bytes, capped by the container's cgroup limit."""
-    total_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    limit = _CGROUP_LIMIT_FILE.read_text().strip() if _CGROUP_LIMIT_FILE.exists() else ""
-    return min(total_bytes, int(limit)) if limit.isdecimal() else total_bytes

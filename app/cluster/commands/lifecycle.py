@@ -13,6 +13,7 @@ from tondo.app.client.session import platform, use_config
 from tondo.app.installation.entry_point import fast_command_imports
 from tondo.app.terminal.output import echo, print_note
 from tondo.app.terminal.progress import progress
+from tondo.features import compiled
 
 
 def up(
@@ -36,6 +37,8 @@ def up(
 
         summary = bring_up(platform(), address, on_progress)
     echo(summary)
+    if compiled.native is None:
+        print_note(f"warning: {compiled.MISSING_MESSAGE}. {compiled.BUILD_HINT}")
     cluster = platform().cluster()
     if cluster is not None:
         if platform().settings.http.api != "off":

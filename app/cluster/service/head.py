@@ -16,7 +16,7 @@ from tondo.app.access.keys import write_private_file
 from tondo.app.access.provider_secrets import save_provider_secrets
 from tondo.app.cluster.service.ports import find_free_port
 from tondo.app.errors import Unavailable
-from tondo.app.installation.cluster import LOOPBACK_ONLY_ENV, Cluster
+from tondo.app.installation.cluster import LOOPBACK_ONLY_ENV, Cluster, haproxy_binary
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.variables import CLUSTER_VARIABLE
 from tondo.features.system.child_process import with_tondo_on_path
@@ -54,7 +54,7 @@ def haproxy_folder(cluster_id: str) -> Path:
 
 def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
     """Returns the environment variables inherited by all cluster processes and jobs."""
-    from tondo.serving.environment import serve_environment
+    from tondo.serving.environment import WITHOUT_HAPROXY_ENV, serve_environment
 
     # Do not inherit another cluster's address.
     excluded_prefixes = ("TONDO_", "RAY_ADDRESS", "RAY_API_SERVER_ADDRESS")
@@ -78,6 +78,7 @@ def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
         **NO_TELEMETRY_ENV,
         **with_tondo_on_path(inherited_variables),
         **serve_variables,
+        **({} if haproxy_binary() else WITHOUT_HAPROXY_ENV),
         **client_environment(),
         CLUSTER_VARIABLE: cluster_id,
         "TONDO_HOME": str(platform.home.root),

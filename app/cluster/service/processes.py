@@ -10,6 +10,7 @@ from contextlib import suppress
 import psutil
 
 from tondo.app.installation.cluster import Cluster
+from tondo.app.installation.operating_system import memory_bytes
 from tondo.app.installation.variables import CLUSTER_VARIABLE
 
 # On a busy machine a killed process takes a while to disappear.
@@ -70,11 +71,7 @@ def terminate_processes(
 
 def total_private_memory(processes: Iterable[psutil.Process]) -> int:
     """Returns the processes' total private memory (USS) in bytes."""
-    total_bytes = 0
-    for process in processes:
-        with suppress(psutil.Error):
-            total_bytes += int(process.memory_full_info().uss)
-    return total_bytes
+    return sum(map(memory_bytes, processes))
 
 
 def is_process_alive(process: psutil.Process) -> bool:

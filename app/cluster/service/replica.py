@@ -42,7 +42,7 @@ from tondo.serving.web.access import FileKeyValidator, OpenAccess
 from tondo.serving.web.shell import EventSink, FastPathApp, PredictionApp
 from tondo.serving.web.tier_path import TierRouter
 from tondo.training.package import preload_runtime
-from tondo.training.package.memory import release_memory
+from tondo.training.package.operating_system import release_memory
 
 if TYPE_CHECKING:
     from tondo.serving.functions.host import FunctionHost

@@ -33,12 +33,14 @@ from tondo.app.installation.cluster import haproxy_binary
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import MIN_FREE_BYTES
 from tondo.app.installation.libraries import missing_client_errors
+from tondo.app.installation.operating_system import HAPROXY_HINT, SHARED_MEMORY
 from tondo.app.installation.settings import deprecation_warnings
 from tondo.app.user_code.service.inspection import verify_bundles
+from tondo.features import compiled
 from tondo.features.durations import SECOND
 from tondo.features.errors import DamagedData
 from tondo.features.online.store import Version
-from tondo.features.system.extras import install_hint
+from tondo.features.system.extras import install_hint, packages_install_hint
 
 OK, NOTICE, BROKEN = "ok", "notice", "broken"
 _BEFORE_START_HINT = "Before the next tondo up, run: "
@@ -104,10 +106,15 @@ def _packages(platform: Platform) -> Iterator[CheckOutcome]:
     missing_packages = [name for name, version in versions.items() if version is None]
     if missing_packages:
         message = f"missing: {', '.join(missing_packages)}"
-        yield CheckOutcome("packages", BROKEN, message, "Run: pip install tondo")
+        yield CheckOutcome("packages", BROKEN, message, packages_install_hint(*missing_packages))
     else:
         message = ", ".join(f"{name} {version}" for name, version in versions.items())
         yield CheckOutcome("packages", OK, message)
+
+
+def _compiled_module(platform: Platform) -> Iterator[CheckOutcome]:
+    if compiled.native is None:
+        yield CheckOutcome("compiled module", NOTICE, compiled.MISSING_MESSAGE, compiled.BUILD_HINT)
 
 
 def _installed_version(name: str) -> str | None:
@@ -141,7 +148,7 @@ def _disk(platform: Platform) -> Iterator[CheckOutcome]:
 
 
 def _shared_memory(platform: Platform) -> Iterator[CheckOutcome]:
-    path, required_bytes = Path("/dev/shm"), platform.settings.ray.object_store_bytes
+    path, required_bytes = SHARED_MEMORY, platform.settings.ray.object_store_bytes
     if path.exists() and platform.cluster() is None:  # a running cluster has allocated it already
         hint = f"Run: sudo mount -o remount,size={2 * required_bytes} {path}"
         yield _check_free_space("shared memory", path, required_bytes, hint)
@@ -183,7 +190,8 @@ def _bindings(platform: Platform) -> Iterator[CheckOutcome]:
     pages = f"metrics ({serving.haproxy_metrics_port}) and stats ({serving.haproxy_stats_port})"
     message = f"HAProxy's {pages} pages listen on every interface; this is not configurable"
     hint = "Close these ports in the firewall if other machines can reach this one."
-    yield CheckOutcome("bindings", NOTICE, message, hint)
+    if haproxy_binary():
+        yield CheckOutcome("bindings", NOTICE, message, hint)
     if settings.http.host not in ("127.0.0.1", "localhost"):
         message = f"the prediction service listens on {settings.http.host}"
         hint = f"{_BEFORE_START_HINT}export TONDO_HTTP_HOST=127.0.0.1"
@@ -201,8 +209,7 @@ def _haproxy(platform: Platform) -> Iterator[CheckOutcome]:
         yield CheckOutcome("haproxy", OK, str(binary))
         return
     effect = "Ray's own proxy is slower and does not retry a request when its replica dies"
-    hint = "Run: pip install 'ray[serve]'" if sys.platform == "linux" else "Requires Linux."
-    yield CheckOutcome("haproxy", NOTICE, f"not installed; {effect}", hint)
+    yield CheckOutcome("haproxy", NOTICE, f"not installed; {effect}", HAPROXY_HINT)
 
 
 def _online_store(platform: Platform) -> Iterator[CheckOutcome]:
@@ -364,5 +371,5 @@ def _ray_token(platform: Platform) -> Iterator[CheckOutcome]:
 _CHECKS = (
     *(_python, _packages, _extras, _settings, _home, _disk, _shared_memory, _ports, _bindings),
     *(_single_sign_on, _haproxy, _online_store, _data_centres, _shared_cache, _lake, _writers),
-    *(_placement, _code, _alerts, _keys, _ray_token),
+    *(_placement, _code, _alerts, _keys, _ray_token, _compiled_module),
 )

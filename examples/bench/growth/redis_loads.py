@@ -44,7 +44,7 @@ _LATEST_VIEW = replace(
 def measure(folder: Path, entities: int, feast_python: str) -> tuple[Json, dict[str, float]]:
     """Uses a temporary server. A figure that cannot be measured is replaced by the reason."""
     if shutil.which("redis-server") is None or find_spec("redis") is None:
-        return {"redis": "not measured: install redis-server and tondo[redis]"}, {}
+        return {"redis": "not measured: install redis-server and the extra redis"}, {}
     lake = IcebergLake(folder / "lake")
     lake.create(source_table_spec(SOURCE))
     append_year(lake, entities, 0)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -67,3 +68,12 @@ def check_answers(shop: Installation, printed: list[str]) -> None:
     printed = type_line(shop, f"python - <<'EOF'\n{chr(10).join(readme_block('python'))}\nEOF")
     assert "this_returned__hour" in printed  # pandas leaves out columns in the middle
     assert "'level': 0" in printed
+
+
+def follow_readme(platform: Installation) -> Installation:
+    """Runs and checks the README's first screen, and returns the platform in the new project."""
+    write_orders(platform.folder)
+    type_line(platform, readme_block("sh")[0])
+    shop = replace(platform, folder=platform.folder / "shop")
+    check_answers(shop, deploy_and_predict(shop))
+    return shop

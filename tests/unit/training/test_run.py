@@ -117,7 +117,7 @@ def test_a_missing_plot_library_fails_no_training(
         monkeypatch.setitem(sys.modules, module, None)
     done = runner.run(replace(model, baselines=(), rounds=2), "plain")
     assert done.plot is None
-    assert 'pip install "tondo[plots]"' in done.no_plot
+    assert "pip install 'matplotlib" in done.no_plot
     assert orjson.loads(done.report.read_bytes())["no_plot"] == done.no_plot
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import gc
 import os
 import sys
@@ -14,6 +13,7 @@ from tondo.features.system.extras import install_hint
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.child import BUSY_HINT
 from tondo.training.package.devices import CPU, GpuRefused, serving_refusal
+from tondo.training.package.operating_system import preload_library
 from tondo.training.package.reasons import summarize_error
 from tondo.training.package.runtimes.port import Runtime, SortedQuantilesRuntime
 
@@ -135,12 +135,10 @@ def _load_torch() -> None:
 def _load_shared_libraries() -> None:
     """Loads PyTorch's shared libraries through ctypes, which releases the GIL."""
     package = find_spec("torch")
-    if package is None or package.origin is None or sys.platform != "linux":
+    if package is None or package.origin is None:
         return
-    dlopen = ctypes.CDLL(None).dlopen
-    dlopen.restype, dlopen.argtypes = ctypes.c_void_p, (ctypes.c_char_p, ctypes.c_int)
     for name, mode in _TORCH_SHARED_LIBRARIES:
-        dlopen(bytes(Path(package.origin).parent / "lib" / name), os.RTLD_NOW | mode)
+        preload_library(Path(package.origin).parent / "lib" / name, mode)
 
 
 __all__ = ["FILES", "Runtime", "check_gpu_support", "open_runtime", "preload_runtime"]

@@ -12,6 +12,7 @@ from typing import Any
 
 import orjson
 
+from tondo.features.system.extras import module_install_hint
 from tondo.features.system.ray_internals import SharedValues
 from tondo.genai_gateway.hosting.spec import (
     HostingError,
@@ -120,7 +121,7 @@ class ModelReplica:
 
     def _report(self, error: Exception) -> None:
         if isinstance(error, ModuleNotFoundError):
-            error = HostingError(f"{error.name} is not installed", 'Run: pip install "tondo[llm]"')
+            error = HostingError(f"{error.name} is not installed", module_install_hint("gguf"))
         elif not isinstance(error, HostingError):
             error = HostingError(f"the model cannot be loaded: {type(error).__name__}: {error}")
         self._notes.write("failure", [error.what, error.hint])

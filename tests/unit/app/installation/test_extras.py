@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 import subprocess
 import sys
 import tomllib
@@ -11,8 +12,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from packaging.requirements import Requirement
 
 from tests.conftest import ROOT
+from tests.support.environments import requirements_of
 from tondo.app.diagnostics.service.doctor import _extras
 from tondo.app.errors import DefinitionError
 from tondo.app.installation.compose import open_platform
@@ -45,6 +48,11 @@ assert platform.shared_cache() is None
 assert redis_ledger_config(platform.settings) is None
 assert platform.store_reads() is not None
 """
+
+
+def hinted(hint: str) -> set[Requirement]:
+    """What a shell would pass to pip."""
+    return set(map(Requirement, shlex.split(hint.partition("Run: pip install ")[2])))
 
 
 def without(modules: str, code: str, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -92,9 +100,9 @@ def test_a_command_that_needs_a_missing_module_says_how_to_install_it() -> None:
     """One error and its hint, no trace."""
     ran = without("genai_prices", TONDO, "llm", "routes")
     assert (ran.returncode, ran.stdout) == (1, "")
-    assert ran.stderr == (
-        "Error: No module named 'genai_prices'\nHint: Run: pip install \"tondo[llm]\"\n"
-    )
+    error, hint = ran.stderr.splitlines()
+    assert error == "Error: No module named 'genai_prices'"
+    assert hinted(hint) == requirements_of("llm")
 
 
 @pytest.mark.parametrize(
@@ -117,10 +125,10 @@ def test_up_asks_for_the_clients_of_its_settings(
     ran = tondo("up")
     assert ran.code == 2
     assert module in ran.err
-    assert ran.err.endswith(f'Hint: Run: pip install "tondo[{extra}]"\n')
+    assert hinted(ran.err) == requirements_of(extra)
     assert not open_platform().home.ray_log.exists()
     (found,) = _extras(open_platform())
-    assert (found.state, found.hint) == ("broken", f'Run: pip install "tondo[{extra}]"')
+    assert (found.state, hinted(found.hint)) == ("broken", requirements_of(extra))
 
 
 def test_the_doctor_finds_every_client_installed(tondo_home: Path) -> None:
@@ -133,7 +141,7 @@ def test_a_project_that_needs_a_missing_module_is_told_how_to_install_it(
 ) -> None:
     """Only modules that come with Tondo's extras; others are the project's own."""
     monkeypatch.setitem(sys.modules, "torch", None)
-    for module, hint in (("torch", 'pip install "tondo[torch]"'), ("no_such", "Fix the error")):
+    for module, hint in (("torch", "pip install 'torch"), ("no_such", "Fix the error")):
         (shop / "definitions.py").write_text(f"import {module}\n")
         with pytest.raises(DefinitionError) as caught:
             load_path(shop)
@@ -144,5 +152,5 @@ def test_an_error_from_ray_has_the_same_hint() -> None:
     """Ray wraps what a task or an actor raised."""
     wrapped = RuntimeError("of a task")
     wrapped.cause = ModuleNotFoundError("x", name="redis.asyncio")  # type: ignore[attr-defined]
-    assert install_hint(wrapped) == 'Run: pip install "tondo[redis]"'
+    assert hinted(install_hint(wrapped)) == requirements_of("redis")
     assert install_hint(ValueError("x")) == ""
