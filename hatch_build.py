@@ -1,55 +1,99 @@
-"""The wheel's layout and its compiled module.
+"""The layout, version and compiled module of Tondo's distributions.
 
 The repository's top-level packages become one package, ``tondo``.
 """
 
+import ast
 import os
-import shutil
+import platform
+import shlex
 import subprocess
+import sys
 import sysconfig
+from collections.abc import Iterator
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
+_ROOT = Path(__file__).resolve().parent
 _PLACES = {
     "tondo.py": "tondo/__init__.py",
     "app/__main__.py": "tondo/__main__.py",
     "app/short_names.pth": "tondo_short_names.pth",
     "app/py.typed": "tondo/py.typed",
 }
-_NATIVE = "features/native"
+_VERSION_FILE = "app/version.txt"
+_NATIVE_SOURCE, _NATIVE_MODULE = "features/native.c", "features/native.abi3.so"
+_OLDEST_MACOS = "11.0"
 
 
-class WheelLayout(BuildHookInterface):  # type: ignore[type-arg]
-    """Renames single files, and compiles the module that is in C.
-
-    The wheel is for all platforms: on those that the module does not fit, Tondo works without it.
-    """
+class Layout(BuildHookInterface):  # type: ignore[type-arg]
+    """Adds the files that are renamed or generated."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Prepares a wheel. An editable install imports ``tondo.py`` itself, so it has no names."""
-        if version == "standard":
-            build_data["force_include"].update(_PLACES)
-        module = Path(self.root, f"{_NATIVE}.abi3.so")
-        if _compile(Path(self.root, f"{_NATIVE}.c"), module):
-            build_data["artifacts"].append(f"{_NATIVE}.abi3.so")
-        else:
+        """Prepares an editable install, a source distribution, the client's wheel or Tondo's."""
+        if version == "editable":  # it imports tondo.py itself, and asks Git for its version
+            self._compile(_ROOT / _NATIVE_MODULE)
+            return
+        self._scratch = TemporaryDirectory()
+        folder, files = Path(self._scratch.name), build_data["force_include"]
+        prefix = "" if self.target_name == "sdist" else "tondo/"
+        if "modules" in self.config or not (_ROOT / _VERSION_FILE).exists():
+            (folder / "version").write_text(f"{self.metadata.version}\n")
+            files[str(folder / "version")] = prefix + _VERSION_FILE
+        if "modules" in self.config:
+            for file in _with_imports(self.config["modules"]):
+                files[str(file)] = prefix + file.relative_to(_ROOT).as_posix()
+        elif self.target_name == "wheel":
+            files.update(_PLACES)
+            if self._compile(folder / "native"):
+                files[str(folder / "native")] = prefix + _NATIVE_MODULE
+                build_data.update(pure_python=False, tag=f"cp311-abi3-{_platform_tag()}")
+
+    def _compile(self, module: Path) -> bool:
+        """Compiles the C module for all versions of Python; false without a compiler or headers."""
+        partial = module.with_suffix(f".{os.getpid()}")
+        command = [*shlex.split(os.environ.get("CC", "cc")), "-O3", "-shared", "-fPIC"]
+        command.append("-ffp-contract=off")  # on Arm, fused operations would round unlike Python's
+        if sys.platform == "darwin":
+            command += ["-undefined", "dynamic_lookup", f"-mmacosx-version-min={_OLDEST_MACOS}"]
+        command += [f"-I{sysconfig.get_paths()['include']}", "-o", str(partial)]
+        try:
+            subprocess.run([*command, _ROOT / _NATIVE_SOURCE, "-lm"], check=True)
+        except (OSError, subprocess.CalledProcessError):
             module.unlink(missing_ok=True)  # an earlier build may not match the source
             self.app.display_warning("Nothing was compiled, so predictions will take longer.")
+            return False
+        partial.replace(module)  # another process may have the old one open
+        return True
 
 
-def _compile(source: Path, module: Path) -> bool:
-    """Compiles a module for all versions of Python; false without a compiler or headers."""
-    compiler = shutil.which(os.environ.get("CC", "cc"))
-    headers = sysconfig.get_paths()["include"]
-    if compiler is None or not Path(headers, "Python.h").exists():
-        return False
-    partial = module.with_suffix(f".{os.getpid()}")
-    flags = ["-O3", "-shared", "-fPIC", f"-I{headers}"]
-    if sysconfig.get_platform().startswith("macosx"):
-        flags += ["-undefined", "dynamic_lookup"]
-    if subprocess.run([compiler, *flags, "-o", partial, source, "-lm"], check=False).returncode:
-        return False
-    partial.replace(module)  # another process may have the old one open
-    return True
+def _platform_tag() -> str:
+    """The platform that was compiled for. On a Mac, Python's own may cover two architectures."""
+    mac = f"macosx-{_OLDEST_MACOS}-{platform.machine()}"
+    name = mac if sys.platform == "darwin" else sysconfig.get_platform()
+    return name.replace("-", "_").replace(".", "_")
+
+
+def _with_imports(patterns: list[str]) -> list[Path]:
+    """Returns the matching source files, and all that importing them imports from Tondo."""
+    pending = [file for pattern in patterns for file in _ROOT.glob(pattern)]
+    files: set[Path] = set()
+    while pending:
+        if (file := pending.pop()) not in files and file.is_file():
+            files.add(file)
+            pending += (_ROOT / each / "__init__.py" for each in file.relative_to(_ROOT).parents)
+            for name in _imported_names(file):
+                path = _ROOT.joinpath(*name.split(".")[1:])
+                pending += (path.with_suffix(".py"), path / "__init__.py")
+    return sorted(files)
+
+
+def _imported_names(file: Path) -> Iterator[str]:
+    for node in ast.parse(file.read_bytes()).body:
+        if isinstance(node, ast.ImportFrom) and node.module and node.module.startswith("tondo."):
+            yield node.module
+            # Classes are left out, or a file system that ignores case would find their modules.
+            yield from (f"{node.module}.{each.name}" for each in node.names if each.name.islower())

@@ -25,6 +25,7 @@ from tests.support.app.shop import (
     request_bodies,
     write_project,
 )
+from tests.support.make import make
 from tests.support.ports import free_port
 
 
@@ -108,6 +109,21 @@ def pytest_runtest_teardown(nextitem: pytest.Item | None) -> Generator[None]:
 
 def _is_disruptive(item: pytest.Item) -> bool:
     return item.get_closest_marker("disruptive") is not None
+
+
+@pytest.fixture(scope="session")
+def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The folder that ``make dist`` fills."""
+    folder = tmp_path_factory.mktemp("dist")
+    make("dist", f"OUT={folder}")
+    return folder
+
+
+@pytest.fixture(scope="session")
+def wheel(dist: Path) -> Path:
+    """Tondo's wheel, which is built from the source distribution."""
+    (built,) = dist.glob("tondo-*.whl")
+    return built
 
 
 @pytest.fixture(scope="session")

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -18,7 +16,7 @@ from tests.support.app.readme import (
     type_line,
     write_orders,
 )
-from tests.support.make import make
+from tests.support.environments import LOCKED, create_environment, run_outside
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.thorough, pytest.mark.cluster, pytest.mark.timeout(1200)]
@@ -36,24 +34,14 @@ packages = ["features"]
 
 
 @pytest.fixture(scope="module")
-def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The wheel, built from the source distribution as an index has it."""
-    folder = tmp_path_factory.mktemp("dist")
-    make("dist", f"OUT={folder}")
-    assert [file.name.split("-")[0] for file in folder.glob("*.tar.gz")] == ["tondo"]
-    (built,) = folder.glob("*.whl")
-    return built
-
-
-@pytest.fixture(scope="module")
 def python(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> str:
     """An environment with the locked versions, and another distribution's package ``features``."""
     folder = tmp_path_factory.mktemp("user")
     (folder / "other" / "features").mkdir(parents=True)
     (folder / "other" / "features" / "__init__.py").write_text("OWNER = 'somebody else'\n")
     (folder / "other" / "pyproject.toml").write_text(OTHER)
-    wanted = f"--constraint {ROOT}/requirements.lock {wheel} {folder}/other"
-    return _environment(folder / "env", wanted)
+    wanted = f"{LOCKED} {wheel} {folder}/other"
+    return create_environment(folder / "env", wanted)
 
 
 @pytest.fixture(scope="module")
@@ -128,8 +116,9 @@ def test_only_what_a_command_needs_is_installed(python: str, tmp_path: Path) -> 
     """Settings, templates, the console and the example are inside; C and tests are not."""
     code = "import tondo, pathlib; print(pathlib.Path(tondo.__file__).parent)"
     folder = Path(_run(python, code, tmp_path))
-    kinds = {file.suffix for file in folder.rglob("*") if file.is_file()} - {".pyc"}
+    kinds = {file.suffix for file in folder.rglob("*") if file.is_file()} - {".pyc", ".txt"}
     assert kinds == {".c", ".cfg", ".html", ".j2", ".js", ".json", ".py", ".so", ".typed", ".yaml"}
+    assert [file.name for file in folder.rglob("*.txt")] == ["version.txt"]
     assert (folder / "examples/flights/definitions.py").exists()
     assert (folder / "configs/base.yaml").exists()
     assert not [file for file in folder.parent.glob("t*") if file.name == "tests"]
@@ -145,7 +134,7 @@ def test_the_lowest_versions_will_do(wheel: Path, tmp_path: Path) -> None:
     """Every range in the metadata begins with a version that trains and answers."""
     ranges = f"{ROOT}/pyproject.toml"  # of a wheel's own, uv would install the highest versions
     wanted = f"--resolution lowest-direct -r {ranges} {wheel}"
-    lowest = _environment(tmp_path / "env", wanted)
+    lowest = create_environment(tmp_path / "env", wanted)
     code = """
 from datetime import UTC, datetime
 import tondo
@@ -167,30 +156,12 @@ print(made["version"], rows.rows, found["states"]["basket__amount"])
     assert _run(lowest, code, tmp_path) == "1 1 value"
     (tmp_path / "released").mkdir()
     program = str(ROOT / "tests" / "released" / "program" / "run.py")
-    assert '"basket__against_usual": 2.0' in _checked([lowest, program], tmp_path / "released")
-
-
-def _environment(folder: Path, wanted: str) -> str:
-    """A new environment's Python. It lacks the library by which XGBoost joins several GPUs."""
-    excluded = folder.with_name("excluded.txt")
-    excluded.write_text("nvidia-nccl-cu12\n")
-    make("env", f"ENV={folder}", f"INSTALL=--excludes {excluded} {wanted}")
-    return str(folder / "bin" / "python")
+    assert '"basket__against_usual": 2.0' in run_outside(tmp_path / "released", lowest, program)
 
 
 def _command(python: str, folder: Path, *arguments: str) -> str:
-    return _checked([python, "-m", "tondo", *arguments], folder)
+    return run_outside(folder, python, "-m", "tondo", *arguments)
 
 
 def _run(python: str, code: str, folder: Path) -> str:
-    return _checked([python, "-c", code], folder)
-
-
-def _checked(command: list[str], folder: Path) -> str:
-    names = ("PYTHONPATH", "TONDO_HOME")
-    environ = {name: value for name, value in os.environ.items() if name not in names}
-    done = subprocess.run(
-        command, cwd=folder, env=environ, capture_output=True, text=True, check=False
-    )
-    assert done.returncode == 0, done.stderr
-    return done.stdout.strip()
+    return run_outside(folder, python, "-c", code)
