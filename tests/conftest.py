@@ -91,9 +91,10 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:
-    """Names a failed test at once, so that a run which never ends says what went wrong."""
+    """Shows a failure at once, so that a run which never ends says what went wrong."""
     if report.failed and "PYTEST_XDIST_WORKER" not in os.environ:
-        print(f"\n{report.nodeid} failed ({report.when}, {report.duration:.0f} s)", flush=True)
+        print(f"\n{report.nodeid} failed ({report.when}, {report.duration:.0f} s)")
+        print(*report.longreprtext.splitlines()[-40:], sep="\n", flush=True)
 
 
 class Stage(IntEnum):

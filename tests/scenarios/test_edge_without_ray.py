@@ -50,7 +50,7 @@ def bits(response):
     return [score.hex() for score in response["predictions"]], response["degradation"], features
 
 
-def test_the_flights_model_answers_as_on_the_platform(tmp_path, flights_sources):
+def test_the_flights_model_answers_as_on_the_platform(wheel, tmp_path, flights_sources):
     day = (turn.request for turn in turns(flights_sources, AT - timedelta(days=1), AT))
     bodies = [{**r.body(), "at": AT.isoformat()} for r in islice(filter(None, day), 200)]
     packages = os.pathsep.join([str(fewer_flights(tmp_path / "packages")), str(ROOT)])
@@ -64,8 +64,6 @@ def test_the_flights_model_answers_as_on_the_platform(tmp_path, flights_sources)
         platform.tondo("models", "export", reference, "--features", "all", "--out", "flights.tondo")
     assert len({scores[0] for scores, _, _ in expected}) > 100
 
-    make("dist", f"OUT={tmp_path}/dist")
-    (wheel,) = (tmp_path / "dist").glob("*.whl")
     variables = {"PATH": os.defpath, "HOME": str(tmp_path)}
     printed = subprocess.check_output(
         [environment(tmp_path / "load", wheel, "load"), "-c", PREDICT],
