@@ -21,9 +21,8 @@ from tondo.app.backup.service.standby import open_primary_platform
 from tondo.app.diagnostics.service.status import API_APP_NAME
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.home import Home
-from tondo.app.installation.http import COMMIT_HEADER
+from tondo.app.installation.http import instance_header
 from tondo.app.installation.other_nodes import home_placement
-from tondo.app.version import current_commit
 from tondo.features.system.clock import Clock
 from tondo.features.system.fast_imports import fast_imports
 from tondo.features.system.ray_internals import bind_to_node_address, get_serve_applications
@@ -61,22 +60,22 @@ class FirstRequestMiddleware:
 
 
 class LocalCommandMiddleware:
-    """ASGI middleware that confirms to a local command that the API runs the same commit."""
+    """ASGI middleware that confirms to a local command that the API has its code and home."""
 
-    def __init__(self, app: AsgiApp, app_for_others: AsgiApp) -> None:
+    def __init__(self, home: str, app: AsgiApp, app_for_others: AsgiApp) -> None:
         self._app, self._app_for_others = app, app_for_others
-        self._header = (COMMIT_HEADER.encode(), current_commit().encode())
+        self._header = tuple(part.encode() for part in instance_header(home))
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handles one ASGI connection."""
 
-        async def send_with_commit(message: Message) -> None:
+        async def send_with_header(message: Message) -> None:
             if message["type"] == "http.response.start" and message["status"] == 200:
                 message["headers"] = [*message["headers"], self._header]
             await send(message)
 
         if self._header in map(tuple, scope.get("headers", ())):
-            await self._app(scope, receive, send_with_commit)
+            await self._app(scope, receive, send_with_header)
         else:
             await self._app_for_others(scope, receive, send)
 
@@ -98,7 +97,7 @@ class ApiReplica:
             should_scrape.set()
         full_app = FullPathMiddleware(app)
         self._app = LocalCommandMiddleware(
-            full_app, FirstRequestMiddleware(full_app, should_scrape)
+            home, full_app, FirstRequestMiddleware(full_app, should_scrape)
         )
         scrape_loop = partial(_run_scrape_loop, app.state.metrics, platform.clock, should_scrape)
         threading.Thread(target=scrape_loop, name="tondo:metrics", daemon=True).start()

@@ -20,9 +20,8 @@ from tondo.app.client.local import Store
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.current_project import detect_project
 from tondo.app.installation.home import Home
-from tondo.app.installation.http import COMMIT_HEADER
+from tondo.app.installation.http import instance_header
 from tondo.app.operations.route import Route
-from tondo.app.version import current_commit
 
 if TYPE_CHECKING:
     from tondo.app.installation.compose import Platform
@@ -67,11 +66,12 @@ class CommandStore(Store):
     def _ask_api(self, route: Route, arguments: dict[str, Any]) -> Any:
         method, path, body, query = route.request(**arguments)
         key = Home(Path(self._cluster.home)).operator_key.read_text().strip()
+        header, instance = instance_header(self._cluster.home)
         headers = {
             "Authorization": f"Bearer {key}",
             "Content-Type": "application/json",
             PROJECT_HEADER: detect_project(),
-            COMMIT_HEADER: current_commit(),
+            header: instance,
         }
         url = f"/api/v1{path}?{urlencode(query, doseq=True)}"
         # Not httpx, whose import takes longer than the request.
@@ -79,7 +79,6 @@ class CommandStore(Store):
         with closing(HTTPConnection(address, timeout=_TIMEOUT_S)) as connection:
             connection.request(method, url, None if body is None else json.dumps(body), headers)
             response = connection.getresponse()
-            # Between an upgrade and its restart, the API's results may lack new keys.
-            if response.status != 200 or response.getheader(COMMIT_HEADER) != current_commit():
+            if response.status != 200 or response.getheader(header) != instance:
                 raise HTTPException(response.status)
             return json.load(response)

@@ -6,8 +6,10 @@ import json
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
 
 from tondo.app.errors import AppError, BadInput, Conflict, NotFound, TondoError, Unavailable
+from tondo.app.version import current_commit
 from tondo.serving.errors import ServerError
 
 if TYPE_CHECKING:
@@ -15,8 +17,6 @@ if TYPE_CHECKING:
 
     from tondo.app.installation.compose import Platform
 
-COMMIT_HEADER = "x-tondo-commit"
-"""The commit of a local command in its requests, and of the control API in its responses."""
 _TIMEOUT_S = 30.0
 _JSON_HEADERS = {"Content-Type": "application/json"}
 _ERRORS_BY_STATUS: Mapping[int, type[TondoError]] = {
@@ -25,6 +25,14 @@ _ERRORS_BY_STATUS: Mapping[int, type[TondoError]] = {
     409: Conflict,
     422: BadInput,
 }
+
+
+def instance_header(home: str) -> tuple[str, str]:
+    """Returns the header that a local command sends, and that the control API repeats if it agrees.
+
+    They differ between an upgrade and its restart, and if the port belongs to another home.
+    """
+    return "x-tondo-instance", f"{current_commit()} {quote(home)}"
 
 
 @contextmanager

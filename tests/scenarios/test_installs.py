@@ -21,6 +21,7 @@ from tests.support.environments import LOCKED, create_environment, run_outside
 from tests.support.make import make
 from tests.support.offline import offline_home
 from tests.support.paths import ROOT
+from tondo.app.installation.http import instance_header
 
 pytestmark = [pytest.mark.thorough, pytest.mark.cluster, pytest.mark.timeout(1200)]
 LAST_RELEASE = "42fbecf5"
@@ -101,7 +102,7 @@ def test_an_upgrade_by_the_manual_fails_no_prediction(
             traffic.goes_on()
         assert traffic.failures == {}
         assert not old_processes & (platform.pids(REPLICA) | platform.pids("tondo:control"))
-        header = {"x-tondo-commit": run_outside(ROOT, "git", "rev-parse", "HEAD")[:8]}
+        header = dict([instance_header(str(platform.home))])
         with platform.client() as client:
             assert header.items() <= client.get("/api/v1/me", headers=header).headers.items()
 

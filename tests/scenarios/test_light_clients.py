@@ -13,6 +13,7 @@ from tests.support.app.shop import DEPLOYMENT, FAMILY, SERVICE
 from tests.support.environments import create_environment, run_outside
 from tests.support.paths import ROOT
 from tondo.app.client import session
+from tondo.app.installation.http import instance_header
 
 HEAVY = {"duckdb", "numpy", "pandas", "pyarrow", "pyiceberg", "ray", "xgboost"}
 STEADY_QUESTIONS = (
@@ -90,6 +91,15 @@ def test_the_api_gives_a_command_the_answers_that_it_would_compute(platform, ton
             with monkeypatch.context() as patch:
                 patch.setattr(session, "_cluster_with_api", lambda config: None)
                 assert through_api == tondo(*question.split(), "-o", output), question
+
+
+def test_the_api_confirms_only_its_own_commit_and_home(platform):
+    header, own = instance_header(str(platform.home))
+    with platform.client() as client:
+        replies = [
+            client.get("/api/v1/me", headers={header: v}) for v in (own, f"0{own}", f"{own}2")
+        ]
+    assert [reply.headers.get(header) for reply in replies] == [own, None, None]
 
 
 @pytest.mark.disruptive
