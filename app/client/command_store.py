@@ -43,18 +43,18 @@ _ALWAYS_LOCAL = frozenset(
 class CommandStore(Store):
     """A ``Store`` for a running platform, which opens the installation only if it has to."""
 
-    def __init__(self, cluster: Cluster, open_platform: Callable[[], Platform]) -> None:
-        self._cluster, self._open_platform = cluster, open_platform
+    def __init__(self, cluster: Cluster, get_platform: Callable[[], Platform]) -> None:
+        self._cluster, self._get_platform = cluster, get_platform
         self._is_opened = False
 
     @property
     def _platform(self) -> Platform:
         self._is_opened = True
-        return self._open_platform()
+        return self._get_platform()
 
     @_platform.setter
     def _platform(self, platform: Platform) -> None:
-        self._open_platform = lambda: platform
+        self._get_platform = lambda: platform
 
     def _run_operation(self, operation: AnyOperation, **arguments: Any) -> Any:
         is_question = operation.route.method == "GET" or operation.name == "predict"

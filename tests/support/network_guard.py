@@ -93,9 +93,9 @@ def _destination(packet: bytes) -> str | None:
 def _run(record: Path, command: list[str]) -> int:
     device = _set_up_network(record.parent)
     with record.open("a") as attempts, subprocess.Popen(command) as process:
-        exited = os.pidfd_open(process.pid)
-        while device in select.select([device, exited], [], [])[0]:
-            if destination := _destination(os.read(device, 65_536)):
+        while (has_packet := select.select([device], [], [], 0.1)[0]) or process.returncode is None:
+            process.poll()
+            if has_packet and (destination := _destination(os.read(device, 65_536))):
                 print(destination, file=attempts, flush=True)
     return process.returncode
 
