@@ -42,18 +42,6 @@ def environment(tmp_path: Path) -> Iterator[dict[str, str]]:
         shutil.rmtree(ray, ignore_errors=True)
 
 
-@pytest.mark.thorough
-@pytest.mark.cluster
-@pytest.mark.timeout(600)
-def test_the_demo_leads_to_a_prediction(environment: dict[str, str], tmp_path: Path) -> None:
-    """Every step until the first prediction holds, and features make the model better."""
-    steps = _demo(environment, tmp_path, "--quick")
-    _check_training(steps["model trained and registered"]["data"])
-    home = Path(environment["TONDO_HOME"])
-    assert (home / "reports" / "demo.md").is_file()
-    assert not (home / "run" / "cluster.json").exists(), "it was not up before, so it is down"
-
-
 @pytest.mark.release
 @pytest.mark.cluster
 @pytest.mark.timeout(1200)
@@ -74,6 +62,8 @@ def test_the_demo_holds(environment: dict[str, str], tmp_path: Path) -> None:
     retrained = steps["model retrained under load"]["data"]
     assert retrained["answers"]["failures"] == 0
     assert {"Shadow", "Canary", "Promoting"} <= set(retrained["phases"])
+    assert steps["platform stopped"], "it was not up before"
+    assert not Path(environment["TONDO_HOME"], "run", "cluster.json").exists()
 
 
 @pytest.mark.release
@@ -112,13 +102,6 @@ def _demo(environment: dict[str, str], folder: Path, *options: str) -> dict[str,
     written = Path(environment["TONDO_HOME"]) / "reports" / "demo.json"
     assert orjson.loads(written.read_bytes()) == report
     return {step["name"]: step for step in report["steps"]}
-
-
-def _check_training(trained: dict[str, Any]) -> None:
-    auc = trained["auc"]
-    assert auc["arrival_delay"] > auc["arrival_delay_request_only"] > 0.5
-    assert auc["arrival_delay_with_dep_delay"] > auc["arrival_delay_request_with_dep_delay"]
-    assert trained["promoted"]
 
 
 def _tondo(

@@ -50,6 +50,16 @@ def bits(response):
     return [score.hex() for score in response["predictions"]], response["degradation"], features
 
 
+def check_demo(report):
+    """Every step until the first prediction holds, and features make the model better."""
+    assert all(step["held"] for step in report["steps"]), report
+    (trained,) = (s["data"] for s in report["steps"] if s["name"] == "model trained and registered")
+    auc = trained["auc"]
+    assert auc["arrival_delay"] > auc["arrival_delay_request_only"] > 0.5
+    assert auc["arrival_delay_with_dep_delay"] > auc["arrival_delay_request_with_dep_delay"]
+    assert trained["promoted"]
+
+
 def test_the_flights_model_answers_as_on_the_platform(wheel, tmp_path, flights_sources):
     day = (turn.request for turn in turns(flights_sources, AT - timedelta(days=1), AT))
     bodies = [{**r.body(), "at": AT.isoformat()} for r in islice(filter(None, day), 200)]
@@ -57,7 +67,8 @@ def test_the_flights_model_answers_as_on_the_platform(wheel, tmp_path, flights_s
     path = f"/v1/models/{FAMILY}/predict?explain=1"
     with installed(tmp_path, PYTHONPATH=packages, TONDO_SERVING_REPLICAS="1") as platform:
         platform.tondo("up")  # otherwise the demo stops the platform when it ends
-        platform.tondo("demo", "--days", "1", "--quick")
+        check_demo(platform.data("demo", "--days", "1", "--quick"))
+        assert (platform.home / "reports" / "demo.md").is_file()
         with platform.client() as client:
             expected = [bits(client.post(path, json=body).json()) for body in bodies]
         reference = f"{FAMILY}@champion"
