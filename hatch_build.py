@@ -35,7 +35,7 @@ class Layout(BuildHookInterface):  # type: ignore[type-arg]
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Prepares an editable install, a source distribution, the client's wheel or Tondo's."""
         if version == "editable":  # it imports tondo.py itself, and asks Git for its version
-            self._compile(_ROOT / _NATIVE_MODULE)
+            self._compile(Path(self.root, _NATIVE_MODULE))
             return
         self._scratch = TemporaryDirectory()
         folder, files = Path(self._scratch.name), build_data["force_include"]
@@ -61,7 +61,7 @@ class Layout(BuildHookInterface):  # type: ignore[type-arg]
             command += ["-undefined", "dynamic_lookup", f"-mmacosx-version-min={_OLDEST_MACOS}"]
         command += [f"-I{sysconfig.get_paths()['include']}", "-o", str(partial)]
         try:
-            subprocess.run([*command, _ROOT / _NATIVE_SOURCE, "-lm"], check=True)
+            subprocess.run([*command, Path(self.root, _NATIVE_SOURCE), "-lm"], check=True)
         except (OSError, subprocess.CalledProcessError):
             module.unlink(missing_ok=True)  # an earlier build may not match the source
             self.app.display_warning("Nothing was compiled, so predictions will take longer.")

@@ -31,7 +31,7 @@ def test_a_failed_build_removes_the_earlier_module(tmp_path, monkeypatch, compil
     module.write_text("an earlier build")
     module.with_name("native.c").write_text("int x = ;")
 
-    hook = runpy.run_path(str(HOOK))["WheelLayout"](tmp_path)
+    hook = runpy.run_path(str(HOOK))["Layout"](tmp_path)
     hook.initialize("editable", {"artifacts": []})
 
     assert not module.exists()
