@@ -194,6 +194,13 @@ def test_resuming_skips_the_tests_that_passed_and_records_the_older_commit(repos
     assert repository.passes() == {"right": older_commit}
 
 
+def test_resuming_passes_if_no_test_is_left(repository):
+    repository.write("checks/test_right.py", HEADER + "def test_a(): pass\ndef test_b(): 1 / 0")
+    assert repository.run("run", "right") == 1
+    repository.write("checks/test_right.py", HEADER + "def test_a(): pass")
+    assert repository.run("run", "right", "--resume") == 0
+
+
 def test_a_partial_run_is_not_recorded(repository, simulated, monkeypatch):
     assert repository.run("run", "left", "--pytest=-k one") == 0
     monkeypatch.setenv("PYTEST_ADDOPTS", "-k one")

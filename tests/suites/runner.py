@@ -24,6 +24,7 @@ MAX_RETRIED_TESTS = 3
 """More timeouts than this in one suite are not bad luck."""
 _FETCH_PAUSES_S = (0, 5, 30)
 _MEMORY_FOLDER, _MIN_MEMORY_FOLDER_BYTES = Path("/dev/shm"), 6 << 30
+_NOTHING_TO_RUN = "pytest exited with status 5"
 _RUN_ID = "TEST_SUITE_RUN"  # not TONDO_*, which test platforms drop from their environment
 
 
@@ -85,6 +86,8 @@ def _run_tests(
     report = _pytest(root, suite, python, arguments, suite.name)
 
     failed = report["failed"]
+    if passed_tests and passed_tests.exists() and [*failed] == [_NOTHING_TO_RUN]:
+        return Result(suite.name)  # an earlier attempt was stopped after its last test
     result = Result(suite.name, passed=report["passed"], skipped=len(report["skipped"]))
     # Extra arguments may name other tests, so a retry could neither keep nor drop them.
     may_retry = len(failed) <= MAX_RETRIED_TESTS and not extra
