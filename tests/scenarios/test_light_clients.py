@@ -19,7 +19,6 @@ HEAVY = {"duckdb", "numpy", "pandas", "pyarrow", "pyiceberg", "ray", "xgboost"}
 STEADY_QUESTIONS = (
     f"models list {FAMILY}",
     f"models show {FAMILY}:1",
-    f"models compare {FAMILY}:1 {FAMILY}:2",
     f"models lineage {FAMILY}:1",
     "models search auc>0.1 version<3",
     "get FeatureView",

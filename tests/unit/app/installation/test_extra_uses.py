@@ -18,14 +18,14 @@ def train(context, dataset):
 
     return fit_sklearn(make_pipeline(StandardScaler(), LogisticRegression()), dataset)
 
-MODEL = """
+MODEL = CanvasModel(train=train,"""
 
 
 @pytest.mark.parametrize(
     ("old", "new", "file"),
     [
         pytest.param('"xgboost"', '"lightgbm"', "model.txt", id="lightgbm"),
-        pytest.param("MODEL = ", STEP, "model.onnx", id="sklearn"),
+        pytest.param("MODEL = CanvasModel(", STEP, "model.onnx", id="sklearn"),
     ],
 )
 def test_a_framework_trains_the_shops_model(tmp_path, tondo_home, old, new, file):
