@@ -31,6 +31,7 @@ with start_private_ray(num_cpus=1):
 """
 # The log line comes after the metadata queries, and right before the report.
 RAY_START = """
+export RAY_AUTH_MODE=token RAY_AUTH_TOKEN=only-for-this-test
 folder=$(mktemp -d /tmp/tondo-ray-XXXX)
 $0 -m ray.scripts.scripts start --head --block --include-dashboard=false --temp-dir=$folder >log &
 trap 'kill $!; wait; rm -r $folder' EXIT
