@@ -13,10 +13,12 @@ STEP = """
 def train(context, dataset):
     from sklearn.linear_model import LogisticRegression
     from sklearn.pipeline import make_pipeline
+    from sklearn.impute import SimpleImputer
     from sklearn.preprocessing import StandardScaler
     from tondo.training import fit_sklearn
 
-    return fit_sklearn(make_pipeline(StandardScaler(), LogisticRegression()), dataset)
+    pipeline = make_pipeline(SimpleImputer(), StandardScaler(), LogisticRegression())
+    return fit_sklearn(pipeline, dataset)
 
 MODEL = CanvasModel(train=train,"""
 
