@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
@@ -92,12 +91,12 @@ class RedisTier(CacheTier):
         self._refresh_cluster()
         if self._cluster is None:
             return [(self._client, range(len(names)))]
-        indexes_by_node: dict[Any, list[int]] = defaultdict(list)
+        groups: dict[str, tuple[Any, list[int]]] = {}  # redis-py 6 cannot hash the nodes themselves
         for index, name in enumerate(names):
-            indexes_by_node[self._cluster.get_node_from_key(self._prefix + name)].append(index)
+            node = self._cluster.get_node_from_key(self._prefix + name)
+            groups.setdefault(node.name, (node, []))[1].append(index)
         return [
-            (self._cluster.get_redis_connection(node), indexes)
-            for node, indexes in indexes_by_node.items()
+            (self._cluster.get_redis_connection(node), group) for node, group in groups.values()
         ]
 
     def _servers(self) -> list[Any]:
