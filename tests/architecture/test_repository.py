@@ -168,3 +168,12 @@ def _run(command: list[str], folder: Path) -> str:
         command, cwd=folder, capture_output=True, text=True, timeout=60, check=True
     )
     return done.stdout
+
+
+def test_smaller_installations_have_the_same_ranges(root: Path) -> None:
+    client = tomllib.loads((root / "configs/client/pyproject.toml").read_text())["project"]
+    ranges = {*client["dependencies"], *client["optional-dependencies"]["tables"]}
+    for file in root.glob("configs/edge/*.txt"):
+        ranges.update(re.findall(r"^(?!uvloop)\w.*", file.read_text(), re.M))  # Ray brings uvloop
+    project = tomllib.loads((root / "pyproject.toml").read_text())["project"]
+    assert ranges - set(project["dependencies"]) == set()

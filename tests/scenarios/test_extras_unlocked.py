@@ -26,7 +26,7 @@ USES = {
     "sklearn": (OWN_TESTS, "sklearn"),
     "lightgbm": (OWN_TESTS, "lightgbm"),
     "cassandra": ("integration/test_features_online_cassandra.py", "nothing_stays_of_what"),
-    "delta": ("unit/features/reading/test_table_formats.py", "delta"),
+    "delta": ("unit/features/outside/test_outside.py", "same_values and delta"),
     "postgres": ("integration/test_features_outside_postgres.py", "same_values"),
     "grpc": ("unit/serving/test_rpc.py", "the_scores_come_back"),
     "kafka": ("integration/test_topics.py", "official_serializers"),
@@ -46,6 +46,7 @@ FOR_THE_TEST = {
     "aws": "anthropic genai-prices openai",
     "azure": "anthropic botocore genai-prices openai",
     "cassandra": "cloudpickle",
+    "delta": "adbc-driver-postgresql psycopg[binary]",
     "kafka": "confluent-kafka[avro]",
     "postgres": "deltalake",
 }

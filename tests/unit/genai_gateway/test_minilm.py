@@ -9,7 +9,6 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-import torch
 
 from tests.conftest import ROOT
 from tests.support.genai_gateway.gateway_exchange import answers
@@ -18,9 +17,7 @@ from tondo.genai_gateway import embedder
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.errors import ConfigurationError
 from tondo.training.package.columns import load_tokenizer
-from tondo.training.package.runtimes.transformer import TextNetwork
 from tondo.training.pretrained import pretrained_file
-from tondo.training.trainers.text import read_arguments, read_tensors
 
 CONFIG: Json = {
     "providers": {"local": {"schema": "minilm"}},
@@ -66,6 +63,12 @@ def test_sentences_are_as_near_as_published(model: embedder.MiniLm) -> None:
 @pytest.mark.thorough
 def test_the_vectors_are_those_of_the_original(model: embedder.MiniLm) -> None:
     """The weights that the model's authors published give the same tokens and numbers in torch."""
+    # Not at the top, because this file also tests an installation without PyTorch.
+    import torch
+
+    from tondo.training.package.runtimes.transformer import TextNetwork
+    from tondo.training.trainers.text import read_arguments, read_tensors
+
     name = "sentence-transformers/all-MiniLM-L6-v2"
     tokenize = load_tokenizer(pretrained_file(name, "tokenizer.json").read_text("utf-8"), 256)
     arguments = read_arguments(name, 256, 1)
