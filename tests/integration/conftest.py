@@ -92,7 +92,9 @@ def serve_url(ray_session: None) -> str:
 @contextmanager
 def _short_folder() -> Iterator[Path]:
     # Paths of Unix sockets may have 107 bytes: pytest's own temporary folders are too deep.
-    with tempfile.TemporaryDirectory(prefix="tondo-ray-", ignore_cleanup_errors=True) as folder:
+    with tempfile.TemporaryDirectory(
+        prefix="tondo-ray-", dir="/tmp", ignore_cleanup_errors=True
+    ) as folder:
         yield Path(folder)
 
 
