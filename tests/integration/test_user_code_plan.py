@@ -204,7 +204,8 @@ def test_a_spine_is_tried_and_an_applied_function_only_gets_a_warning(store, pro
 
 def test_a_join_stops_if_a_row_that_the_trial_missed_depends_on_its_batch(store, project):
     code = "@f.function(batch=True)\ndef g(x: list[float]) -> list[float]:\n"
-    code += " return [None if v == 777 and len(x) > 1 else v for v in x]"
+    # Not `v == 777`, since the trial tries the numbers in the code.
+    code += " return [None if v * v == 603_729 and len(x) > 1 else v for v in x]"
     store.apply(project(code, ON_REQUESTS("g(x)")))
     with pytest.raises(TondoError, match="depends on its batch: a row gave null"):
         store.join([{"x": float(n), "text": "", "event_time": AT} for n in range(3_000)], "v:y")
