@@ -26,6 +26,13 @@ pytestmark = [
 ROOT = RELEASED.parents[1]
 SINGLE_THREADED = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1"}
 """The tables are tiny, so more threads would only spin."""
+REPLAY = """
+import runpy, types
+from tondo.features.online import incremental
+incremental.metadata = types.SimpleNamespace(version=lambda name: "0.2.0")
+runpy.run_module("tests.released.replay", run_name="__main__")
+"""
+"""Refreshes see the releases' version. Another one would load in full, and read no stored layer."""
 VERSIONS = (2, 3, 4)
 STEPS = {
     version: json.loads((RELEASED / f"home-v{version}.json").read_text())["steps"]
@@ -76,7 +83,7 @@ def outcomes(tmp_path_factory: pytest.TempPathFactory) -> Outcomes:
     for version, file in files.items():
         paths += [unpacked(file.parent, version), RELEASED / f"home-v{version}.json", file]
     process = subprocess.run(
-        [sys.executable, "-m", "tests.released.replay", *map(str, paths)],
+        [sys.executable, "-c", REPLAY, *map(str, paths)],
         cwd=ROOT,
         env={**os.environ, "PYTHONPATH": str(ROOT), **SINGLE_THREADED},
         capture_output=True,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import platform
 from pathlib import Path
 from typing import Any
 
@@ -21,4 +22,9 @@ def test_a_pipeline_is_rebuilt_up_to_rounding(
     monkeypatch.chdir(project)
     ran = tondo("models", "rebuild", "shop.pipeline:1")
     assert ran.code == 0 or "are the same up to rounding" in " ".join(ran.err.split())
-    assert tondo("models", "rebuild", "shop.custom:1").code == 0
+    ran = tondo("models", "rebuild", "shop.custom:1")
+    if platform.python_version() == "3.11.7":  # the package names it, so its digest depends on it
+        assert ran.code == 0
+    else:
+        assert "are the same up to rounding" in " ".join(ran.err.split())
+        assert "python 3.11.7 →" in ran.err
