@@ -113,6 +113,12 @@ def test_a_damaged_tail_is_rebuilt(shop, tmp_path):
     assert "is damaged" in shop.refresh().full_load_reason
 
 
+def test_an_upgrade_needs_one_full_load(shop, monkeypatch):
+    monkeypatch.setattr(incremental.metadata, "version", lambda name: "9.0")
+    assert shop.refresh().full_load_reason
+    assert not shop.refresh().full_load_reason
+
+
 def test_a_new_time_zone_database_needs_a_full_load(shop, monkeypatch):
     monkeypatch.setattr(incremental, "TZDATA_VERSION", "2099a")
     assert "time zone database" in shop.refresh().full_load_reason
