@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from datetime import date, datetime, timedelta
 from decimal import Decimal
+from math import isnan
 from os import PathLike
 from pathlib import Path
 from typing import Any, TypedDict, cast
@@ -15,9 +16,10 @@ from tondo.app.times import check_microseconds
 from tondo.app.times import format_time as written_time
 from tondo.features.durations import MILLISECOND, is_duration
 from tondo.features.values.checks import duration_hint, lacks_unit
+from tondo.features.values.rows import not_a_row_error, warn_once_about_nan
 from tondo.features.values.timestamps import to_epoch_micros
 
-_PLAIN_TYPES = (type(None), bool, int, float, str, date, datetime, timedelta, Decimal, UUID)
+_PLAIN_TYPES = (type(None), bool, int, float, str, date, datetime, timedelta, UUID)
 
 TimestampLike = datetime | str | int
 """A timestamp: a timezone-aware datetime, an RFC 3339 string, or UTC µs."""
@@ -70,11 +72,16 @@ def to_json_row(name: str, row: Any) -> dict[str, Any]:
 
 
 def _read_row(name: str, row: Any) -> Mapping[str, Any]:
-    if isinstance(row, dict) and _is_plain(row):
-        return row
-    from tondo.features.frames.frame import read_row
+    if not _is_plain(row):
+        from tondo.features.frames.frame import read_row
 
-    return read_row(name, row)
+        return read_row(name, row)
+    if not isinstance(row, dict):
+        raise not_a_row_error(name, row)
+    for column, value in row.items():
+        if isinstance(value, float) and isnan(value):
+            warn_once_about_nan(name, column)
+    return row
 
 
 def _python_value(value: Any) -> Any:
@@ -86,12 +93,12 @@ def _python_value(value: Any) -> Any:
 
 
 def _is_plain(value: Any) -> bool:
-    """Whether a value needs no conversion or warning, and so neither NumPy nor Arrow."""
+    """Whether a value needs no conversion, and so neither NumPy nor Arrow."""
     if type(value) is dict:
         return all(type(key) is str and _is_plain(item) for key, item in value.items())
     if type(value) in (list, tuple):
         return all(map(_is_plain, value))
-    return type(value) in _PLAIN_TYPES and value == value  # NaN does not equal itself
+    return type(value) in _PLAIN_TYPES or (type(value) is Decimal and not value.is_nan())
 
 
 def _is_singleton_array(value: Any) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -13,10 +14,12 @@ from typing import TYPE_CHECKING, Any
 from tondo.app.access.json_requests import default_ssl_context
 from tondo.app.access.private_urls import is_loopback_url
 from tondo.app.access.roles import PROJECT_HEADER
-from tondo.app.errors import NotFound, Unavailable
+from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.installation.http import error_from_response
+from tondo.features.system.extras import is_client_package
 from tondo.features.system.files import atomic_write, is_partition
 from tondo.features.system.progress import ProgressCallback
+from tondo.serving.errors import Unauthorized
 
 if TYPE_CHECKING:
     import httpx
@@ -47,7 +50,7 @@ class Connection:
 
         An error response is raised as the corresponding TondoError.
         """
-        with self._stream_request(method, path, query, json=body) as response:
+        with self._stream_request(method, path, query, body) as response:
             response.read()
             return self._parse_json(response)
 
@@ -94,7 +97,7 @@ class Connection:
     def send(self, file: Path) -> str:
         """Uploads a file in chunks and returns its ID. Raises NotFound if the file is missing."""
         if not file.is_file():
-            raise NotFound(f"file {file} not found", "Pass a file path, not a table or folder.")
+            raise NotFound(f"file {file} not found", "Pass the path of a file on this machine.")
         with file.open("rb") as source:
             return self.send_chunks(file.name, iter(lambda: source.read(_PART), b""))
 
@@ -163,24 +166,37 @@ class Connection:
 
     @contextmanager
     def _stream_request(
-        self, method: str, path: str, query: dict[str, Any], **body_options: Any
+        self,
+        method: str,
+        path: str,
+        query: dict[str, Any],
+        body: Any = None,
+        content: bytes | None = None,
     ) -> Iterator[httpx.Response]:
         """Sends a request and yields the streaming response."""
         import httpx
 
-        key = self.key or _login_token(self.url)
+        key = self.key.strip() or _login_token(self.url)  # a secret's file often ends in a newline
+        if not key.isprintable():  # httpx would show the key in its error
+            raise BadInput("the API key contains a control character", "Pass only the key.")
+        headers = {"Authorization": f"Bearer {key}", PROJECT_HEADER: self.project}
+        if body is not None:  # httpx would refuse NaN, which a local client accepts
+            content = json.dumps(body, ensure_ascii=False, separators=(",", ":")).encode(
+                errors="backslashreplace"
+            )
+            headers["Content-Type"] = "application/json"
         try:
             with httpx.stream(
                 method,
                 f"{self.url}/api/v1{path}",
                 params=query,
-                headers={"Authorization": f"Bearer {key}", PROJECT_HEADER: self.project},
+                headers=headers,
                 timeout=httpx.Timeout(
                     _REQUEST_TIMEOUT_S, read=self.timeout_s or _REQUEST_TIMEOUT_S
                 ),
                 trust_env=not is_loopback_url(self.url),  # never proxy a loopback request's key
                 verify=default_ssl_context(),
-                **body_options,
+                content=content,
             ) as response:
                 if response.status_code >= 400:
                     response.read()
@@ -192,6 +208,8 @@ class Connection:
 
 
 def _login_token(url: str) -> str:
+    if is_client_package():  # it has no `tondo login`
+        raise Unauthorized(f"an API key is required for {url}", "Use tondo.connect(url, key).")
     from tondo.app.access.login import bearer
 
     return bearer(url)

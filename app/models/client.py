@@ -157,7 +157,7 @@ class ModelMethods(OperationClient):
     def write_predictions(
         self, reference: str, rows: Any, out: str | Path, *, run: str = "", **options: Any
     ) -> BatchPredictionResult:
-        """Runs batch prediction and writes the predictions and features to the file ``out``.
+        """Runs batch prediction and writes the rows and their predictions to the file ``out``.
 
         Accepts the same options as ``predict_rows``.
         """

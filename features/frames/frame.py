@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import dataclasses
-import logging
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
 from typing import Any
 
 import numpy as np
@@ -17,9 +15,9 @@ from tondo.features.frames.columns import FrameColumn, read_column
 from tondo.features.frames.values import is_library_instance, is_nan, python_value
 from tondo.features.reading.names import duplicate_names, is_pandas_index
 from tondo.features.system.boundary import is_from_user_code, summarize_exception
+from tondo.features.values.rows import ROW_HINT, not_a_row_error, warn_once_about_nan
 
 _TABLE_HINT = "Pass a pandas or Polars frame, an Arrow table, or a list of dictionaries."
-_ROW_HINT = "Pass each row as {'column': value}."
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,22 +112,12 @@ def read_row(
             )
         return rows[0]
     if (mapping := _to_mapping(row)) is None:
-        raise BadInput(f"{name} must be a mapping, got {type(row).__name__}", _ROW_HINT)
+        raise not_a_row_error(name, row)
     values = {_label_to_name(column): python_value(value) for column, value in mapping.items()}
     for column, value in values.items():
         if is_nan(value) and (required_columns is None or column in required_columns):
-            _warn_once_about_nan(name, column)
+            warn_once_about_nan(name, column)
     return values
-
-
-@lru_cache(maxsize=1_024)
-def _warn_once_about_nan(name: str, column: str) -> None:
-    logging.getLogger("tondo").warning(
-        "%s[%r] is NaN, which in a dictionary is a float and not null. For a missing number, pass "
-        "None, or the pandas row itself instead of row.to_dict().",
-        name,
-        column,
-    )
 
 
 def _floor_to_micros(values: Any) -> Any:
@@ -298,7 +286,7 @@ def _to_mappings(rows: Iterable[Any]) -> list[Mapping[Any, Any]]:
             description = repr(row)
             if len(description) > 80 or "\n" in description:
                 description = f"a value of type {type(row).__name__}"
-            raise BadInput(f"invalid row: expected a mapping, got {description}", _ROW_HINT)
+            raise BadInput(f"invalid row: expected a mapping, got {description}", ROW_HINT)
         mappings.append(mapping)
     return mappings
 

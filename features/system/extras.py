@@ -52,7 +52,7 @@ _FULL_PACKAGE_HINT = (
 def module_install_hint(module: str | None) -> str:
     """Returns the install hint for a missing module, or "" if no extra provides it."""
     name = (module or "").partition(".")[0]
-    if _is_client_package():
+    if is_client_package():
         is_for_tables = name in _FOR_TABLES
         return _extra_install_hint("tables") if is_for_tables else _FULL_PACKAGE_HINT
     if name in _OMITTED_AT_THE_EDGE:
@@ -77,14 +77,15 @@ def _requirements(extra: str) -> list[str]:
     from importlib import metadata
 
     try:
-        lines = metadata.requires("tondo-client" if _is_client_package() else "tondo") or []
+        lines = metadata.requires("tondo-client" if is_client_package() else "tondo") or []
     except metadata.PackageNotFoundError:
         return []
     entries = (line.partition("; extra == ") for line in lines)
     return [requirement for requirement, _, name in entries if name.strip("'\"") == extra]
 
 
-def _is_client_package() -> bool:
+def is_client_package() -> bool:
+    """Whether this is ``tondo-client``, which has only a part of Tondo's modules."""
     return is_module_missing("tondo.app.cli")
 
 

@@ -52,7 +52,8 @@ try:
     store.model("nothing")
 except NotFound:
     hints = []
-for call in (lambda: store.join([body["entities"]], service), lambda: store.apply(".")):
+without_key = tondo.connect(os.environ["URL"]).models
+for call in (lambda: store.join([{}], service), lambda: store.apply("."), without_key):
     try:
         call()
     except TondoError as error:
@@ -123,11 +124,12 @@ def test_the_client_package_is_small_and_runs_a_scheduled_task(platform, bodies,
     team.api.apply(team.folder)
     access, body = {"URL": platform.http, "KEY": platform.key}, bodies[0]
     task = (python, "-c", SCHEDULED_TASK, FAMILY, SERVICE, json.dumps(body))
-    predictions, rows, (for_tables, for_projects) = json.loads(
+    predictions, rows, (for_tables, for_projects, for_key) = json.loads(
         run_outside(team.folder, *task, **access)
     )
     assert predictions == platform.api.predict_raw(FAMILY, body)["predictions"]
     assert rows == len((team.folder / "data/returns.csv").read_text().splitlines()) - 1
+    assert for_key == "Use tondo.connect(url, key)."
     assert "full package" in for_projects
     create_environment(tmp_path / "env", f"{source} {for_tables.removeprefix('Run: pip install')}")
     assert run_outside(team.folder, python, "-c", JOIN, **access) == "1"
