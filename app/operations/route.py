@@ -1,4 +1,4 @@
-"""What a client must know to call an operation over HTTP."""
+"""Describes how to call an operation over HTTP."""
 
 from __future__ import annotations
 

@@ -50,7 +50,7 @@ FOR_THE_TEST = {
     "kafka": "confluent-kafka[avro]",
     "postgres": "deltalake",
 }
-"""What the test's file imports besides."""
+"""Additional packages that the test's file imports."""
 
 
 def test_every_extra_has_a_use():

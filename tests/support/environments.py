@@ -23,9 +23,9 @@ def requirements_of(extra: str) -> set[Requirement]:
     return {each for each in listed if each.name != "tondo"}.union(*map(requirements_of, included))
 
 
-def create_environment(folder: Path, wanted: str, *variables: str) -> str:
-    """Makes an environment hold exactly the packages ``wanted``, and returns its Python."""
-    make("env", f"ENV={folder}", f"INSTALL={wanted}", *variables)
+def create_environment(folder: Path, requirements: str, *variables: str) -> str:
+    """Makes an environment hold exactly these requirements, and returns its Python."""
+    make("env", f"ENV={folder}", f"INSTALL={requirements}", *variables)
     return str(folder / "bin" / "python")
 
 

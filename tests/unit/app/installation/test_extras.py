@@ -70,6 +70,7 @@ def test_the_table_is_that_of_the_package() -> None:
         if extra not in ("all", "dev")
         for requirement in requirements
         if not requirement.startswith("tondo")
+        and _normal(requirement) not in map(_normal, project["dependencies"])  # a narrower range
     }
     known = packages_distributions() | {"presidio_analyzer": ["presidio-analyzer"]}
     told = {
