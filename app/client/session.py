@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -109,6 +110,8 @@ def _cluster_with_api(config: Path | None) -> Cluster | None:
     from tondo.app.installation.home import Home
     from tondo.app.installation.settings import load_settings
 
+    if logging.getLogger("tondo").isEnabledFor(logging.DEBUG):
+        return None  # --debug shows the log of the work, so that must happen in this process
     cluster = running_cluster(Home(load_settings(config, warns=False).home).cluster)
     has_api = cluster and cluster.http and cluster.settings.get("http", {}).get("api") != "off"
     return cluster if has_api else None

@@ -42,16 +42,18 @@ def test_commands_are_no_jobs(platform: Installation) -> None:
         return {(job["job_id"], job["submission_id"]) for job in platform.jobs()}
 
     before = listed()
-    platform.tondo("status")
+    platform.tondo("status", "--debug")  # otherwise it would only ask the control API
     assert listed() <= before
 
 
 @pytest.mark.thorough
 def test_commands_print_nothing_of_rays(platform: Installation) -> None:
     """Ray's log is for --debug."""
-    command = (sys.executable, "-m", "tondo.app.cli", "status")
-    assert platform.run(*command).stderr == ""
-    assert "Connecting to existing Ray cluster" in platform.run(*command, "--debug").stderr
+    command = (sys.executable, "-m", "tondo.app.cli")
+    assert platform.run(*command, "models", "label", f"{FAMILY}:3", "seen=yes").stderr == ""
+    assert (
+        "Connecting to existing Ray cluster" in platform.run(*command, "status", "--debug").stderr
+    )
 
 
 @pytest.mark.thorough
