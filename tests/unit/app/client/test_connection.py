@@ -1,4 +1,4 @@
-"""What a remote client sends."""
+"""The headers and bodies of a remote client's requests."""
 
 from __future__ import annotations
 

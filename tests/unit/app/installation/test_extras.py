@@ -51,7 +51,7 @@ assert platform.store_reads() is not None
 
 
 def hinted(hint: str) -> set[Requirement]:
-    """What a shell would pass to pip."""
+    """Parses the requirements in an install hint."""
     return set(map(Requirement, shlex.split(hint.partition("Run: pip install ")[2])))
 
 
