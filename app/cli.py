@@ -16,6 +16,8 @@ from tondo.app.client.session import new_session
 from tondo.app.command_tree import COMMAND_NAMES, build_app
 from tondo.app.errors import SettingsError, Usage
 from tondo.app.installation import entry_point
+from tondo.app.terminal.finding_history import FindingHistory
+from tondo.app.terminal.findings import printing_findings
 from tondo.app.terminal.output import print_note
 from tondo.app.terminal.repeated_options import repeated_option_warnings
 from tondo.features.errors import is_transient
@@ -61,7 +63,9 @@ def run(arguments: Sequence[str]) -> int:
     logging.getLogger("tondo").setLevel(logging.DEBUG if debug else logging.NOTSET)
     try:
         tree = _command_tree(*command[:1])
-        with new_session(_command_name(tree, command)):
+        name = _command_name(tree, command)
+        history = None if entry_point.is_background else FindingHistory(name)
+        with new_session(name), printing_findings(history):
             for warning in repeated_option_warnings(tree, command):
                 print_note(f"Warning: {warning}")
             result = tree(args=command, prog_name="tondo", standalone_mode=False)

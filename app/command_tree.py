@@ -28,6 +28,7 @@ _COMMANDS = {
     "diff": "app.projects.commands",
     "apply": "app.projects.commands",
     "undo": "app.projects.commands",
+    "findings": "app.terminal.findings",
     "get": "app.resources.commands",
     "describe": "app.resources.commands",
     "delete": "app.resources.commands",

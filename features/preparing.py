@@ -5,7 +5,6 @@ User projects import this module, so its API must remain backward compatible.
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -13,6 +12,8 @@ from typing import Any
 import pyarrow as pa
 
 from tondo.features.errors import BadInput, NotFound, TondoError
+from tondo.features.findings import Finding
+from tondo.features.findings.reporting import report_findings
 from tondo.features.reading.file_order import build_file_sort_key
 from tondo.features.reading.file_ranges import range_warnings
 from tondo.features.reading.files import DataFile, list_data_files, skipped_file_warnings
@@ -45,15 +46,14 @@ def read_table(
     for file in list_data_files(paths):
         table, remarks = _read_with_warnings(_open_typed_rows(file, schema, options))
         tables.append(table)
-        for text in remarks:
-            warnings.warn(text, stacklevel=3)
+        report_findings(remarks)
     return pa.concat_tables(tables).combine_chunks()
 
 
 @boundary
 def read_files(
     folder: str | Path, name: str, schema: Mapping[str, Any], **options: Any
-) -> tuple[dict[Path, pa.Table], list[str]]:
+) -> tuple[dict[Path, pa.Table], list[Finding]]:
     """Reads a table's files, and returns the rows by file (oldest first) and any warnings.
 
     Raises NotFound if the table has no files, and BadInput like ``read_table``.
@@ -94,7 +94,7 @@ def _open_typed_rows(
     return TypedRows.from_file(file, types, Format(**options))
 
 
-def _read_with_warnings(rows: TypedRows) -> tuple[pa.Table, list[str]]:
+def _read_with_warnings(rows: TypedRows) -> tuple[pa.Table, list[Finding]]:
     file, schema = rows.file, rows.schema
     # A JSON file has no header: an object may omit any field.
     if file.kind != "json" and (missing_names := sorted(set(schema) - set(rows.columns))):
@@ -108,7 +108,21 @@ def _read_with_warnings(rows: TypedRows) -> tuple[pa.Table, list[str]]:
     table = pa.concat_tables([empty_table, *rows.tables()])
     remarks = [*rows.remarks.messages()]
     if rows.undeclared_columns:
-        remarks.append(f"ignored columns: {', '.join(rows.undeclared_columns)}")
+        remarks.append(
+            Finding(
+                "skipped-columns",
+                f"ignored columns: {', '.join(rows.undeclared_columns)}",
+                subject=file.name,
+            )
+        )
     if null_columns := [name for name in schema if table[name].null_count == len(table) > 0]:
-        remarks.append(f"columns with only null values: {', '.join(null_columns)}")
-    return table, [text if file.name in text else f"{file.name}: {text}" for text in remarks]
+        remarks.append(
+            Finding(
+                "missing-history",
+                f"columns with only null values: {', '.join(null_columns)}",
+                subject=file.name,
+            )
+        )
+    return table, [
+        text if file.name in text else text.about(file.name, f"{file.name}: ") for text in remarks
+    ]

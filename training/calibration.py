@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import numpy as np
 
+from tondo.features.findings import Finding
 from tondo.training.package.arrays import Floats
 
 _Z_THRESHOLD = 3
@@ -18,7 +19,7 @@ _CALIBRATION_HINT = (
 )
 
 
-def calibration_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
+def calibration_remarks(labels: Floats, scores: Floats) -> Iterator[Finding]:
     """Yields a warning if test scores are biased, or have a higher log loss than a constant.
 
     ``scores`` has shape (rows,) or (rows, classes). ``labels`` contains class indexes.
@@ -30,9 +31,11 @@ def calibration_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
         rate, mean = labels.mean(), scores.mean()
         has_large_bias = abs(mean - rate) > _MAX_RELATIVE_BIAS * min(rate, 1 - rate)
         if has_large_bias and _is_significantly_positive((scores - labels) * np.sign(mean - rate)):
-            yield (
-                f"The predicted probabilities average {mean:.3g}, but the positive rate in the "
-                f"test set is {rate:.3g}. {_CALIBRATION_HINT}"
+            yield Finding(
+                "calibration",
+                f"The predicted probabilities average {mean:.3g}, but the positive rate in "
+                f"the test set is {rate:.3g}",
+                _CALIBRATION_HINT,
             )
             return
         scores, labels = np.column_stack([1 - scores, scores]), labels.round()
@@ -40,9 +43,11 @@ def calibration_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
     losses = -np.log(np.maximum(scores[np.arange(len(classes)), classes], _MIN_PROBABILITY))
     baseline_losses = -np.log(np.bincount(classes)[classes] / len(classes))
     if _is_significantly_positive(losses - baseline_losses):
-        yield (
-            f"The predicted probabilities have a log loss of {losses.mean():.4f}, worse than a "
-            f"constant prediction ({baseline_losses.mean():.4f}). {_CALIBRATION_HINT}"
+        yield Finding(
+            "calibration",
+            f"The predicted probabilities have a log loss of {losses.mean():.4f}, worse than "
+            f"a constant prediction ({baseline_losses.mean():.4f})",
+            _CALIBRATION_HINT,
         )
 
 

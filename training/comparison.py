@@ -11,6 +11,7 @@ import pyarrow as pa
 from tondo.features.definitions.fingerprint import plan_covers
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput, TondoError, Unavailable
+from tondo.features.findings import Finding
 from tondo.features.values.naming import did_you_mean
 from tondo.features.values.number_text import format_score
 from tondo.training import steps
@@ -96,7 +97,7 @@ class Comparison:
     note: str = ""
     flattered: MetricValues | None = None
     margin: MarginFunction = no_margin
-    remarks: tuple[str, ...] = ()
+    remarks: tuple[Finding, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -195,8 +196,8 @@ def compare_with_champion(
 
 def decline_remark(
     primary_metric: str, current_metrics: MetricValues, recorded_metrics: MetricValues
-) -> str:
-    """Returns a warning if the champion scores so badly that the label may have changed, or "".
+) -> Finding | None:
+    """Returns a warning if the champion scores so badly that the label may have changed, or None.
 
     ``current_metrics`` contains the champion's metrics on the candidate's test rows, and
     ``recorded_metrics`` contains its original test metrics.
@@ -209,13 +210,15 @@ def decline_remark(
                 if old_value is None
                 else f"but was {format_score(old_value)} on its own test set"
             )
-            return (
+            return Finding(
+                "champion-declined",
                 f"The champion's {metric} is {format_score(value)} on these test rows, {detail}. "
-                "The label or the data may have changed since it was trained. If the label "
-                "changed, this comparison is unreliable, and the new version's predictions will "
-                "mean something different to callers."
+                "The label or the data may have changed since it was trained",
+                "If the label changed, this comparison is unreliable, and the new version's "
+                "predictions will mean something different to callers.",
+                subject=metric,
             )
-    return ""
+    return None
 
 
 def _has_collapsed(metric: str, value: float, old_value: float | None) -> bool:

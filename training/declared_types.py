@@ -10,6 +10,7 @@ from tempfile import TemporaryDirectory
 
 import numpy as np
 
+from tondo.features.findings import Finding
 from tondo.features.language.types import infer_dtype
 from tondo.training.package import Package, Runtime
 from tondo.training.package.arrays import Matrix
@@ -27,7 +28,7 @@ _CONVERSIONS = {"bool": "eq(1)", "int": 'astype("Int64")'}
 """Null-safe conversions. For NaN, astype(bool) returns True and astype(int) raises an error."""
 
 
-def declared_type_remarks(package: Package, rows: Matrix) -> Iterator[str]:
+def declared_type_remarks(package: Package, rows: Matrix) -> Iterator[Finding]:
     """Warns about columns that would change the predictions if passed as their declared type."""
     file, columns = package.path / FILES["python"], package.manifest.columns
     metadata, schema = read_metadata(file), output_types(package.plan)
@@ -45,10 +46,12 @@ def declared_type_remarks(package: Package, rows: Matrix) -> Iterator[str]:
             sensitive_indexes.extend(_sensitive_columns(runtime, rows, indexes))
     for dtype, conversion in _CONVERSIONS.items():
         if names := [columns[index].name for index in sensitive_indexes if dtypes[index] == dtype]:
-            yield (
-                f"predict receives {join_names(names)} as float64, but returns different results "
-                f"for {dtype}. Cast each column to the type that your code expects, as in "
-                f'rows["{names[0]}"].{conversion}, or use astype(float) to keep this behavior.'
+            yield Finding(
+                "input-values",
+                f"predict receives {join_names(names)} as float64, but returns different "
+                f"results for {dtype}",
+                "Cast each column to the type that your code expects, as in "
+                f'rows["{names[0]}"].{conversion}, or use astype(float) to keep this behavior.',
             )
 
 

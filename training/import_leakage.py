@@ -9,6 +9,8 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.findings import Finding
+from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset
 from tondo.training.gallery import ModelVersion
 
@@ -60,3 +62,18 @@ def describe_test_overlap(parameters: Mapping[str, Any], dataset: Dataset, time_
         f"are at or before its training cutoff, {parameters[CUTOFF_KEY]}; use a "
         "TimeSplit whose test period starts after the cutoff, and import the model again"
     )
+
+
+def import_leakage_warning(model: CanvasModel, dataset: Dataset) -> Finding | None:
+    """Returns a warning if an imported model may have been trained on the test rows; else None."""
+    cutoff = training_cutoff(model.parameters, datetime.max.replace(tzinfo=UTC))
+    if not may_have_seen_test_rows(cutoff, dataset, model.spine.time):
+        return None
+    message = f"{model.parameters[IMPORTED_KEY]} may have been trained on the test rows"
+    if CUTOFF_KEY in model.parameters:
+        reason = describe_test_overlap(model.parameters, dataset, model.spine.time)
+        return Finding(
+            "test-overlap",
+            reason or f"{message}, which have no timestamps to compare with --learned-until",
+        )
+    return Finding("test-overlap", f"{message}; if it was not, import it with --learned-until")

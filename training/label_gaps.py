@@ -14,6 +14,7 @@ from tondo.features.batch.queries import Ints, Mask
 from tondo.features.definitions.periods import format_period
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND, duration
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 from tondo.features.labels.timeline import format_time
 from tondo.features.offline.splits import is_in_split
 from tondo.features.values.timestamps import to_epoch_micros
@@ -56,10 +57,11 @@ def drop_early_outcomes(model: CanvasModel, spine: LabeledSpine) -> LabeledSpine
     is_early = read_times(rows, model.spine.time) > known_until - delay
     if not (count := int(is_early.sum())):
         return spine
-    note = (
+    note = Finding(
+        "row-selection",
         f"Omitted {count:,} labeled row(s) after {format_time(known_until - delay)}: labels take "
-        f"up to {duration(_round_up(delay))}, so only the quick outcomes of that time are known. "
-        "If all are, set complete_until= on the spine to a later time."
+        f"up to {duration(_round_up(delay))}, so only the quick outcomes of that time are known",
+        "If all are, set complete_until= on the spine to a later time.",
     )
     return replace(spine, rows=rows.filter(~is_early), notes=(*spine.notes, note))
 
@@ -90,9 +92,10 @@ def split_with_gaps(model: CanvasModel, spine: LabeledSpine) -> tuple[CanvasMode
         )
     if isinstance(split, RandomSplit):
         _check_random_split(model, rows)
-        note = (
-            "A random split tests on the same dates that the model was trained on. To measure how "
-            "well it predicts the future, use a RollingSplit."
+        note = Finding(
+            "row-selection",
+            "A random split tests on the same dates that the model was trained on",
+            "To measure how well it predicts the future, use a RollingSplit.",
         )
         return model, replace(spine, notes=(*spine.notes, note))
     times = read_times(rows, model.spine.time)
@@ -111,22 +114,29 @@ def split_with_gaps(model: CanvasModel, spine: LabeledSpine) -> tuple[CanvasMode
         is_used = times >= split.bounds()["train"][0]
         if isinstance(model.split, RollingSplit):
             is_used &= times < split.bounds()["test"][1]
-    notes = (*spine.notes, *_gap_notes(split, times, gap, int(is_overlapping.sum())))
+    notes = (
+        *spine.notes,
+        *(
+            Finding("row-selection", note)
+            for note in _gap_notes(split, times, gap, int(is_overlapping.sum()))
+        ),
+    )
     first_test_time = int(times[times >= split.bounds()["test"][0]].min())
     remarks = (*spine.remarks, *_import_remarks(model, rows, first_test_time))
     spine = replace(spine, rows=rows.filter(is_used), notes=notes, remarks=remarks)
     return replace(model, split=split), spine
 
 
-def _import_remarks(model: CanvasModel, rows: pa.Table, first_test_time: int) -> Iterator[str]:
+def _import_remarks(model: CanvasModel, rows: pa.Table, first_test_time: int) -> Iterator[Finding]:
     if CUTOFF_KEY not in model.parameters:
         return
     cutoff = to_epoch_micros(datetime.fromisoformat(model.parameters[CUTOFF_KEY]))
     if 0 < first_test_time - cutoff < (gap := label_gap(model, rows)):
-        yield (
-            "If --learned-until is the time of the imported model's last row, its labels reach "
-            f"into the test period, because they take {duration(gap)}. Pass the time at which its "
-            "last label was complete."
+        yield Finding(
+            "test-overlap",
+            "If --learned-until is the time of the imported model's last row, its labels "
+            f"reach into the test period, because they take {duration(gap)}",
+            "Pass the time at which its last label was complete.",
         )
 
 

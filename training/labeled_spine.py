@@ -16,6 +16,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import duration
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 from tondo.features.labels.coverage import label_snapshots, measure_coverage
 from tondo.features.labels.engine import label_rows
 from tondo.features.labels.regular_rows import regular_rows
@@ -57,11 +58,11 @@ class LabeledSpine:
     snapshots: Mapping[str, int]
     immature: int
     complete_until: int
-    notes: tuple[str, ...] = ()
-    remarks: tuple[str, ...] = ()
+    notes: tuple[Finding, ...] = ()
+    remarks: tuple[Finding, ...] = ()
 
     @property
-    def messages(self) -> tuple[str, ...]:
+    def messages(self) -> tuple[Finding, ...]:
         """The notes, followed by the warnings."""
         return (*self.notes, *self.remarks)
 
@@ -141,8 +142,8 @@ def read_labeled_spine(
             report, prefix = result.report, f"Label {name}: " if name else ""
             maturity.add(_to_micros(result.complete_at), result.is_mature, report.coverage.until)
             maturity.immature = max(maturity.immature, report.immature)
-            maturity.notes += [prefix + text for text in report.notes()]
-            maturity.remarks += [prefix + text for text in report.warnings()]
+            maturity.notes += [each.about(name, prefix) for each in report.notes()]
+            maturity.remarks += [each.about(name, prefix) for each in report.warnings()]
     if source is not None and spine.every is None:
         _add_arrivals(maturity, spine, rows, source)
     known_at = pa.array(maturity.known_at, to_arrow("time"), mask=maturity.known_at == NO_TIME)
@@ -189,8 +190,8 @@ class _Maturity:
     is_mature: Mask
     until: int
     immature: int = 0
-    notes: list[str] = field(default_factory=list)
-    remarks: list[str] = field(default_factory=list)
+    notes: list[Finding] = field(default_factory=list)
+    remarks: list[Finding] = field(default_factory=list)
 
     def add(self, known_at: Ints, is_mature: Mask, until: int | None) -> None:
         self.known_at = np.maximum(self.known_at, known_at)
@@ -273,17 +274,21 @@ def _add_column_delay(maturity: _Maturity, spine: Spine, rows: pa.Table, until: 
         )
         if delay and spine.complete_until is None:
             note += " If its labels are newer than that, set complete_until= on the spine."
-        maturity.notes.append(note)
+        maturity.notes.append(Finding("row-selection", note, subject=spine.place))
 
 
-def _undated_label_remarks(spine: Spine, undated_rows: pa.Table) -> list[str]:
+def _undated_label_remarks(spine: Spine, undated_rows: pa.Table) -> list[Finding]:
     values = [evaluate_column(label, undated_rows) for label in spine.column_labels().values()]
     if not (count := min(pc.count(column).as_py() for column in values)):
         return []
     return [
-        f"Omitted {count:,} row(s) that have a label but no {spine.label_known_at}, which biases "
-        "the model if only some outcomes have that time. To include them, also set label_delay= "
-        "to the time after which a label is final."
+        Finding(
+            "missing-labels",
+            f"Omitted {count:,} row(s) that have a label but no {spine.label_known_at}, which "
+            "biases the model if only some outcomes have that time",
+            "To include them, also set label_delay= to the time after which a label is final.",
+            subject=spine.label_known_at,
+        )
     ]
 
 
@@ -298,8 +303,12 @@ def _add_arrivals(maturity: _Maturity, spine: Spine, rows: pa.Table, source: Sou
         is_timely = is_retraction & (arrivals <= maturity.known_at)
         if late_count := int((is_retraction & ~is_timely & maturity.is_mature).sum()):
             maturity.remarks.append(
-                f"{late_count:,} row(s) of {source.name} were corrected or deleted after their "
-                "label was complete. They remain in the spine, along with any replacements."
+                Finding(
+                    "label-coverage",
+                    f"{late_count:,} row(s) of {source.name} were corrected or deleted after their "
+                    "label was complete. They remain in the spine, along with any replacements.",
+                    subject=source.name,
+                )
             )
         metadata = {source.available_at, source.before_image, source.sequence, *source.id_columns}
         metadata -= {spine.time, *spine.entity_columns}

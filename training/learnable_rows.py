@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 from tondo.features.offline.lake import Lake
 from tondo.features.values.naming import did_you_mean
 from tondo.training.canvas import CanvasModel
@@ -78,8 +79,8 @@ def drop_rows_outside_splits(model: CanvasModel, rows: pa.Table) -> pa.Table:
     return pa.concat_tables(split_rows(model, rows).values())
 
 
-def overlap_warning(model: CanvasModel, dataset: Dataset) -> str:
-    """Returns a warning if the splits overlap in time, or "" otherwise.
+def overlap_warning(model: CanvasModel, dataset: Dataset) -> Finding | None:
+    """Returns a warning if the splits overlap in time, or None otherwise.
 
     A custom ``prepare`` step can cause such an overlap.
     """
@@ -87,15 +88,16 @@ def overlap_warning(model: CanvasModel, dataset: Dataset) -> str:
     if model.split.columns or any(
         time_column not in split.table.column_names for split in splits.values()
     ):
-        return ""
+        return None
     spans = [pc.min_max(split.table.column(time_column)).as_py() for split in splits.values()]
     for (name, span), (next_name, next_span) in pairwise(zip(splits, spans, strict=True)):
         if span["max"] >= next_span["min"]:
-            return (
+            return Finding(
+                "test-overlap",
                 f"the {name} rows overlap with the {next_name} rows in time, so the metrics may be "
-                "better than those in production"
+                "better than those in production",
             )
-    return ""
+    return None
 
 
 def _check_label_not_constant(model: CanvasModel, name: str, rows: pa.Table, reason: str) -> None:

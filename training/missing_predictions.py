@@ -7,6 +7,7 @@ from contextlib import suppress
 
 import numpy as np
 
+from tondo.features.findings import Finding
 from tondo.training.dataset import Dataset
 from tondo.training.package import Runtime
 from tondo.training.package.arrays import Floats, Ints
@@ -17,7 +18,7 @@ from tondo.training.package.own_code.process import CodeFailed, ProcessEnded
 
 def non_finite_prediction_remarks(
     dataset: Dataset, runtime: Runtime, *, tries_gaps: bool = True
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Warns about non-finite predictions, or about missing inputs that would cause them."""
     counts = [
         f"{count:,} of the {len(split.matrix):,} {name} rows"
@@ -25,9 +26,10 @@ def non_finite_prediction_remarks(
         if (count := len(_non_finite_rows(runtime.predict(split.matrix))))
     ]
     if counts:
-        yield (
+        yield Finding(
+            "failing-predictions",
             f"The model predicts NaN or infinity for {join_names(counts)}. Such requests get "
-            "no prediction."
+            "no prediction.",
         )
     if counts or not tries_gaps:
         return
@@ -39,13 +41,14 @@ def non_finite_prediction_remarks(
         ]
         # A column that ends with fill_null is never missing.
         if names := [c.name for c in columns if getattr(c.expr, "op", "") != "fill_null"]:
-            yield (
-                f"The model predicts NaN or infinity if a value is missing in {join_names(names)}. "
-                "Such requests get no prediction."
+            yield Finding(
+                "failing-predictions",
+                "The model predicts NaN or infinity if a value is missing in "
+                f"{join_names(names)}. Such requests get no prediction.",
             )
 
 
-def missing_value_failure_remarks(dataset: Dataset, runtime: Runtime) -> Iterator[str]:
+def missing_value_failure_remarks(dataset: Dataset, runtime: Runtime) -> Iterator[Finding]:
     """Warns about columns in which a missing value causes the model to raise an error."""
     columns = dataset.columns
     null_overrides: dict[int, object] = {
@@ -55,9 +58,11 @@ def missing_value_failure_remarks(dataset: Dataset, runtime: Runtime) -> Iterato
         if names := [
             columns[i].name for i in failing_indexes(runtime, null_overrides, dataset.test.matrix)
         ]:
-            yield (
-                f"The model fails if a value is missing in {join_names(names)}, and one such row "
-                "fails the whole batch. To prevent this, use fill_null in columns= in model.py."
+            yield Finding(
+                "failing-predictions",
+                f"The model fails if a value is missing in {join_names(names)}, and one such "
+                "row fails the whole batch",
+                "To prevent this, use fill_null in columns= in model.py.",
             )
 
 

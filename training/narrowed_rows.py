@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from tondo.features.errors import DamagedData, NotFound
+from tondo.features.findings import Finding
 from tondo.features.offline.training_set import load_training_set
 from tondo.training.learned_rows import identity_columns, row_identity_keys
 
@@ -17,7 +18,7 @@ _MIN_MISSING_FRACTION = 0.005
 """A smaller fraction of missing rows is attributed to corrections and deletions."""
 
 
-def narrowed_row_remarks(champion_set: Path, candidate_set: Path) -> Iterator[str]:
+def narrowed_row_remarks(champion_set: Path, candidate_set: Path) -> Iterator[Finding]:
     """Warns if the candidate is missing rows from the period that both training sets cover."""
     try:
         training_sets = [load_training_set(folder) for folder in (champion_set, candidate_set)]
@@ -37,10 +38,11 @@ def narrowed_row_remarks(champion_set: Path, candidate_set: Path) -> Iterator[st
         )
         missing_count = max(missing_count, old_rows.num_rows - (pc.sum(is_retained).as_py() or 0))
     if missing_count > _MIN_MISSING_FRACTION * old_rows.num_rows:
-        yield (
-            f"This version's dataset lacks {missing_count:,} of the {old_rows.num_rows:,} rows "
-            "that the champion used for the same period. Rows excluded by where= are not covered "
-            "by the metrics and gates, so the model may perform much worse on them."
+        yield Finding(
+            "narrowed-rows",
+            f"This version's dataset lacks {missing_count:,} of the {old_rows.num_rows:,} "
+            "rows that the champion used for the same period. Rows excluded by where= are not "
+            "covered by the metrics and gates, so the model may perform much worse on them.",
         )
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from tondo.features.findings import Finding
 from tondo.training.package import Package, Runtime
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Matrix
@@ -14,19 +15,21 @@ from tondo.training.package.runtimes import FILES
 from tondo.training.package.runtimes.port import SortedQuantilesRuntime
 
 
-def quantile_crossing_remarks(runtime: Runtime, answer: Answer, rows: Matrix) -> Iterator[str]:
+def quantile_crossing_remarks(runtime: Runtime, answer: Answer, rows: Matrix) -> Iterator[Finding]:
     """Warns if the predicted quantiles cross in any test rows."""
     if not isinstance(runtime, SortedQuantilesRuntime):
         return
     scores = runtime.unordered.predict(rows)
     if count := int((answer.sort_quantiles(scores) < scores).any(axis=1).sum()):
-        yield (
-            f"The predicted quantiles cross or are out of order in {count:,} of the {len(rows):,} "
-            "test rows. Tondo sorts the quantiles in ascending order before returning them."
+        yield Finding(
+            "crossing-quantiles",
+            f"The predicted quantiles cross or are out of order in {count:,} of the "
+            f"{len(rows):,} test rows. Tondo sorts the quantiles in ascending order before "
+            "returning them.",
         )
 
 
-def unnamed_result_remarks(package: Package, runtime: Runtime) -> Iterator[str]:
+def unnamed_result_remarks(package: Package, runtime: Runtime) -> Iterator[Finding]:
     """Reports the assumptions made about a custom class's output. Call it after predicting."""
     runtime = runtime.unordered if isinstance(runtime, SortedQuantilesRuntime) else runtime
     if not isinstance(runtime, OwnCodeRuntime):

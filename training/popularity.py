@@ -8,6 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.findings import Finding
 from tondo.features.values.number_text import format_score
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset
@@ -70,14 +71,17 @@ def popularity_notes(model: CanvasModel, dataset: Dataset) -> list[str]:
 
 def popularity_remarks(
     model: CanvasModel, value: float | None, popularity: Mapping[str, float | None]
-) -> list[str]:
+) -> list[Finding]:
     """Warns if a ranking does not beat popularity. For retrieval, a gate checks this."""
     baseline = popularity.get(model.metric)
     if model.answer_kind != "ranking" or value is None or baseline is None or value > baseline:
         return []
     return [
-        f"{model.metric} {format_score(value)} is no better than ranking the items by popularity "
-        f"({format_score(baseline)})."
+        Finding(
+            "weak-model",
+            f"{model.metric} {format_score(value)} is no better than ranking the items by "
+            f"popularity ({format_score(baseline)}).",
+        )
     ]
 
 

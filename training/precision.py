@@ -9,6 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.findings import Finding
 from tondo.features.language.expressions import Col
 from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import MatrixColumn, compute_column, narrowed, output_types
@@ -20,15 +21,15 @@ _MAX_RELATIVE_ERROR = 0.02
 
 def precision_loss_warning(
     name: str, column: MatrixColumn, plan: ServicePlan, splits: Sequence[pa.Table]
-) -> str:
-    """Returns a warning if a column loses significant precision as float32, or "" otherwise."""
+) -> Finding | None:
+    """Returns a warning if a column loses significant precision as float32, or None otherwise."""
     if column.categories is not None or column.tokenizer:
-        return ""
+        return None
     for rows in splits:
         values = compute_column(column.expr, output_types(plan), rows.select(column.expr.names()))
         values = (values if column.length is None else values.flatten()).drop_null()
         if not pa.types.is_integer(values.type) and not pa.types.is_floating(values.type):
-            return ""
+            return None
         values = values.filter(pc.is_finite(values))
         exact_values = np.asarray(values)[:: max(1, len(values) // _SAMPLE_ROWS)]
         unique_values = np.unique(exact_values)
@@ -41,24 +42,28 @@ def precision_loss_warning(
             offset = f"{'-' if low > 0 else '+'} {abs(low)!r}"
             is_feature = isinstance(column.expr, Col) and ":" in name and column.length is None
             example = f'ref("{name}") {offset}' if is_feature else f"... {offset}"
-            return (
+            return Finding(
+                "precision-loss",
                 f"Models read {name} as float32, which loses precision: {len(unique_values):,} "
-                f"distinct values collapse to {float32_count:,}. Subtract an offset in the feature "
-                f"view or in the model's columns ({example}), and train again."
+                f"distinct values collapse to {float32_count:,}",
+                f"Subtract an offset in the feature view or in the model's columns ({example}), "
+                "and train again.",
+                subject=name,
             )
-    return ""
+    return None
 
 
-def label_precision_warning(labels: Floats) -> str:
-    """Returns a warning if the label loses significant precision as float32, or "" otherwise."""
+def label_precision_warning(labels: Floats) -> Finding | None:
+    """Returns a warning if the label loses significant precision as float32, or None otherwise."""
     for values in labels.reshape(len(labels), -1).T:
         low, high = np.quantile(values, [0.05, 0.95]).tolist()
         if high - low > 1e-12 * abs(low) and _is_too_coarse(low, high):
-            return (
-                "Most trainers read the label as float32, which loses precision. Subtract an "
-                f"offset such as {low:.0f} in Spine(label=…), and train again."
+            return Finding(
+                "precision-loss",
+                "Most trainers read the label as float32, which loses precision",
+                f"Subtract an offset such as {low:.0f} in Spine(label=…), and train again.",
             )
-    return ""
+    return None
 
 
 def _is_too_coarse(low: float, high: float) -> bool:

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
@@ -14,44 +13,36 @@ import numpy as np
 import orjson
 
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.findings import Finding
+from tondo.features.findings.finding import run_checks
+from tondo.features.findings.results import read_findings, with_findings
 from tondo.features.system.clock import Clock
 from tondo.features.system.extras import install_hint
 from tondo.training.artifacts import ArtifactStore
 from tondo.training.caching.keys import digest_with_environment, frame_digest
-from tondo.training.calibration import calibration_remarks
+from tondo.training.candidate_checks import CANDIDATE_CHECKS, Candidate
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.comparison import (
     Champion,
     Comparison,
     FeatureJoiner,
     compare_with_champion,
-    decline_remark,
     evaluate_baseline,
     frame_for_service,
 )
 from tondo.training.constant import check_against_constant
 from tondo.training.dataset import Dataset, TrainingFrame, row_slices
-from tondo.training.declared_types import declared_type_remarks
 from tondo.training.evaluation import Evaluation
 from tondo.training.evaluation_page import build_page_data, measured, write_numbers, write_page
 from tondo.training.evaluation_page.results import PageMeasurements
 from tondo.training.gallery import Gallery, Lineage, Metric, ModelVersion
 from tondo.training.import_leakage import (
-    CUTOFF_KEY,
-    IMPORTED_KEY,
     describe_test_overlap,
-    may_have_seen_test_rows,
-    training_cutoff,
+    import_leakage_warning,
 )
 from tondo.training.joined_segments import join_segments, with_segments
-from tondo.training.learnable_rows import overlap_warning
 from tondo.training.learned_rows import SeenRows, training_cutoff_override
-from tondo.training.missing_predictions import (
-    missing_value_failure_remarks,
-    non_finite_prediction_remarks,
-)
-from tondo.training.output_remarks import quantile_crossing_remarks, unnamed_result_remarks
-from tondo.training.package import Package, Runtime, validate_in_child
+from tondo.training.package import Package, validate_in_child
 from tondo.training.package.arrays import Floats, Ints, Matrix
 from tondo.training.package.child import with_retries
 from tondo.training.package.memory import profile_package
@@ -67,8 +58,6 @@ from tondo.training.retrieval import evaluation_runtime, retrieval_items
 from tondo.training.segments import segment_rows, small_segment_remarks
 from tondo.training.stepping import CacheContext, CompletedStep, RemoteStepRunner, Stepper
 from tondo.training.steps import RunContext
-from tondo.training.target_remarks import label_shift_remarks, weak_target_remarks
-from tondo.training.tensor_layout import layout_remarks
 from tondo.training.trainers.port import FittedModel, Trainer
 
 
@@ -155,7 +144,7 @@ class RunResult:
     no_plot: str
     """The error message if the plotting library is not installed."""
     steps: tuple[CompletedStep, ...]
-    remarks: tuple[str, ...]
+    remarks: tuple[Finding, ...]
     popularity: Mapping[str, float | None] = field(default_factory=dict)
     """The test metrics of ranking by popularity, if the model has this baseline."""
     notes: tuple[str, ...] = ()
@@ -203,38 +192,12 @@ def _evaluate_and_register(
     context, model = stepper.context, stepper.context.model
     stepper.run_until("evaluate")
     dataset, fitted_model, package, evaluation = (stepper.outputs[name].value for name in STEPS)
-    import_warning = _import_leakage_warning(model, dataset)
-    stepper.remarks.extend(_custom_train_remarks(model, inputs))
-    stepper.remarks.extend(
-        filter(None, (overlap_warning(model, dataset), import_warning, fitted_model.remark))
-    )
-    baseline_context = replace(context, trainer=ports.baseline_trainer or ports.trainer)
-    baselines = {
-        name: stepper.run_cached(
-            f"baseline {name}",
-            [frame_digest(frame)],
-            partial(evaluate_baseline, baseline_context, name, frame),
-        )
-        for name, frame in frames.items()
-    }
+    baselines = _evaluate_baselines(stepper, frames, ports)
     comparison, decision, remarks = _apply_gates(
         model, inputs, dataset, fitted_model, package, evaluation
     )
     stepper.remarks.extend(remarks)
-    measurements: PageMeasurements = stepper.run_cached(
-        "page",
-        [stepper.outputs[name].digest for name in ("prepare", "assemble")],
-        partial(measured, model, dataset, package),
-    )
-    if joined_segments:
-        evaluation, measurements = with_segments(
-            model, dataset, package, joined_segments, evaluation, measurements
-        )
-    popularity = popularity_metrics(model, dataset)
-    measurements["remarks"] += [
-        *popularity_remarks(model, evaluation.value(model.metric), popularity),
-        *small_segment_remarks(model, measurements["segments"]),
-    ]
+    evaluation, measurements, popularity = _measure(stepper, joined_segments)
     notes = _notes(model, inputs, dataset, refit, comparison)
     if refit:
         if isinstance(decision, Promote) and (
@@ -261,22 +224,7 @@ def _evaluate_and_register(
     draft = _build_draft(context, inputs, dataset, package, resident_bytes)
     if refit:
         draft = replace(draft, inputs=draft.inputs | refit_record(model, dataset, refit))
-    baseline_metrics = [
-        Metric(f"{model.metric}_of_{name}", baseline.value(model.metric))
-        for name, baseline in baselines.items()
-    ]
-    baseline_metrics += [Metric(f"{name}_by_popularity", v) for name, v in popularity.items()]
-    digest, evaluation_digest = (
-        ports.artifacts.put(path) for path in (package.path, page_data_path)
-    )
-    version = ports.gallery.create(
-        replace(
-            draft,
-            metrics=(*evaluation.metrics, *baseline_metrics),
-            digest=digest,
-            evaluation=evaluation_digest,
-        )
-    )
+    version = _register(ports, draft, package, page_data_path, evaluation, baselines, popularity)
     plot, no_plot_reason = _plot_curves(stepper, evaluation, baselines)
     result = RunResult(
         version=version,
@@ -292,12 +240,80 @@ def _evaluate_and_register(
         plot=plot,
         no_plot=no_plot_reason,
         steps=tuple(stepper.done),
-        remarks=(*measurements["remarks"], *stepper.remarks),
+        remarks=(*read_findings(measurements), *stepper.remarks),
         popularity=popularity,
         notes=tuple(notes),
     )
     _write_report(result)
     return result
+
+
+def _evaluate_baselines(
+    stepper: Stepper, frames: Mapping[str, TrainingFrame], ports: RunPorts
+) -> dict[str, Evaluation]:
+    baseline_context = replace(stepper.context, trainer=ports.baseline_trainer or ports.trainer)
+    return {
+        name: stepper.run_cached(
+            f"baseline {name}",
+            [frame_digest(frame)],
+            partial(evaluate_baseline, baseline_context, name, frame),
+        )
+        for name, frame in frames.items()
+    }
+
+
+def _measure(
+    stepper: Stepper, joined_segments: Mapping[str, Ints]
+) -> tuple[Evaluation, PageMeasurements, Mapping[str, float | None]]:
+    """Returns the evaluation with all segments, its page's numbers, and the popularity baseline."""
+    model = stepper.context.model
+    dataset, _, package, evaluation = (stepper.outputs[name].value for name in STEPS)
+    measurements: PageMeasurements = stepper.run_cached(
+        "page",
+        [stepper.outputs[name].digest for name in ("prepare", "assemble")],
+        partial(measured, model, dataset, package),
+    )
+    if joined_segments:
+        evaluation, measurements = with_segments(
+            model, dataset, package, joined_segments, evaluation, measurements
+        )
+    popularity = popularity_metrics(model, dataset)
+    measurements = with_findings(
+        measurements,
+        [
+            *popularity_remarks(model, evaluation.value(model.metric), popularity),
+            *small_segment_remarks(model, measurements["segments"]),
+        ],
+    )
+    return evaluation, measurements, popularity
+
+
+def _register(
+    ports: RunPorts,
+    draft: ModelVersion,
+    package: Package,
+    page_data_path: Path,
+    evaluation: Evaluation,
+    baselines: Mapping[str, Evaluation],
+    popularity: Mapping[str, float | None],
+) -> ModelVersion:
+    """Stores the package and its evaluation, and creates the version."""
+    baseline_metrics = [
+        Metric(f"{draft.primary_metric}_of_{name}", baseline.value(draft.primary_metric))
+        for name, baseline in baselines.items()
+    ]
+    baseline_metrics += [Metric(f"{name}_by_popularity", v) for name, v in popularity.items()]
+    digest, evaluation_digest = (
+        ports.artifacts.put(path) for path in (package.path, page_data_path)
+    )
+    return ports.gallery.create(
+        replace(
+            draft,
+            metrics=(*evaluation.metrics, *baseline_metrics),
+            digest=digest,
+            evaluation=evaluation_digest,
+        )
+    )
 
 
 def _notes(
@@ -321,7 +337,7 @@ def _apply_gates(
     fitted_model: FittedModel,
     package: Package,
     evaluation: Evaluation,
-) -> tuple[Comparison, Decision, list[str]]:
+) -> tuple[Comparison, Decision, list[Finding]]:
     """Applies the gates, and returns the champion comparison, the decision and any warnings."""
     package_dataset = dataset.for_package(package)
     runtime = evaluation_runtime(package, retrieval_items(dataset))
@@ -336,13 +352,39 @@ def _apply_gates(
         )
 
     constant_check = check_against_constant(model, dataset, scores, score_validation)
+    comparison, decision = _compare_and_decide(model, inputs, dataset, scores, evaluation)
+    hold_reason = constant_check.hold_reason(model.gates)
+    candidate = Candidate(
+        model=model,
+        dataset=dataset,
+        package_dataset=package_dataset,
+        package=package,
+        runtime=runtime,
+        scores=scores,
+        comparison=comparison,
+        champion=inputs.champion,
+        champion_recorded=inputs.champion_recorded,
+        has_parents=bool(inputs.parents),
+        is_useless=bool(hold_reason),
+    )
+    remarks = [*fitted_model.remarks, *run_checks(CANDIDATE_CHECKS, candidate)]
+    if hold_reason and isinstance(decision, Promote):
+        decision = Hold(hold_reason)
+    elif doubt := constant_check.problem or constant_check.doubt:
+        remarks.append(Finding("weak-model", doubt))
+    return comparison, decision, remarks
+
+
+def _compare_and_decide(
+    model: CanvasModel, inputs: RunInputs, dataset: Dataset, scores: Floats, evaluation: Evaluation
+) -> tuple[Comparison, Decision]:
     comparison = Comparison()
     if inputs.champion and inputs.label_change:
         comparison = Comparison(
             problem=f"{inputs.label_change}, so the versions are not comparable"
         )
-    elif inputs.champion and (import_warning := _import_leakage_warning(model, dataset)):
-        comparison = Comparison(problem=import_warning)
+    elif inputs.champion and (import_warning := import_leakage_warning(model, dataset)):
+        comparison = Comparison(problem=str(import_warning))
     elif inputs.champion:
         champion = Champion(inputs.champion, inputs.champion_learned, inputs.join)
         comparison = with_retries(lambda: compare_with_champion(model, dataset, scores, champion))
@@ -367,77 +409,7 @@ def _apply_gates(
             comparison.flattered, rows="rows that the champion may have been trained on"
         )
         decision = fallback_decision if isinstance(fallback_decision, Promote) else decision
-    hold_reason = constant_check.hold_reason(model.gates)
-    remarks = [f"The champion was compared on {comparison.note}."] if comparison.note else []
-    remarks += comparison.remarks
-    if inputs.champion and not (package.has_own_code or inputs.champion.has_own_code):
-        remarks += layout_remarks(inputs.champion.manifest.columns, package.manifest.columns)
-    if dataset.answer.kind == "values" and not hold_reason:
-        names, means = dataset.answer.names, dataset.train.label.mean(axis=0)
-        remarks += weak_target_remarks(names, dataset.test.label, scores, "a constant", means)
-    if dataset.answer.kind == "value" and model.metric == "rmse" and not hold_reason:
-        remarks += label_shift_remarks(dataset.test.label, scores)
-    champion_metrics = comparison.champion or comparison.flattered or {}
-    if decline_warning := decline_remark(model.metric, champion_metrics, inputs.champion_recorded):
-        remarks.append(decline_warning)
-    if hold_reason and isinstance(decision, Promote):
-        decision = Hold(hold_reason)
-    elif constant_check.problem or constant_check.doubt:
-        remarks.append(constant_check.problem or constant_check.doubt)
-    if dataset.answer.kind in ("probability", "classes") and np.isin(scores, (0, 1)).all():
-        remarks.append(
-            "The predicted probabilities are all 0 or 1, which suggests that they are class "
-            "labels. If the model has predict_proba, call it instead of predict."
-        )
-    elif dataset.answer.kind in ("probability", "classes") and not hold_reason:
-        remarks += calibration_remarks(dataset.test.label, scores)
-    return (
-        comparison,
-        decision,
-        [*remarks, *_prediction_remarks(model, package_dataset, package, runtime)],
-    )
-
-
-def _prediction_remarks(
-    model: CanvasModel, dataset: Dataset, package: Package, runtime: Runtime
-) -> Iterator[str]:
-    """Yields warnings about predictions that may surprise the model's author."""
-    is_imported, rows = IMPORTED_KEY in model.parameters, dataset.test.matrix
-    is_external = is_imported or model.train is not None
-    if is_external and dataset.answer.kind in ("value", "values", "quantiles", "ranking"):
-        yield from non_finite_prediction_remarks(dataset, runtime, tries_gaps=package.has_own_code)
-    if is_imported and package.has_own_code:
-        yield from missing_value_failure_remarks(dataset, runtime)
-    if is_external:
-        yield from quantile_crossing_remarks(runtime, dataset.answer, rows)
-    if not is_imported:  # the import already reported how it matched the outputs
-        yield from unnamed_result_remarks(package, runtime)
-    if package.has_own_code:
-        yield from declared_type_remarks(package, rows)
-
-
-def _import_leakage_warning(model: CanvasModel, dataset: Dataset) -> str:
-    """Returns a warning if an imported model may have been trained on the test rows; else ""."""
-    cutoff = training_cutoff(model.parameters, datetime.max.replace(tzinfo=UTC))
-    if not may_have_seen_test_rows(cutoff, dataset, model.spine.time):
-        return ""
-    message = f"{model.parameters[IMPORTED_KEY]} may have been trained on the test rows"
-    if CUTOFF_KEY in model.parameters:
-        reason = describe_test_overlap(model.parameters, dataset, model.spine.time)
-        return reason or f"{message}, which have no timestamps to compare with --learned-until"
-    return f"{message}; if it was not, import it with --learned-until"
-
-
-def _custom_train_remarks(model: CanvasModel, inputs: RunInputs) -> list[str]:
-    """Warns about settings that a custom train step may ignore."""
-    is_pretrained = inputs.parents or IMPORTED_KEY in model.parameters
-    if model.train is None or is_pretrained:
-        return []
-    return [
-        f"{name} has no effect unless the model's train step calls steps.train."
-        for name, is_set in (("half_life", model.half_life), ("refit", model.refit is True))
-        if is_set
-    ]
+    return comparison, decision
 
 
 def _missing_features_problem(dataset: Dataset) -> str:

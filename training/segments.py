@@ -11,6 +11,7 @@ from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.resolution import convert_output_units
 from tondo.features.errors import BadInput, DefinitionError, NotFound
+from tondo.features.findings import Finding
 from tondo.features.language.expressions import Col, Expr
 from tondo.features.values.dtypes import from_arrow
 from tondo.training.binning import Binning, fit_binning
@@ -57,12 +58,16 @@ def resolve_segment_plan(model: CanvasModel, plan: ServicePlan, library: Library
         raise type(error)(f"the segments of {model.family}: {error.what}", error.hint) from None
 
 
-def small_segment_remarks(model: CanvasModel, segments: Iterable[str]) -> list[str]:
+def small_segment_remarks(model: CanvasModel, segments: Iterable[str]) -> list[Finding]:
     """Warns about each of the model's segment definitions that produced none of ``segments``."""
     names = list(segments)
     return [
-        f"There are no results by {name}, because none of its segments has {MIN_SEGMENT_ROWS} "
-        "test rows."
+        Finding(
+            "few-test-rows",
+            f"There are no results by {name}, because none of its segments has {MIN_SEGMENT_ROWS} "
+            "test rows.",
+            subject=name,
+        )
         for name in segment_expressions(model.segments)
         if not any(segment.startswith(f"{name}=") for segment in names)
     ]

@@ -10,6 +10,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import duration
 from tondo.features.errors import DefinitionError
+from tondo.features.findings import Finding
 from tondo.training.canvas import CanvasModel
 from tondo.training.spine_definition import Spine
 from tondo.training.splits import RollingSplit, TimeSplit
@@ -81,7 +82,7 @@ def _check_regular_rows(
             )
 
 
-def spine_warnings(model: CanvasModel, plans: Sequence[ServicePlan]) -> Iterator[str]:
+def spine_warnings(model: CanvasModel, plans: Sequence[ServicePlan]) -> Iterator[Finding]:
     """Yields warnings about features that can see a delayed label column too early."""
     spine = model.spine
     if not (spine.label_delay or spine.label_known_at):
@@ -95,36 +96,43 @@ def spine_warnings(model: CanvasModel, plans: Sequence[ServicePlan]) -> Iterator
             continue
         for name, aggregation in view_plan.aggregations.items():
             for column in sorted(delayed.intersection(aggregation.columns()) - {spine.time}):
-                yield (
-                    f"{view.name}:{name} reads {column} as soon as its row happens, but the spine "
-                    "says that it is known only later, so the metrics may be too good. Read it "
-                    "from a source whose available_at= is the time at which it becomes known."
+                yield Finding(
+                    "label-leak",
+                    f"{view.name}:{name} reads {column} as soon as its row happens, but the "
+                    "spine says that it is known only later, so the metrics may be too good",
+                    "Read it from a source whose available_at= is the time at which it "
+                    "becomes known.",
+                    subject=f"{view.name}:{name}",
                 )
 
 
-def split_warnings(model: CanvasModel) -> Iterator[str]:
+def split_warnings(model: CanvasModel) -> Iterator[Finding]:
     """Yields warnings about a split that a training run is likely to reject."""
     spine, split = model.spine, model.split
     if split.columns:
         if any({*split.columns} - {*label.keys} for label in spine.window_labels().values()):
-            yield (
-                "the random split can separate rows of one entity, and training fails if their "
-                f"label windows overlap. {random_split_hint(spine)}"
+            yield Finding(
+                "split-rows",
+                "the random split can separate rows of one entity, and training fails if "
+                "their label windows overlap",
+                random_split_hint(spine),
             )
     elif isinstance(split, RollingSplit):
         for name in ("train", "validate") if spine.every is not None else ():
             if getattr(split, name) < Period.of(spine.every).longest:
-                yield (
+                yield Finding(
+                    "split-rows",
                     f"the {name} period of {duration(getattr(split, name))} is shorter than "
-                    f"every={format_period(spine.every)}, so it may have no rows."
+                    f"every={format_period(spine.every)}, so it may have no rows.",
                 )
     elif isinstance(split, TimeSplit) and spine.delay:
         for (name, (start, _)), (_, (next_start, _)) in pairwise(split.bounds().items()):
             if start + spine.delay > next_start:
-                yield (
-                    f"a label takes {duration(spine.delay)}, so no row of the {name} period has "
-                    "one before the next period starts. Move the periods apart, or use a "
-                    "RollingSplit, which inserts the gaps."
+                yield Finding(
+                    "split-rows",
+                    f"a label takes {duration(spine.delay)}, so no row of the {name} period "
+                    "has one before the next period starts",
+                    "Move the periods apart, or use a RollingSplit, which inserts the gaps.",
                 )
 
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from tondo.features.errors import BadInput, DamagedData
+from tondo.features.findings import Finding
 from tondo.features.system.project_folders import find_import_roots
 from tondo.training import steps
 from tondo.training.caching.cache import StepCache, StepOutput
@@ -73,7 +74,7 @@ class Stepper:
     elsewhere: RemoteStepRunner | None = None
     outputs: dict[str, StepOutput] = field(default_factory=dict)
     done: list[CompletedStep] = field(default_factory=list)
-    remarks: list[str] = field(default_factory=list)
+    remarks: list[Finding] = field(default_factory=list)
 
     def run(self, name: str) -> StepOutput:
         """Runs a step on the outputs of earlier steps, or returns its cached output."""
@@ -141,7 +142,9 @@ class Stepper:
         try:
             return step_cache_key(name, code, context.model, digests)
         except BadInput as error:
-            self.remarks.append(f"{name} is not cached: {error.what}")
+            self.remarks.append(
+                Finding("not-cached", f"{name} is not cached: {error.what}", subject=name)
+            )
             return ""
 
     def _load_cached(self, name: str, key: str) -> StepOutput | None:
@@ -155,7 +158,9 @@ class Stepper:
         try:
             output = self.caching.cache.get(key, self.context.folder / "package") if key else None
         except DamagedData as error:
-            self.remarks.append(f"{name} runs again: {error.what}")
+            self.remarks.append(
+                Finding("not-cached", f"{name} runs again: {error.what}", subject=name)
+            )
         if output is not None and _has_changed_files(output.value, self.caching.project):
             output = None
         if output is None and must_be_cached:
@@ -173,7 +178,9 @@ class Stepper:
             return self.caching.cache.put(key, value, self.context.model.family)
         except (BadInput, OSError) as error:
             reason = error.what if isinstance(error, BadInput) else str(error)
-            self.remarks.append(f"{name} is not cached: {reason}")
+            self.remarks.append(
+                Finding("not-cached", f"{name} is not cached: {reason}", subject=name)
+            )
             return ""
 
 

@@ -4,18 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from tondo.features.findings import Finding
 from tondo.training.package.columns import MatrixColumn
 from tondo.training.package.output_definitions import (
     gathered_keys,
 )
 
 
-def layout_remarks(old: Sequence[MatrixColumn], new: Sequence[MatrixColumn]) -> Iterator[str]:
+def layout_remarks(old: Sequence[MatrixColumn], new: Sequence[MatrixColumn]) -> Iterator[Finding]:
     """Warns if the new model would silently misread tensors built for the ``old`` columns."""
     if len(old) == len(new) and not all(map(_is_compatible, old, new)):
-        yield (
+        yield Finding(
+            "tensor-layout",
             "This version's columns or category codes differ from the champion's, so /v2 "
-            "clients that send a single tensor must reload the model's metadata."
+            "clients that send a single tensor must reload the model's metadata.",
         )
 
 

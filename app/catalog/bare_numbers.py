@@ -9,6 +9,7 @@ from typing import Any
 from tondo.app.errors import BadInput
 from tondo.app.times import check_microseconds
 from tondo.features.durations import MILLISECOND, is_duration
+from tondo.features.findings import Finding
 from tondo.features.values.checks import duration_hint, is_round_in_another_unit, lacks_unit
 from tondo.features.values.yaml_text import UnquotedScalar
 
@@ -18,7 +19,7 @@ _TIMESTAMP_PATTERN = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}T.*Z")
 
 def bare_number_warnings(
     spec: Any, display_spec: Any, path: tuple[str | int, ...] = ()
-) -> Iterator[tuple[tuple[str | int, ...], str]]:
+) -> Iterator[tuple[tuple[str | int, ...], Finding]]:
     """Yields the path and a warning for each valid duration that has no unit."""
     if isinstance(spec, Mapping) and isinstance(display_spec, Mapping):
         for name, value in spec.items():
@@ -32,11 +33,17 @@ def bare_number_warnings(
             yield path, _bare_number_warning(int(number), display_spec)
 
 
-def _bare_number_warning(number: int, duration: str) -> str:
+def _bare_number_warning(number: int, duration: str) -> Finding:
     reason = "because a bare number means microseconds"
     if is_round_in_another_unit(number):
-        return f"is only {duration}, {reason}. {duration_hint(number, as_text=True)}"
-    return f"is {duration}, {reason}. Add the unit: {duration}, {number}ms or {number}s."
+        return Finding(
+            "bare-duration", f"is only {duration}, {reason}", duration_hint(number, as_text=True)
+        )
+    return Finding(
+        "bare-duration",
+        f"is {duration}, {reason}",
+        f"Add the unit: {duration}, {number}ms or {number}s.",
+    )
 
 
 def check_bare_numbers(path: str, spec: Any, display_spec: Any) -> None:

@@ -5,6 +5,8 @@ from typing import Any, NotRequired
 from pydantic import ConfigDict, with_config
 from typing_extensions import TypedDict
 
+from tondo.features.findings.finding import FindingData
+
 
 class ResourceMetadata(TypedDict):
     """A resource's metadata. ``origin`` is its source file, if it was applied locally."""
@@ -112,6 +114,7 @@ class ChangeSet(TypedDict):
     changes: list[ResourceChange]
     counts: dict[str, int]
     warnings: list[str]
+    findings: NotRequired[list[FindingData]]
     position: NotRequired[int]
 
 

@@ -30,6 +30,8 @@ from tondo.app.catalog.version_facts import ALLOWED_VALUES, example_variables, r
 from tondo.app.errors import BadInput
 from tondo.app.times import format_time, parse_duration_or_zero, parse_time
 from tondo.features.durations import DAY, SECOND, days, duration, hours, minutes
+from tondo.features.findings.codes import CODES
+from tondo.features.findings.severities import ALL_WARNINGS
 from tondo.features.values.naming import did_you_mean
 from tondo.features.values.yaml_text import UnquotedScalar, unquoted_to_json
 from tondo.serving.capacity.dedicated_replicas import (
@@ -164,6 +166,24 @@ MemberName = Annotated[str, Field(pattern=r"^\S(.{0,198}\S)?$")]
 """A single sign-on user name, or ``group:NAME``."""
 
 
+def _require_known_code(selector: str) -> str:
+    if (code := selector.partition(":")[0]) not in (*CODES, ALL_WARNINGS):
+        raise ValueError(f"unknown code {code!r}. {did_you_mean(code, CODES, 'codes')}")
+    return selector
+
+
+class FindingsSpec(Spec):
+    """The findings whose severity a project changes, each as ``CODE`` or ``CODE:SUBJECT``.
+
+    Attributes:
+        acknowledge: Findings that are expected, and not printed. This overrides ``error``.
+        error: Findings that fail a command. The code ``all`` selects every warning.
+    """
+
+    acknowledge: tuple[Annotated[str, AfterValidator(_require_known_code)], ...] = ()
+    error: tuple[Annotated[str, AfterValidator(_require_known_code)], ...] = ()
+
+
 class ProjectSpec(Spec):
     """A project's owner, criticality tier and SLOs.
 
@@ -183,6 +203,12 @@ class ProjectSpec(Spec):
         default_factory=dict
     )
     shared: tuple[Name, ...] = ()
+    findings: FindingsSpec | None = None
+
+    @model_serializer(mode="wrap")
+    def _omit_defaults(self, write: SerializerFunctionWrapHandler) -> dict[str, Any]:
+        """Omits unset ``findings``, so that older stored specs compare equal."""
+        return {name: value for name, value in write(self).items() if name != "findings" or value}
 
     @field_validator("slo")
     @classmethod

@@ -10,6 +10,7 @@ from typing import Any, Literal, get_args
 
 from tondo.app.catalog.conditions import evaluate
 from tondo.features.durations import DAY
+from tondo.features.findings import Finding
 from tondo.training.gallery import Metric, ModelVersion
 from tondo.training.metric_names import NamesWithTopK
 
@@ -66,13 +67,22 @@ def referenced_metrics(condition: str) -> set[str]:
     return {*variables["metrics"], *variables["champion"]["metrics"]}
 
 
-def threshold_warnings(condition: str) -> Iterator[str]:
+def threshold_warnings(condition: str) -> Iterator[Finding]:
     """Yields a warning for each threshold in a valid condition that seems to use the wrong unit."""
     for name, threshold in _find_thresholds(condition):
         if name in FRACTION_METRICS and threshold > 1:
-            yield f"{name} cannot exceed 1. For {threshold:g}%, use {threshold / 100:g}."
+            yield Finding(
+                "suspicious-value",
+                f"{name} cannot exceed 1",
+                f"For {threshold:g}%, use {threshold / 100:g}.",
+                subject=name,
+            )
         elif name == "age" and threshold >= _IMPLAUSIBLE_AGE_DAYS:
-            yield f"age is in days, so {threshold:,} means {threshold / 365:,.0f} years."
+            yield Finding(
+                "suspicious-value",
+                f"age is in days, so {threshold:,} means {threshold / 365:,.0f} years.",
+                subject=name,
+            )
 
 
 def _find_thresholds(condition: str) -> Iterator[tuple[str, float]]:

@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING, Any
 import pyarrow as pa
 
 from tondo.app.client.input_files import as_paths
+from tondo.app.data.service.load_remarks import skipped_column_warnings
 from tondo.app.errors import TondoError
+from tondo.features.findings.results import with_findings
 from tondo.features.frames.files import (
     restore_columns,
     restore_string_views,
@@ -62,10 +64,7 @@ def ingest_valid_columns(rows: Any, load: Callable[[Any], IngestResult]) -> Inge
     """
     if rows is None or as_paths(rows):
         # The client reports skipped files, because they are never uploaded.
-        report, omission_warnings = load(rows), [*skipped_file_warnings(as_paths(rows))]
-        if omission_warnings:
-            report["remarks"] = [*omission_warnings, *report.get("remarks", ())]
-        return report
+        return with_findings(load(rows), skipped_file_warnings(as_paths(rows)))
     frame = read_frame(rows)
     column_errors = {column.name: column.problem for column in frame.columns if column.problem}
     readable_columns = [
@@ -87,7 +86,9 @@ def ingest_valid_columns(rows: Any, load: Callable[[Any], IngestResult]) -> Inge
         **report["leftOut"],
         **{name: problem.what for name, problem in column_errors.items()},
     }
-    return {**report, "ignored": list(skipped_columns), "leftOut": skipped_columns}
+    report = {**report, "ignored": list(skipped_columns), "leftOut": skipped_columns}
+    problems = {name: skipped_columns[name] for name in column_errors}
+    return with_findings(report, skipped_column_warnings(problems))
 
 
 def read_arrow(file: Path) -> pa.Table:

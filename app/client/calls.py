@@ -11,6 +11,7 @@ from types import FunctionType
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from tondo.app.errors import Usage
+from tondo.features.findings import Finding
 from tondo.features.system.boundary import boundary
 
 if TYPE_CHECKING:
@@ -83,7 +84,7 @@ class OperationClient(ABC):
         """Loads a project directory as resource documents. Returns [] if ``project`` is None."""
         return [] if project is None else as_documents(self._load([project])[0])
 
-    def _load(self, paths: Sequence[str | Path]) -> tuple[list[Resource], list[str], list[str]]:
+    def _load(self, paths: Sequence[str | Path]) -> tuple[list[Resource], list[str], list[Finding]]:
         """Returns the resources at ``paths``, the fully loaded projects, and any warnings."""
         from tondo.app.client.arguments import project_paths
         from tondo.app.projects.service.loading.paths import load_paths

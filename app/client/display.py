@@ -2,35 +2,27 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterable, Mapping
 from contextvars import ContextVar
 from html import escape
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from tondo.app.terminal.text import align_columns, format_cell, format_yaml, to_json_types
+from tondo.features.findings.reporting import report_findings
+from tondo.features.findings.results import read_findings, set_findings
+from tondo.features.findings.severities import with_local_severities
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
 Row = TypeVar("Row", bound=Mapping[str, Any])
 
-_log = logging.getLogger("tondo")
 in_cli_command: ContextVar[bool] = ContextVar("tondo_notes", default=False)
-"""True while a CLI command is running, because the CLI prints remarks itself."""
+"""True while a CLI command is running."""
 
 
 class Result(dict[str, Any]):
-    """An operation's result, as a dict with the same keys as the CLI's ``-o json`` output.
-
-    Any ``remarks`` and ``warnings`` are also logged, to stderr by default.
-    """
-
-    def __init__(self, data: Mapping[str, Any]) -> None:
-        super().__init__(data)
-        if not in_cli_command.get():
-            for line in (*data.get("remarks", ()), *data.get("warnings", ())):
-                _log.warning("%s", line)
+    """An operation's result, as a dict with the same keys as the CLI's ``-o json`` output."""
 
     def __repr__(self) -> str:
         return format_yaml(self)
@@ -44,7 +36,10 @@ class Result(dict[str, Any]):
 
 
 def as_result(data: Row) -> Row:
-    """Wraps data in a ``Result`` while preserving its static type."""
+    """Reports the data's findings, and wraps it in a ``Result`` that keeps its static type."""
+    if findings := with_local_severities(read_findings(data)):
+        data = set_findings(data, findings)
+        report_findings(findings)
     return cast(Row, Result(data))
 
 

@@ -18,6 +18,7 @@ from tondo.app.control.plan import Plan, plan
 from tondo.app.errors import Conflict, DefinitionError, NotFound
 from tondo.app.installation.table_size import TableSize
 from tondo.app.times import format_time
+from tondo.features.findings import Finding
 from tondo.training.gallery import Gallery
 
 
@@ -116,7 +117,7 @@ def _concurrent_changes(catalog: Catalog, write: Put | Delete, position: int) ->
 
 def _stale_copy_warnings(
     catalog: Catalog, change_plan: Plan, desired_resources: Sequence[Resource]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     folders = {r.project: r.origin for r in desired_resources if r.kind == "Project"}
     for write in change_plan.writes:
         kind, name = _kind_and_name(write)
@@ -133,14 +134,20 @@ def _stale_copy_warnings(
                 e for e in events if e.was and is_same_except_origin(e.was, write.resource)
             ]
             if reversions:
-                yield f"{kind}/{name} reverts to its state before {_describe_event(reversions[-1])}"
+                yield Finding(
+                    "stale-project",
+                    f"{kind}/{name} reverts to its state before {_describe_event(reversions[-1])}",
+                    subject=f"{kind}/{name}",
+                )
         elif stored_resource is not None and stored_resource.resource.origin:
             resource = stored_resource.resource
             if not Path(resource.origin).is_relative_to(folders[resource.project]):
                 location = f"{resource.origin}, which is not in this copy of the project"
-                yield (
+                yield Finding(
+                    "stale-project",
                     f"{kind}/{name} will be deleted, but {_describe_event(events[-1])} "
-                    f"from {location}"
+                    f"from {location}",
+                    subject=f"{kind}/{name}",
                 )
 
 

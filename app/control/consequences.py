@@ -17,6 +17,7 @@ from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import duration
+from tondo.features.findings import Finding
 from tondo.features.values.frozen import structural_key
 from tondo.features.values.windows import resolve_hop
 
@@ -125,7 +126,7 @@ class ImpactAnalyzer:
             )
             yield _reload_hint(new)
 
-    def warnings(self, touched: Collection[str]) -> Iterator[str]:
+    def warnings(self, touched: Collection[str]) -> Iterator[Finding]:
         """Yields topic and deprecation warnings that involve a resource in ``touched``."""
         for resource in self.resources:
             if resource.address in touched and resource.kind in ("Source", "FeatureView"):
@@ -134,7 +135,11 @@ class ImpactAnalyzer:
             dependents = sorted(self._visible_dependents(resource.address)) if reason else []
             if dependents and not {resource.address, *dependents}.isdisjoint(touched):
                 addresses = ", ".join(dependents)
-                yield f"{resource.address} is deprecated ({reason}) and still read by {addresses}"
+                yield Finding(
+                    "deprecated",
+                    f"{resource.address} is deprecated ({reason}) and still read by {addresses}",
+                    subject=resource.address,
+                )
 
     def _model_effects(self, old_resource: Resource, resource: Resource) -> Iterator[str]:
         """Yields notes on models to retrain and deployments that still use the old definition."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from tondo.app.access.roles import Identity, Role
@@ -14,7 +14,6 @@ from tondo.app.catalog.dependents import direct_dependencies, find_dependents
 from tondo.app.catalog.derivations import check_refresh_schedules
 from tondo.app.catalog.experiment_status import has_stopped
 from tondo.app.catalog.language_models import check_language_models
-from tondo.app.catalog.namespaces import STREAM, TABLE, defined_names
 from tondo.app.catalog.resources import Resource, StoredResource, is_default_monitor
 from tondo.app.catalog.results import (
     ChangeSet,
@@ -22,24 +21,22 @@ from tondo.app.catalog.results import (
 )
 from tondo.app.catalog.visibility import Visibility, format_dependents
 from tondo.app.control.consequences import ImpactAnalyzer
-from tondo.app.control.warnings.features import feature_warnings
-from tondo.app.control.warnings.replaced_sources import retention_warnings, successor_warnings
+from tondo.app.control.plan_checks import PLAN_CHECKS, PlannedState
 from tondo.app.control.warnings.units import UnitChecker
 from tondo.app.deployments.policy.checks import (
     check_experiments,
     check_fallbacks,
     check_node_pools,
     check_rollouts,
-    missing_rollout_warnings,
-    single_gpu_replica_warnings,
-    unused_gpu_warnings,
 )
-from tondo.app.deployments.policy.label_delays import short_stage_warnings
 from tondo.app.errors import DefinitionError
 from tondo.app.installation.table_size import TableSize
-from tondo.app.quotas.policy.replicas import check_replica_quotas, replica_quota_warnings
-from tondo.app.quotas.policy.resources import check_limits, check_tiers, over_limit_warnings
+from tondo.app.quotas.policy.replicas import check_replica_quotas
+from tondo.app.quotas.policy.resources import check_limits, check_tiers
 from tondo.features.definitions.library import Library
+from tondo.features.findings import Finding
+from tondo.features.findings.finding import run_checks
+from tondo.features.findings.results import with_findings
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +74,7 @@ class Plan:
 
     changes: tuple[Change, ...]
     writes: tuple[Put | Delete, ...]
-    warnings: tuple[str, ...] = ()
+    warnings: tuple[Finding, ...] = ()
 
     @property
     def empty(self) -> bool:
@@ -90,7 +87,8 @@ class Plan:
         for change in self.changes:
             counts[change.action] += 1
         changes = [change.data() for change in self.changes]
-        return {"changes": changes, "counts": counts, "warnings": list(self.warnings)}
+        data: ChangeSet = {"changes": changes, "counts": counts, "warnings": []}
+        return with_findings(data, self.warnings)
 
 
 def plan(
@@ -128,6 +126,47 @@ def plan(
         s.resource for address, s in stored_by_address.items() if address not in affected_addresses
     )
     new_resources = [*untouched_resources, *desired_by_address.values()]
+    old_resources = [stored.resource for stored in current]
+    visibility = Visibility(caller, old_resources)
+    hidden_addresses = {
+        each.address for each in old_resources if not visibility.is_visible(each)
+    } - desired_by_address.keys()
+    library = _check_change(
+        current, desired_by_address, deleted_by_address, new_resources, replaced, hidden_addresses
+    )
+    consequences = ImpactAnalyzer(new_resources, sizes or {}, library, hidden_addresses)
+    unit_check = UnitChecker(old_resources, new_resources)
+    changes, writes = _list_changes(
+        stored_by_address, desired_by_address, deleted_by_address, consequences, unit_check
+    )
+    state = PlannedState(
+        old=old_resources,
+        new=new_resources,
+        desired=desired_by_address,
+        changed=[write.resource for write in writes if isinstance(write, Put)],
+        visible=[
+            r
+            for r in new_resources
+            if r.kind == "Quota" or visibility.has_role(Role.VIEWER, r.project)
+        ],
+        hidden=hidden_addresses,
+        nonempty_tables={table for table, size in (sizes or {}).items() if size.rows},
+        impact=consequences,
+        units=unit_check,
+    )
+    return Plan(tuple(changes), tuple(writes), tuple(run_checks(PLAN_CHECKS, state)))
+
+
+def _check_change(
+    current: Sequence[StoredResource],
+    desired_by_address: Mapping[str, Resource],
+    deleted_by_address: Mapping[str, StoredResource],
+    new_resources: Sequence[Resource],
+    replaced: Sequence[Resource],
+    hidden_addresses: set[str],
+) -> Library:
+    """Refuses a change that is inconsistent or exceeds a quota. Returns the new definitions."""
+    old_resources = [stored.resource for stored in current]
     stopped_experiments = {
         stored.resource.address
         for stored in current
@@ -136,11 +175,6 @@ def plan(
     active_resources = [
         resource for resource in new_resources if resource.address not in stopped_experiments
     ]
-    old_resources = [stored.resource for stored in current]
-    visibility = Visibility(caller, old_resources)
-    hidden_addresses = {
-        each.address for each in old_resources if not visibility.is_visible(each)
-    } - desired_by_address.keys()
     _check_no_dependents(
         [stored.resource for stored in deleted_by_address.values()],
         active_resources,
@@ -152,8 +186,16 @@ def plan(
     check_limits(old_resources, new_resources)
     check_tiers(old_resources, new_resources)
     check_replica_quotas(old_resources, new_resources)
-    consequences = ImpactAnalyzer(new_resources, sizes or {}, library, hidden_addresses)
-    unit_check = UnitChecker(old_resources, new_resources)
+    return library
+
+
+def _list_changes(
+    stored_by_address: Mapping[str, StoredResource],
+    desired_by_address: Mapping[str, Resource],
+    deleted_by_address: Mapping[str, StoredResource],
+    consequences: ImpactAnalyzer,
+    unit_check: UnitChecker,
+) -> tuple[list[Change], list[Put | Delete]]:
     changes, writes = [], list[Put | Delete]()
     for address, resource in desired_by_address.items():
         stored = stored_by_address.get(address)
@@ -168,30 +210,7 @@ def plan(
         resource = stored.resource
         changes.append(Change(DELETE, resource.kind, resource.name, resource.fingerprint))
         writes.append(Delete(resource.kind, resource.name, stored.version))
-    visible_resources = [
-        r for r in new_resources if r.kind == "Quota" or visibility.has_role(Role.VIEWER, r.project)
-    ]
-    changed_resources = [write.resource for write in writes if isinstance(write, Put)]
-    nonempty_tables = {table for table, size in (sizes or {}).items() if size.rows}
-    warnings = (
-        *successor_warnings(old_resources, new_resources, nonempty_tables),
-        *retention_warnings(old_resources, new_resources, nonempty_tables),
-        *consequences.warnings(desired_by_address),
-        *missing_rollout_warnings(new_resources, desired_by_address),
-        *short_stage_warnings(visible_resources, desired_by_address),
-        *_duplicate_model_warnings(new_resources, desired_by_address, hidden_addresses),
-        *unit_check.warnings(hidden_addresses),
-        *feature_warnings(desired_by_address.values()),
-        *unused_gpu_warnings(new_resources, desired_by_address),
-        *single_gpu_replica_warnings(visible_resources, desired_by_address),
-        *replica_quota_warnings(visible_resources),
-        *over_limit_warnings(visible_resources),
-        *_shared_storage_warnings(
-            changed_resources,
-            [each for each in new_resources if each.address not in hidden_addresses],
-        ),
-    )
-    return Plan(tuple(changes), tuple(writes), warnings)
+    return changes, writes
 
 
 def _validate_resources(
@@ -253,51 +272,6 @@ def _with_dependencies(
         included_addresses |= dependencies
         stack += dependencies
     return [each for each in resources if each.address in included_addresses]
-
-
-def _duplicate_model_warnings(
-    resources: Sequence[Resource],
-    changed_addresses: Collection[str],
-    hidden_addresses: Collection[str],
-) -> Iterator[str]:
-    """Yields a warning if a changed deployment serves the same model name as another deployment."""
-    addresses_by_model: dict[str, list[str]] = {}
-    for deployment in sorted(
-        (r for r in resources if r.kind == "Deployment"), key=lambda r: r.name
-    ):
-        addresses_by_model.setdefault(
-            deployment.spec.get("model") or deployment.spec["family"], []
-        ).append(deployment.address)
-    for model, addresses in addresses_by_model.items():
-        if len(addresses) > 1 and any(address in changed_addresses for address in addresses):
-            first, *others = (
-                "a deployment in another project" if a in hidden_addresses else a for a in addresses
-            )
-            suffix = f" and {len(others) - 1:,} more" if others[1:] else ""
-            yield (
-                f"{others[0]}{suffix} will receive no requests: {first} also serves model {model} "
-                "and takes precedence alphabetically. Set a unique spec.model on each deployment, "
-                "or remove the duplicates."
-            )
-
-
-def _shared_storage_warnings(
-    changed_resources: Sequence[Resource], resources: Sequence[Resource]
-) -> Iterator[str]:
-    """Yields warnings for new or changed sources that use another project's table or stream."""
-    projects: dict[tuple[str, str], set[str]] = {}
-    for source in (each for each in resources if each.kind == "Source" and each.project):
-        for namespace, name in defined_names(source):
-            projects.setdefault((namespace, name), set()).add(source.project)
-    for source in (each for each in changed_resources if each.kind == "Source" and each.project):
-        for namespace, name in defined_names(source):
-            other_projects = sorted(projects[namespace, name] - {source.project})
-            if namespace in (TABLE, STREAM) and other_projects:
-                yield (
-                    f"{source.address} shares the {namespace} {name} with project "
-                    f"{', '.join(other_projects)}: each can read and change the other's rows. "
-                    f"Rename the {namespace} to avoid this."
-                )
 
 
 def _remains_stopped(stored: StoredResource, desired_by_address: Mapping[str, Resource]) -> bool:

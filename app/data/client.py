@@ -21,10 +21,9 @@ from tondo.app.client.arguments import (
     to_json_row,
 )
 from tondo.app.client.calls import OperationClient
-from tondo.app.client.display import Listing, as_result, in_cli_command
+from tondo.app.client.display import Listing, as_result
 from tondo.app.client.input_files import as_paths
 from tondo.app.client.lazy_operations import lazy_operations
-from tondo.app.data.service.load_remarks import rejection_warnings
 from tondo.app.errors import BadInput
 
 if TYPE_CHECKING:
@@ -134,8 +133,6 @@ class DataMethods(OperationClient):
             result = ingest_valid_columns(
                 rows, lambda table: run_ingest(files={"rows": table}, request=request)
             )
-        if not in_cli_command.get():  # a command prints these counts in its summary
-            result["remarks"] = [*result.get("remarks", ()), *rejection_warnings(result)]
         return as_result(result)
 
     def join(

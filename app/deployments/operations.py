@@ -43,6 +43,7 @@ from tondo.app.operations.permissions import (
     scope_to_caller,
 )
 from tondo.app.operations.project_lookup import subject_project_lookup
+from tondo.features.findings.results import with_findings
 from tondo.features.system.progress import ProgressCallback
 from tondo.serving.results import PredictionResponse
 
@@ -159,6 +160,4 @@ def example(platform: Platform, who: Identity, model: str) -> PredictionExample:
         "request": request,
     }
     warnings = stale_service_warnings(platform, version.service) if version.service else []
-    if remarks := [*warnings, *optional_field_remarks(platform, version)]:
-        result["remarks"] = remarks
-    return result
+    return with_findings(result, [*warnings, *optional_field_remarks(platform, version)])

@@ -5,6 +5,7 @@ from typing import Any, NotRequired
 from typing_extensions import TypedDict
 
 from tondo.app.monitoring.results.quality import PendingOutcomes
+from tondo.features.findings.finding import FindingData
 
 RolloutStage = TypedDict(
     "RolloutStage",
@@ -107,6 +108,7 @@ class PredictionExample(TypedDict):
     predict: str
     request: ExampleRequest
     remarks: NotRequired[list[str]]
+    findings: NotRequired[list[FindingData]]
 
 
 class AttentionItem(TypedDict):

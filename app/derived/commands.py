@@ -13,6 +13,8 @@ from tondo.app.installation import entry_point
 from tondo.app.row_values import redact_all_values
 from tondo.app.terminal.output import Output, OutputOption, print_note, show_result
 from tondo.app.terminal.text import format_count
+from tondo.features.findings.reporting import report_findings
+from tondo.features.findings.results import read_findings
 
 if TYPE_CHECKING:
     from tondo.app.derived.results import DerivedTable, DeriveResult
@@ -53,8 +55,7 @@ def derive(
         data, Output.json if json else output, lambda: "\n".join(map(_format_table, tables))
     )
     for table in tables:
-        for remark in table["remarks"]:
-            print_note(remark)
+        report_findings(read_findings(table))
         if views := " ".join(table["toMaterialize"]):
             print_note(f"the new rows are not online yet. Run: tondo features materialize {views}")
     if failed_names:

@@ -1,8 +1,10 @@
 """The result of deriving a table."""
 
-from typing import Literal
+from typing import Literal, NotRequired
 
 from typing_extensions import TypedDict
+
+from tondo.features.findings.finding import FindingData
 
 
 class DerivedTable(TypedDict):
@@ -28,6 +30,7 @@ class DerivedTable(TypedDict):
     check: Literal["passed", "inconclusive", "skipped"] | None
     checkSummary: str
     remarks: list[str]
+    findings: NotRequired[list[FindingData]]
     toMaterialize: list[str]
 
 

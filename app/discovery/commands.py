@@ -161,5 +161,3 @@ def _show_matches(page: FeatureMatches, offset: int, output: Output, empty_messa
         print_note(
             f"{rows_left:,} more not shown: use --offset {offset + len(rows)} or a larger --limit"
         )
-    for remark in page["remarks"]:
-        print_note(remark)

@@ -11,6 +11,7 @@ from tondo.app.catalog.results import DerivationFields
 from tondo.app.data.results.lake import DerivedTableState
 from tondo.app.data.results.statistics import LatestStatistics
 from tondo.app.user_code.results import StoredCode
+from tondo.features.findings.finding import FindingData
 
 
 class ListedFeature(TypedDict):
@@ -43,6 +44,7 @@ class FeatureMatches(TypedDict):
     total: int
     meant: str
     remarks: list[str]
+    findings: NotRequired[list[FindingData]]
 
 
 class DependentDeployment(TypedDict):

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from tondo.app.client.arguments import DurationLike, format_duration_arg
 from tondo.app.client.calls import OperationClient
-from tondo.app.client.display import Listing, as_result, in_cli_command
+from tondo.app.client.display import Listing, as_result
 from tondo.app.client.lazy_operations import lazy_operations
+from tondo.features.findings.reporting import FindingError
 
 if TYPE_CHECKING:
     from tondo.app.keys import operations
@@ -49,11 +51,9 @@ class KeyMethods(OperationClient):
             "only": [*only],
             "for": format_duration_arg(length),
         }
-        result = as_result(self._run_operation(operations.create_key, request=request))
-        for remark in result.get("remarks", ()) if in_cli_command.get() else ():
-            from tondo.app.terminal.output import print_note
-
-            print_note(f"warning: {remark}")  # printed here, since only the key is returned
+        result = self._run_operation(operations.create_key, request=request)
+        with suppress(FindingError):  # the secret would be lost
+            as_result(result)
         return result["key"]
 
     def revoke_key(self, name: str) -> None:

@@ -16,6 +16,8 @@ from tondo.app.keys.service.api_keys import revoke_key as revoke
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.route import ESCAPED_SLASH
 from tondo.app.times import parse_duration
+from tondo.features.findings import Finding
+from tondo.features.findings.results import with_findings
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.web.project_keys import project_of_key
 
@@ -67,14 +69,12 @@ def create_key(platform: Platform, who: Identity, request: NewKey) -> CreatedApi
     warnings = _unknown_project_warnings(platform, who, {*projects, project} - {""})
     key = make_key(platform, name, allowed_patterns, lifetime, role, projects)
     result: CreatedApiKey = {"name": request.name, "key": key}
-    if warnings:
-        result["remarks"] = warnings
-    return result
+    return with_findings(result, warnings)
 
 
 def _unknown_project_warnings(
     platform: Platform, identity: Identity, projects: set[str]
-) -> list[str]:
+) -> list[Finding]:
     """Returns a warning for each project that does not exist.
 
     This is not an error, because scripts may create a key before creating its project.
@@ -84,7 +84,12 @@ def _unknown_project_warnings(
     with platform.catalog() as catalog:
         names = [p.name for p in catalog.resources("Project") if identity.may(Role.VIEWER, p.name)]
     return [
-        f'Project "{name}" does not exist yet. {did_you_mean(name, names, "projects")}'
+        Finding(
+            "unknown-name",
+            f'Project "{name}" does not exist yet',
+            did_you_mean(name, names, "projects"),
+            subject=name,
+        )
         for name in sorted(projects.difference(names))
     ]
 

@@ -4,6 +4,8 @@ from typing import NotRequired
 
 from typing_extensions import TypedDict
 
+from tondo.features.findings.finding import FindingData
+
 
 class ListedApiKey(TypedDict):
     """An active API key, without its secret.
@@ -29,6 +31,7 @@ class CreatedApiKey(TypedDict):
     name: str
     key: str
     remarks: NotRequired[list[str]]
+    findings: NotRequired[list[FindingData]]
 
 
 class RevokedApiKey(TypedDict):

@@ -353,8 +353,6 @@ def promote(
     old_target = "nothing" if result["previous"] is None else f"version {result['previous']}"
     text = f"{alias} of {result['family']} is now version {result['to']} (was {old_target})"
     show_result(result, output, lambda: text)
-    for remark in result.get("remarks", ()):
-        print_note(f"warning: {remark}")
 
 
 @app.command()
@@ -532,8 +530,6 @@ def predict(
     """Run batch prediction with point-in-time features."""
     options = {"time": time, "part": part, "run": run_id, "at": at}
     result = current_client().write_predictions(reference, spine, out, **options, **written)
-    for remark in result["remarks"]:
-        print_note(remark)
     version = f"{result['family']}:{result['version']}"
     target = result["out"] if out.startswith("lake.") else out  # a table's name may have a prefix
     text = f"{result['rows']:,} rows scored by {version}, saved to {target} (run {result['run']})"

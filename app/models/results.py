@@ -9,6 +9,7 @@ from typing import Any, NotRequired, final
 from typing_extensions import TypedDict
 
 from tondo.app.runs.results import PredictionCosts, TrainingResult
+from tondo.features.findings.finding import FindingData
 from tondo.training.results import ModelAnswer, ModelInputs, ModelOrigin
 
 
@@ -113,6 +114,7 @@ class ModelExtras(TypedDict, total=False):
     """Optional details from a version's package, evaluation and input tables."""
 
     trainingRemarks: list[str]
+    trainingFindings: list[FindingData]
     changedTables: list[str]
     answer: ModelAnswer
     parts: list[str]
@@ -203,6 +205,7 @@ class ModelPromotion(TypedDict):
     actor: NotRequired[str]
     reason: NotRequired[str]
     remarks: NotRequired[list[str]]
+    findings: NotRequired[list[FindingData]]
     nothingToDo: NotRequired[bool]
 
 
@@ -238,6 +241,7 @@ class BatchPredictionResult(TypedDict):
     run: str
     snapshots: dict[str, int]
     remarks: list[str]
+    findings: NotRequired[list[FindingData]]
 
 
 class RebuiltModel(TypedDict):

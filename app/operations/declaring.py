@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from functools import cached_property
 from importlib import import_module
-from typing import Any, Generic, NewType, ParamSpec, TypeVar
+from typing import Any, Generic, NewType, ParamSpec, TypeVar, cast
 
 from pydantic import BaseModel, Field, ValidationError
 
@@ -35,6 +35,7 @@ from tondo.app.operations.permissions import (
     require_visible,
     scope_to_caller,
 )
+from tondo.app.operations.project_findings import find_project_spec, with_project_severities
 from tondo.app.operations.project_lookup import PROJECT_LOOKUPS, resolve_path_names
 from tondo.app.operations.route import Route
 from tondo.app.operations.starting_runs import check_run_recorded
@@ -209,17 +210,21 @@ class Operation(Generic[P, R]):
     def _run_with_audit(
         self, platform: Platform, identity: Identity, arguments: Mapping[str, Any]
     ) -> R:
+        def get_spec() -> Mapping[str, Any]:
+            scoped = scope_to_caller(platform, identity)
+            return find_project_spec(scoped, self._path_params(arguments), _find_body(arguments))
+
         function: Callable[..., R] = self.function
         if self.changes:
             platform.require_primary()
         if not self.is_always_audited:
             with self.audit_errors(platform, identity, arguments):
-                return function(**arguments)
+                return cast(R, with_project_severities(function(**arguments), get_spec))
         audit_fields = self._audit_entry(platform, identity, arguments)
         with audit_attempt(platform, *audit_fields) as attempt, self._mask_not_found(identity):
             result = function(**arguments)
             attempt.outcome, attempt.reason = call_outcome(self.name, _find_body(arguments), result)
-        return result
+        return cast(R, with_project_severities(result, get_spec))
 
     def _mask_not_found(self, identity: Identity) -> AbstractContextManager[None]:
         """Returns a context that converts NotFound to Hidden if the path names no resource."""

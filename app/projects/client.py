@@ -11,6 +11,10 @@ from tondo.app.client.arguments import project_paths
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import as_result
 from tondo.app.client.lazy_operations import lazy_operations
+from tondo.features.findings import Finding
+from tondo.features.findings.reporting import raise_errors
+from tondo.features.findings.results import read_findings, set_findings
+from tondo.features.findings.severities import with_local_severities
 
 if TYPE_CHECKING:
     from tondo.app.catalog.results import (
@@ -44,6 +48,7 @@ class PendingChange:
             planned_at: The position of an earlier plan, to detect conflicts since that plan.
             reason: The reason to record with the change.
         """
+        raise_errors(read_findings(self.planned), "nothing was applied, because")
         position = self.planned["position"]
         return self._apply(position if planned_at is None else min(position, planned_at), reason)
 
@@ -55,14 +60,14 @@ class ProjectMethods(OperationClient):
         """Returns the changes that applying these project directories or files would make."""
         body, warnings = self._build_apply_request(paths)
         return as_result(
-            _with_warnings(self._run_operation(operations.plan, wanted=body), warnings)
+            _with_warnings(self._run_operation(operations.plan, wanted=body), warnings, paths)
         )
 
     def diff(self, *paths: str | Path) -> ProjectDiff:
         """Compares project directories or files with the applied resources, field by field."""
         body, warnings = self._build_apply_request(paths)
         return as_result(
-            _with_warnings(self._run_operation(operations.diff, wanted=body), warnings)
+            _with_warnings(self._run_operation(operations.diff, wanted=body), warnings, paths)
         )
 
     def apply(self, *paths: str | Path, reason: str = "") -> ChangeSet:
@@ -84,9 +89,11 @@ class ProjectMethods(OperationClient):
 
         def apply(position: int, reason: str) -> ChangeSet:
             request = {**body, "plannedAt": position, "reason": reason}
-            return _with_warnings(self._run_operation(operations.apply, wanted=request), warnings)
+            return _with_warnings(
+                self._run_operation(operations.apply, wanted=request), warnings, paths
+            )
 
-        return PendingChange(_with_warnings(change_set, warnings), apply)
+        return PendingChange(_with_warnings(change_set, warnings, paths), apply)
 
     def undo(
         self,
@@ -111,11 +118,19 @@ class ProjectMethods(OperationClient):
             self._run_operation(operations.undo, kind=kind, name=name, request=request)
         )
 
-    def _build_apply_request(self, paths: Sequence[str | Path]) -> tuple[dict[str, Any], list[str]]:
+    def _build_apply_request(
+        self, paths: Sequence[str | Path]
+    ) -> tuple[dict[str, Any], list[Finding]]:
         """Loads ``paths`` and returns the request body and any warnings about the files."""
         resources, full_projects, warnings = self._load(paths)
         return {"resources": self._encode_resources(resources), "whole": full_projects}, warnings
 
 
-def _with_warnings(changes: Changes, warnings: Sequence[str]) -> Changes:
-    return {**changes, "warnings": list(dict.fromkeys([*changes["warnings"], *warnings]))}
+def _with_warnings(
+    changes: Changes, warnings: Sequence[Finding], paths: Sequence[str | Path]
+) -> Changes:
+    """Adds the warnings about the files. Severities come from the files too, applied or not."""
+    findings = [*read_findings(changes), *warnings]
+    for path in project_paths(paths):
+        findings = with_local_severities(findings, path)
+    return set_findings(changes, findings)

@@ -12,6 +12,7 @@ from tondo.app.catalog.kinds import parse_kind
 from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.session import current_client
 from tondo.app.errors import TondoError, Usage, usage
+from tondo.app.terminal.findings import format_findings
 from tondo.app.terminal.output import (
     Output,
     OutputOption,
@@ -20,6 +21,9 @@ from tondo.app.terminal.output import (
     print_note,
     show_result,
 )
+from tondo.features.findings import Finding
+from tondo.features.findings.reporting import report_findings
+from tondo.features.findings.results import read_findings
 
 if TYPE_CHECKING:
     from tondo.app.catalog.results import (
@@ -60,7 +64,7 @@ def diff(paths: PathsArgument, output: OutputOption = Output.table) -> None:
     """
     with usage(TondoError):  # exit code 1 is reserved for differences
         changes = current_client().diff(*paths)
-    show_result(changes, output, lambda: format_diff(changes["changes"], changes["warnings"]))
+    show_result(changes, output, lambda: format_diff(changes["changes"], read_findings(changes)))
     if changes["changes"]:
         raise typer.Exit(1)
 
@@ -80,10 +84,14 @@ def apply(
 ) -> None:
     """Create, update or delete resources to match the project files."""
     change = current_client().change(*paths)
+    report_findings(findings := read_findings(change.planned))
     if change.is_empty:
-        lines = [f"! {warning}" for warning in change.planned["warnings"]]
-        reason = "there are no changes" if lines else "everything is already applied"
-        show_result(change.planned, output, lambda: "\n".join([*lines, f"nothing to do: {reason}"]))
+        reason = "there are no changes" if findings else "everything is already applied"
+        show_result(
+            change.planned,
+            output,
+            lambda: "\n".join([*format_findings(findings), f"nothing to do: {reason}"]),
+        )
         suggest_next_command()
         return
     if not yes:
@@ -118,7 +126,7 @@ def undo(
         show_result(preview, output, lambda: message)
         return
     print_message = echo if output is Output.table else print_note
-    print_message(format_diff(preview["fields"], preview["warnings"]))
+    print_message(format_diff(preview["fields"], read_findings(preview)))
     if not yes:
         confirm(f"Restore generation {generation}?")
     result = current_client().undo(kind, name, generation, reason)
@@ -138,11 +146,11 @@ def format_plan(planned: ChangeSet) -> str:
         lines += [f"    {consequence}" for consequence in change["consequences"]]
     counts = planned["counts"]
     totals = [f"{n} {_COUNT_LABELS[action]}" for action, n in counts.items() if n]
-    lines += [f"! {warning}" for warning in planned["warnings"]]
+    lines += format_findings(read_findings(planned))
     return "\n".join([*lines, ", ".join(totals) or "nothing to apply"])
 
 
-def format_diff(changes: Sequence[ResourceDiff], warnings: Sequence[str]) -> str:
+def format_diff(changes: Sequence[ResourceDiff], warnings: Sequence[Finding]) -> str:
     """Formats changes field by field, followed by the warnings."""
     from tondo.app.catalog.difference_text import format_differences
 
@@ -153,7 +161,7 @@ def format_diff(changes: Sequence[ResourceDiff], warnings: Sequence[str]) -> str
             lines += [f"    {line}" for line in format_differences(change["fields"])]
         lines += [f"    {line}" for line in change.get("code", ())]
         lines += [f"    through {part}" for part in change["parts"]]
-    lines += [f"! {warning}" for warning in warnings]
+    lines += format_findings(warnings)
     return "\n".join(lines) or "no difference"
 
 

@@ -28,10 +28,11 @@ from tondo.app.projects.service.applying import (
     open_undo,
     plan_resources,
     validate_against_tables,
-    with_warnings,
 )
 from tondo.app.projects.service.permissions import authorize_change, resolve_resources
 from tondo.app.user_code.service.references import FUNCTION, find_code
+from tondo.features.findings import Finding
+from tondo.features.findings.results import read_findings, set_findings, with_findings
 
 Changes = TypeVar("Changes", ChangeSet, ProjectDiff)
 
@@ -99,7 +100,7 @@ def plan(platform: Platform, who: Identity, wanted: Wanted) -> ChangeSet:
     resources = _parse_resources(platform, who, wanted)
     change_set = plan_resources(_as_caller(platform, who), resources, wanted.whole)
     return _redact_warnings(
-        who, with_warnings(change_set, _try_functions(platform, who, resources))
+        who, with_findings(change_set, _try_functions(platform, who, resources))
     )
 
 
@@ -120,7 +121,7 @@ def apply(platform: Platform, who: Identity, wanted: ApplyRequest) -> ChangeSet:
         result = (
             change.planned if change.is_empty else change.apply(wanted.planned_at, wanted.reason)
         )
-        return _redact_warnings(who, with_warnings(result, warnings))
+        return _redact_warnings(who, with_findings(result, warnings))
 
 
 @operation("GET", "/definitions", Role.VIEWER, Scope.CHOSEN)
@@ -150,7 +151,7 @@ def _parse_resources(platform: Platform, caller: Identity, request: Wanted) -> l
 
 def _try_functions(
     platform: Platform, caller: Identity, resources: Sequence[Resource]
-) -> list[str]:
+) -> list[Finding]:
     code = (each for resource in resources for each in find_code(resource.spec.get("definition")))
     if not any(each.kind == FUNCTION for each in code):
         return []
@@ -177,4 +178,6 @@ def _redact_warnings(caller: Identity, result: Changes) -> Changes:
     """Strips name suggestions from warnings unless the caller can view all projects."""
     if caller.may(Role.VIEWER, ALL_PROJECTS):
         return result
-    return {**result, "warnings": [strip_suggestions(warning) for warning in result["warnings"]]}
+    return set_findings(
+        result, [each.reworded(strip_suggestions) for each in read_findings(result)]
+    )

@@ -1,8 +1,11 @@
 """Result types for the diff and undo operations."""
 
+from typing import NotRequired
+
 from typing_extensions import TypedDict
 
 from tondo.app.catalog.results import ChangeSet, ResourceDiff
+from tondo.features.findings.finding import FindingData
 
 
 class ProjectDiff(TypedDict):
@@ -10,6 +13,7 @@ class ProjectDiff(TypedDict):
 
     changes: list[ResourceDiff]
     warnings: list[str]
+    findings: NotRequired[list[FindingData]]
     position: int
 
 

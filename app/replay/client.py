@@ -18,6 +18,7 @@ from tondo.app.client.display import as_result
 from tondo.app.client.lazy_operations import lazy_operations
 from tondo.app.errors import Usage
 from tondo.features.durations import is_duration
+from tondo.features.findings import Finding
 
 if TYPE_CHECKING:
     from tondo.app.replay import operations
@@ -96,7 +97,7 @@ class ReplayMethods(OperationClient):
             "maxDifference": max_difference,
             "allowWorse": allow_worse,
         }
-        warnings: list[str] = []
+        warnings: list[Finding] = []
         if project is not None:
             from tondo.app.replay.service.model_summary import summarize_models
             from tondo.app.replay.service.project_data import summarize_data
@@ -116,7 +117,7 @@ class ReplayMethods(OperationClient):
             request=request,
         )
         if warnings:  # such as a file whose definitions the project does not load
-            report["notes"] += warnings
+            report["notes"] += map(str, warnings)
         for path in paths:
             write_report(path, report, show_values=show_values)
         return as_result(report)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from tondo.app.client.calls import OperationClient
-from tondo.app.client.display import Listing, as_result, in_cli_command
+from tondo.app.client.display import Listing, as_result
 from tondo.app.client.lazy_operations import lazy_operations
 
 if TYPE_CHECKING:
@@ -61,8 +61,4 @@ class ResourceMethods(OperationClient):
             kind: The resource kind, such as ``"Deployment"``.
             name: The resource name.
         """
-        result = as_result(self._run_operation(operations.delete, kind=kind, name=name))
-        for warning in result.get("warnings", ()) if in_cli_command.get() else ():
-            from tondo.app.terminal.output import print_note
-
-            print_note(f"warning: {warning}")
+        as_result(self._run_operation(operations.delete, kind=kind, name=name))

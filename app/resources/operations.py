@@ -34,6 +34,8 @@ from tondo.app.operations.project_quotas import projects_under_quota
 from tondo.app.resources.results import DeletedResource, ResourceDetails
 from tondo.app.runs.service.runs import refresh_run_state
 from tondo.app.runs.service.training_quota import with_usage
+from tondo.features.findings import Finding
+from tondo.features.findings.results import with_findings
 
 _LOCK_HOLDER = "the control API"
 
@@ -108,10 +110,11 @@ def delete(platform: Platform, who: Identity, kind: str, name: str) -> DeletedRe
     with control(platform, _LOCK_HOLDER) as control_plane:
         arguments = {"kind": resource.kind, "name": name, "actor": whoami()}
         control_plane.ask("delete", arguments)
-    return {"deleted": resource.address, "warnings": warnings}
+    result: DeletedResource = {"deleted": resource.address, "warnings": []}
+    return with_findings(result, warnings)
 
 
-def _deletion_warnings(platform: Platform, source: Resource) -> list[str]:
+def _deletion_warnings(platform: Platform, source: Resource) -> list[Finding]:
     with platform.catalog() as catalog:
         sources = catalog.resources("Source")
     other_sources = [each for each in sources if each.name != source.name]

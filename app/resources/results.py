@@ -1,8 +1,11 @@
 """Response types for resource operations."""
 
+from typing import NotRequired
+
 from typing_extensions import TypedDict
 
 from tondo.app.catalog.results import ResourceDocument, ResourceEvent, ResourceStatus
+from tondo.features.findings.finding import FindingData
 
 
 class ResourceDetails(ResourceDocument):
@@ -25,3 +28,4 @@ class DeletedResource(TypedDict):
 
     deleted: str
     warnings: list[str]
+    findings: NotRequired[list[FindingData]]

@@ -21,6 +21,8 @@ from tondo.app.installation.cluster import in_ray_job
 from tondo.app.installation.current_project import detect_project
 from tondo.app.installation.jobs.files import deserialize_error
 from tondo.app.terminal.progress import progress
+from tondo.features.findings import Finding
+from tondo.features.findings.reporting import report_findings
 from tondo.features.system.progress import ProgressCallback, ignore_progress
 from tondo.features.system.project_folders import model_files
 
@@ -172,10 +174,15 @@ class RunMethods(OperationClient):
             and owner == detect_project(Path.cwd())
             and self._is_outside_local_project(Path(origin))
         ):
-            _log.warning(
-                "warning: training uses the applied code (%s), not the code in this folder. To "
-                "use this folder, add: --project .",
-                origin,
+            report_findings(
+                [
+                    Finding(
+                        "unapplied-features",
+                        f"training uses the applied code ({origin}), not the code in this folder",
+                        "To use this folder, add: --project .",
+                        subject=model,
+                    )
+                ]
             )
 
     @abstractmethod

@@ -4,6 +4,7 @@ from typing import Any, NotRequired, final
 
 from typing_extensions import TypedDict
 
+from tondo.features.findings.finding import FindingData
 from tondo.training.backtest.results import BacktestResult
 from tondo.training.results import TuningSummary
 
@@ -76,6 +77,7 @@ class TrainingDetails(TypedDict, total=False):
     noPlot: str
     cached: list[str]
     remarks: list[str]
+    findings: NotRequired[list[FindingData]]
     inputs: str
     nothingToDo: bool
     backtest: BacktestResult

@@ -1,8 +1,11 @@
 """The result of ``tondo deploy``."""
 
+from typing import NotRequired
+
 from typing_extensions import TypedDict
 
 from tondo.app.deployments.results import PredictionExample
+from tondo.features.findings.finding import FindingData
 
 
 class ChampionScore(TypedDict):
@@ -20,3 +23,4 @@ class DeployedProject(TypedDict):
     models: list[ChampionScore]
     deployments: list[PredictionExample]
     warnings: list[str]
+    findings: NotRequired[list[FindingData]]

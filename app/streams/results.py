@@ -4,6 +4,8 @@ from typing import NotRequired
 
 from typing_extensions import TypedDict
 
+from tondo.features.findings.finding import FindingData
+
 
 class TopicCounts(TypedDict):
     """A topic's message counts by outcome.
@@ -111,3 +113,4 @@ class AppendedEvents(TypedDict):
     partitions: list[PartitionAppend]
     dropped: NotRequired[int]
     remarks: NotRequired[list[str]]
+    findings: NotRequired[list[FindingData]]

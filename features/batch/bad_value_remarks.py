@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from tondo.features.batch.bad_values import BadValueCounts
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.views import FeatureView
+from tondo.features.findings import Finding
 from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.derivation import feature_references
@@ -39,7 +40,9 @@ ErrorCauses = dict[str, tuple[str, ...]]
 """The possible causes of an error value, by ``view:feature``."""
 
 
-def bad_value_remarks(plan: ServicePlan, bad_values: BadValueCounts, row_count: int) -> list[str]:
+def bad_value_remarks(
+    plan: ServicePlan, bad_values: BadValueCounts, row_count: int
+) -> list[Finding]:
     """Reports the error and NaN values in a join result with ``row_count`` rows."""
     output_refs = [output.ref for output in plan.outputs]
     error_counts = {ref: bad_values.errors[ref] for ref in output_refs if bad_values.errors[ref]}
@@ -50,15 +53,18 @@ def bad_value_remarks(plan: ServicePlan, bad_values: BadValueCounts, row_count: 
     remarks += key_failure_remarks((view.view for view in plan.views), failures)
     if nan_counts:
         remarks.append(
-            f"Some values are NaN: {_format_counts(nan_counts, total_label)}. "
-            "One NaN in the events makes a "
-            "sum, mean, min or max NaN, and fill_null() does not replace it. Load missing numbers "
-            'as nulls, or skip NaN with .where(col("x") == col("x")).'
+            Finding(
+                "nan-values",
+                f"Some values are NaN: {_format_counts(nan_counts, total_label)}. One NaN in the "
+                "events makes a sum, mean, min or max NaN, and fill_null() does not replace it",
+                'Load missing numbers as nulls, or skip NaN with .where(col("x") == col("x")).',
+                subject=", ".join(nan_counts),
+            )
         )
     return remarks + rounding_remarks(bad_values.coarse)
 
 
-def rounding_remarks(refs: Collection[str]) -> list[str]:
+def rounding_remarks(refs: Collection[str]) -> list[Finding]:
     """Returns a warning about these features' coarsely rounded quantiles, if there are any."""
     if not refs:
         return []
@@ -66,10 +72,14 @@ def rounding_remarks(refs: Collection[str]) -> list[str]:
     if len(refs) > _MAX_NAMES:
         names += f" and {len(refs) - _MAX_NAMES} more"
     return [
-        f"Rounding hides much of the variation in {names}. Above 100 values, median() and "
-        "quantile() round their inputs by up to 0.8 %, and these inputs are close together. "
-        'Subtract a typical value, as in median(col("x") - 1000) + 1000, or use '
-        "over(events(1000)), which is exact."
+        Finding(
+            "rounded-quantile",
+            f"Rounding hides much of the variation in {names}. Above 100 values, median() and "
+            "quantile() round their inputs by up to 0.8 %, and these inputs are close together",
+            'Subtract a typical value, as in median(col("x") - 1000) + 1000, or use '
+            "over(events(1000)), which is exact.",
+            subject=names,
+        )
     ]
 
 
@@ -80,7 +90,7 @@ def error_remarks(
     effect: str = "These values are null even after fill_null(), and their online state is error",
     failures: FailureExamples | None = None,
     recompute_hint: str = "",
-) -> list[str]:
+) -> list[Finding]:
     """Returns warnings about values that could not be computed, grouped by cause.
 
     ``total_label`` is a formatted row count, such as "9 rows". ``recompute_hint`` replaces the
@@ -95,9 +105,13 @@ def error_remarks(
             reasons = tuple(cause for cause in reasons if not isinstance(cause, SizeLimit))
         groups.setdefault((reasons, _error_hint(reasons, recompute_hint)), {})[ref] = count
     return [
-        f"Some values could not be computed: {_format_counts(counts, total_label)}. "
-        f"{'Possible causes' if len(reasons) > 1 else 'Cause'}: {'; '.join(reasons)}. {effect}. "
-        f"{hint}{_take_examples(reasons, unreported)}"
+        Finding(
+            "value-errors",
+            f"Some values could not be computed: {_format_counts(counts, total_label)}. "
+            f"{'Possible causes' if len(reasons) > 1 else 'Cause'}: {'; '.join(reasons)}. {effect}",
+            f"{hint}{_take_examples(reasons, unreported)}",
+            subject=", ".join(counts),
+        )
         for (reasons, hint), counts in groups.items()
     ]
 
@@ -108,10 +122,14 @@ def _take_examples(causes: Collection[str], unreported: FailureExamples) -> str:
     return "".join(f"{_EXAMPLE_PREFIX}{unreported.pop(name)}" for name in names)
 
 
-def without_tracebacks(remark: str) -> str:
-    """Removes a remark's example failures, which can quote rows, so that it may be stored."""
-    text, has_example, _ = remark.partition(_EXAMPLE_PREFIX)
-    return f"{text} To see a traceback, join these features." if has_example else text
+def without_tracebacks(finding: Finding) -> Finding:
+    """Removes the examples of failures from a finding, since they can have an entity's data."""
+
+    def shorten(text: str) -> str:
+        start, has_example, _ = text.partition(_EXAMPLE_PREFIX)
+        return f"{start} To see a traceback, join these features." if has_example else text
+
+    return finding.reworded(shorten)
 
 
 def function_failure_cause(function_name: str) -> str:
@@ -121,12 +139,16 @@ def function_failure_cause(function_name: str) -> str:
 
 def key_failure_remarks(
     views: Iterable[FeatureView], failures: FailureExamples, recompute_hint: str = ""
-) -> list[str]:
+) -> list[Finding]:
     """Warns about failed functions that compute the keys of events, which no error count shows."""
     remarks = (
-        f"The key of {view.name} uses a function that failed. An event whose key cannot be "
-        f"computed belongs to no entity.{' ' * bool(recompute_hint)}{recompute_hint}"
-        f"{_EXAMPLE_PREFIX}{failures[spec_of(call).name]}"
+        Finding(
+            "value-errors",
+            f"The key of {view.name} uses a function that failed. An event whose key cannot be "
+            f"computed belongs to no entity.{' ' * bool(recompute_hint)}{recompute_hint}"
+            f"{_EXAMPLE_PREFIX}{failures[spec_of(call).name]}",
+            subject=view.name,
+        )
         for view in views
         for part in view.key.values()
         if isinstance(part, Expr)

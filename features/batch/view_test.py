@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -31,6 +30,8 @@ from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Source
 from tondo.features.durations import SECOND, from_timedelta, to_plain_number
 from tondo.features.errors import BadInput, DefinitionError, ValueStateError
+from tondo.features.findings import Finding
+from tondo.features.findings.reporting import report_findings
 from tondo.features.frames.columns import FrameColumn
 from tondo.features.frames.frame import Frame, is_table, read_frame, read_row, read_rows
 from tondo.features.frames.values import is_nan, python_value
@@ -55,7 +56,6 @@ from tondo.features.values.naming import did_you_mean
 if TYPE_CHECKING:
     from tondo.features.definitions.views import FeatureView, RequestView
 
-_log = logging.getLogger("tondo")
 _DURATION_HINT = (
     "Columns cannot hold durations. Convert them to seconds, as with .dt.total_seconds(), and "
     "write col('…') * seconds(1) where you need a duration."
@@ -89,7 +89,8 @@ def read_test_inputs(
         events = events_table(view.source, read_rows(rows, column_types), column_types)
     for name in dict.fromkeys((view.source.event_time, view.source.available_at)):
         if null_count := events.column(name).null_count:
-            _log.warning("ignoring %d row(s) where column %s is null", null_count, name)
+            message = f"ignoring {null_count} row(s) where column {name} is null"
+            report_findings([Finding("rows-without-key", message, subject=view.name)])
     columns = dict(zip(view.entity.keys, _resolve_key(view, events, key), strict=True))
     types = dict(zip(view.entity.keys, view.entity.types, strict=True))
     keys = {name: pa.array([columns[name]], to_arrow(types[name])) for name in types}
@@ -102,32 +103,27 @@ def test_view(
 ) -> dict[str, Any]:
     """Computes one entity's features at a point in time; see ``FeatureView.test``."""
     view, events, spine, time = read_test_inputs(view, rows, at, key, times)
-    _log_warnings(view)
+    report_findings(local_draft_warnings(view))
     spine[AS_OF_COLUMN] = pa.array([time], to_arrow("time"))
     plan = ViewPlan.from_view(view.name, view, view.entity.keys, tuple(view.features))
     with collect_failures() as failures:
         result = features_as_of(plan, events, pa.table(spine | _request_columns(plan, request)))
     coarse_refs = [f"{view.name}:{name}" for name in result.coarse]
-    for remark in rounding_remarks(coarse_refs) + key_failure_remarks([view], failures):
-        _log.warning("%s", remark)
+    report_findings(rounding_remarks(coarse_refs) + key_failure_remarks([view], failures))
     failed = [n for n in result.columns if n in result.errors and result.errors[n].any()]
     if failed:
         causes = view_error_causes(plan)
-        _log_errors(view.name, {name: causes[f"{view.name}:{name}"] for name in failed}, failures)
+        _report_errors(
+            view.name, {name: causes[f"{view.name}:{name}"] for name in failed}, failures
+        )
     return {name: _first_value(column) for name, column in result.columns.items()}
 
 
-def _log_errors(
+def _report_errors(
     view: str, causes: Mapping[str, tuple[str, ...]], failures: FailureExamples
 ) -> None:
     by_ref = {f"{view}:{name}": each for name, each in causes.items()}
-    for remark in error_remarks(by_ref, dict.fromkeys(by_ref, 1), "1 row", failures=failures):
-        _log.warning("%s", remark)
-
-
-def _log_warnings(view: FeatureView | RequestView) -> None:
-    for warning in local_draft_warnings(view):
-        _log.warning("%s", warning)
+    report_findings(error_remarks(by_ref, dict.fromkeys(by_ref, 1), "1 row", failures=failures))
 
 
 def _request_columns(plan: ViewPlan, request: Any) -> dict[str, pa.Array]:
@@ -178,7 +174,7 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
     schema |= {f"@{name}": _infer_dtype(row[name]) for name in referenced_features}
     values = {n: _coerce_value(n, row[n.removeprefix("@")], dtype) for n, dtype in schema.items()}
     query_time = _parse_as_of(at)
-    _log_warnings(view)
+    report_findings(local_draft_warnings(view))
     causes: dict[str, tuple[str, ...]] = {}
     failures: FailureExamples = {}
     units = Units(
@@ -200,7 +196,7 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
         except ValueStateError as error:
             causes[name] = tuple(map(function_failure_cause, new_failures)) or (error.what,)
             failures |= new_failures
-    _log_errors(view.name, causes, failures)
+    _report_errors(view.name, causes, failures)
     columns = {n: pa.array([values[f"@{n}"]], to_arrow(schema[f"@{n}"])) for n in view.features}
     return {name: _first_value(column) for name, column in columns.items()}
 

@@ -25,6 +25,7 @@ from tondo.features.derived.state import DerivedState, read_state, require_deriv
 from tondo.features.derived.workspace import Workspace
 from tondo.features.durations import DAY
 from tondo.features.errors import BadInput, Conflict
+from tondo.features.findings import Finding
 from tondo.features.offline.added_rows import snapshot_rows
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.iceberg.files import translate_storage_errors
@@ -62,7 +63,7 @@ class DeriveReport:
     unexpected_rows: int = 0
     days: int | None = 0
     check: LeakReport | None = None
-    remarks: tuple[str, ...] = ()
+    remarks: tuple[Finding, ...] = ()
 
 
 def derive(
@@ -252,7 +253,10 @@ class _Refresh:
         reason = self._full_reason or planning.change_reason(
             previous or state, self._versions, self.now
         )
-        warnings = (f"{text} in {rows:,} of the rows" for text, rows in written.warnings.items())
+        warnings = (
+            Finding("converted-values", f"{text} in {rows:,} of the rows")
+            for text, rows in written.warnings.items()
+        )
         return replace(
             self._report(scope, reason or ""),
             added_rows=update.added_rows,

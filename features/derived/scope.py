@@ -14,6 +14,7 @@ from tondo.features.derived.ranges import START, Ranges, TimeRange, merge, since
 from tondo.features.derived.state import DerivedState
 from tondo.features.durations import DAY
 from tondo.features.errors import Conflict
+from tondo.features.findings import Finding
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.maintenance import EXPIRED, format_day_tag
 
@@ -33,7 +34,7 @@ class RunScope:
     start: int | None
     replaced: Ranges | None
     marks: Mapping[str, str] = field(default_factory=dict)
-    remarks: tuple[str, ...] = ()
+    remarks: tuple[Finding, ...] = ()
 
 
 def affected_days(
@@ -70,7 +71,10 @@ def limit_to_retention(
     if first_day == START:
         return RunScope(days, None, days, {EXPIRED: ""} if days is None else {})
     frozen_days, date = merge([(cutoff, first_day)]), format_day_tag(first_day)
-    remark = f"rows before {date} were not computed, because their input rows have expired"
+    remark = Finding(
+        "expired-rows",
+        f"rows before {date} were not computed, because their input rows have expired",
+    )
     if days is not None:
         ranges = since(days, first_day)
         # Rows that arrived after the last run may have expired before this one.

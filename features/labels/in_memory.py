@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from dataclasses import replace
 from typing import Any
 
@@ -14,6 +13,7 @@ from tondo.features.definitions.labels import Label
 from tondo.features.definitions.sources import Entity
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput
+from tondo.features.findings.reporting import report_findings
 from tondo.features.frames.frame import read_frame, read_row
 from tondo.features.labels.coverage import Coverage
 from tondo.features.labels.engine import outcome_column_types
@@ -33,7 +33,6 @@ from tondo.features.reading.type_inference import to_logical_type
 from tondo.features.system.boundary import boundary
 from tondo.features.values.dtypes import to_arrow
 
-_log = logging.getLogger("tondo")
 _TIME = "__time"
 _ALL_TIME = Coverage(start=None, until=2**62, snapshots={})
 
@@ -70,8 +69,7 @@ def test_label(label: Label, rows: Any, at: Any, key: Any, request: Any, times: 
     windows.count(report)
     report.tied = joined.column("has_tie").true_count if checks_ties(label) else 0
     report.check_ties()
-    for warning in (*label_warnings(label), *report.warnings()):
-        _log.warning("%s", warning)
+    report_findings([*label_warnings(label), *report.warnings()])
     return values[0].as_py(maps_as_pydicts="strict")
 
 

@@ -7,18 +7,22 @@ from collections.abc import Mapping
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.mistakes.drafts import draft_warnings
 from tondo.features.definitions.plan import ViewPlan
+from tondo.features.findings import Finding
 from tondo.features.labels.plan import equivalent_view
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.text_constants import text_constant_remarks
 
 
-def label_warnings(label: Label) -> list[str]:
+def label_warnings(label: Label) -> list[Finding]:
     """Returns warnings about the definition, such as mixed units or an impossible condition."""
     warnings = draft_warnings([equivalent_view(label)])
-    return [text.replace("FeatureView/label: ", "The label's ") for text in warnings]
+    return [
+        each.reworded(lambda text: text.replace("FeatureView/label: ", "The label's "))
+        for each in warnings
+    ]
 
 
-def constant_warnings(label: Label, lake: Lake, snapshots: Mapping[str, int]) -> list[str]:
+def constant_warnings(label: Label, lake: Lake, snapshots: Mapping[str, int]) -> list[Finding]:
     """Returns warnings about constants that match no event, such as a misspelled status."""
     view = equivalent_view(label)
     plan = ViewPlan.from_view(view.name, view, view.entity.keys, tuple(view.features))

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from tondo.features.definitions.labels import Label
 from tondo.features.durations import duration
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 from tondo.features.labels.coverage import Coverage
 from tondo.features.labels.timeline import format_time
 
@@ -53,14 +54,14 @@ class LabelReport:
     tied: int = 0
     outdated: int = 0
     is_coarse: bool = False
-    mistakes: tuple[str, ...] = ()
+    mistakes: tuple[Finding, ...] = ()
 
     def check_ties(self) -> None:
         """Raises BadInput if the rows seem to be their own outcomes."""
         if self.tied and self.tied >= _TIES_TO_REFUSE * self.mature:
             raise BadInput(self._describe_ties(), _CLOSED_HINT)
 
-    def notes(self) -> list[str]:
+    def notes(self) -> list[Finding]:
         """Returns sentences about the rows outside the data, which are to be expected."""
         source, coverage, notes = self.label.source, self.coverage, []
         if self.immature and coverage.until is None:
@@ -81,64 +82,86 @@ class LabelReport:
             )
             if source.keep is None and self.label.complete_from is None:
                 notes[-1] += " If nothing happened earlier, set complete_from= on the label."
-        return notes
+        return [Finding("row-selection", note, subject=source.name) for note in notes]
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[Finding]:
         """Returns sentences about labels that may be wrong, or are missing unexpectedly."""
         return [*self.mistakes, *self._data_warnings(), *self._value_warnings()]
 
-    def _data_warnings(self) -> Iterator[str]:
+    def _data_warnings(self) -> Iterator[Finding]:
         name, coverage = self.label.source.name, self.coverage
         if coverage.stray_events and self.immature:
-            yield (
-                f"{name} has {coverage.stray_events:,} stray event(s) long after the others, so it "
-                f"counts as complete only until {format_time(coverage.until)}. If nothing is "
-                "missing in between, set complete_until= on the label."
+            yield Finding(
+                "label-coverage",
+                f"{name} has {coverage.stray_events:,} stray event(s) long after the others, "
+                f"so it counts as complete only until {format_time(coverage.until)}",
+                "If nothing is missing in between, set complete_until= on the label.",
+                subject=name,
             )
         if self.in_hole or self.near_hole:
             start, end = max(coverage.holes, key=lambda hole: hole[1] - hole[0])
             more = len(coverage.holes) - 1
-            yield (
+            yield Finding(
+                "label-coverage",
                 f"{name} has no events between {format_time(start)} and {format_time(end)}"
                 + f", or in {more} shorter period(s)" * bool(more)
                 + f". That overlaps the window of {self._share(self.in_hole + self.near_hole)}"
                 + f", of which {self.in_hole:,} get no label" * bool(self.in_hole)
-                + ". Load the missing events, or set complete_from= on the label if there are none."
+                + ". Load the missing events, or set complete_from= on the label if there are "
+                "none.",
+                subject=name,
             )
         if self.outdated:
             wait = duration(self.label.wait_us)
-            yield (
-                f"{coverage.late_events:,} event(s) of {name} became known more than wait={wait} "
-                "after they happened. Those that came too late would have changed the label in "
-                f"{self._share(self.outdated)}. To count them, set a longer wait= on the label."
+            yield Finding(
+                "label-coverage",
+                f"{coverage.late_events:,} event(s) of {name} became known more than "
+                f"wait={wait} after they happened. Those that came too late would have "
+                f"changed the label in {self._share(self.outdated)}",
+                "To count them, set a longer wait= on the label.",
+                subject=name,
             )
         if self.mature >= _MIN_ROWS_FOR_KEY_WARNING and not self.with_events:
-            yield (
-                f"No row has an event of {name} in its window. Check that the rows and the events "
-                f"have the same values in {', '.join(self.label.keys) or 'their time columns'}."
+            yield Finding(
+                "label-coverage",
+                f"No row has an event of {name} in its window",
+                "Check that the rows and the events have the same values in "
+                f"{', '.join(self.label.keys) or 'their time columns'}.",
+                subject=name,
             )
         if self.tied and self.tied >= _TIES_TO_WARN * self.mature:
-            yield f"{self._describe_ties()}. {_CLOSED_HINT}"
+            yield Finding("label-boundary", self._describe_ties(), _CLOSED_HINT, subject=name)
 
-    def _value_warnings(self) -> Iterator[str]:
+    def _value_warnings(self) -> Iterator[Finding]:
         if self.without_key:
-            yield f"No label for {self._share(self.without_key)}: the key or the time is null."
+            yield Finding(
+                "missing-labels",
+                f"No label for {self._share(self.without_key)}: the key or the time is null.",
+            )
         if self.errors:
-            yield (
-                f"The label could not be computed in {self._share(self.errors)}. Look for an "
-                "integer overflow, a failed cast, or too many distinct values."
+            yield Finding(
+                "value-errors",
+                f"The label could not be computed in {self._share(self.errors)}",
+                "Look for an integer overflow, a failed cast, or too many distinct values.",
             )
         if self.nulls:
-            yield (
-                f"The label is null in {self._share(self.nulls)}, as a mean or a minimum is for an "
-                "empty window. Models skip such rows. To keep them, use .fill_null(…)."
+            yield Finding(
+                "missing-labels",
+                f"The label is null in {self._share(self.nulls)}, as a mean or a minimum is "
+                "for an empty window. Models skip such rows",
+                "To keep them, use .fill_null(…).",
             )
         if self.nans:
-            yield f"The label is NaN in {self._share(self.nans)}. Models skip such rows."
+            yield Finding(
+                "missing-labels",
+                f"The label is NaN in {self._share(self.nans)}. Models skip such rows.",
+            )
         if self.is_coarse:
-            yield (
-                "The label's quantile is rounded above 100 values, which hides most of "
-                "their variation. Subtract a typical value first: median(col('x') - 40) + 40."
+            yield Finding(
+                "rounded-quantile",
+                "The label's quantile is rounded above 100 values, which hides most of their "
+                "variation",
+                "Subtract a typical value first: median(col('x') - 40) + 40.",
             )
 
     def _describe_ties(self) -> str:

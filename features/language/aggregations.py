@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from datetime import timedelta
@@ -12,6 +11,8 @@ import numpy as np
 
 from tondo.features.durations import to_plain_number
 from tondo.features.errors import DefinitionError
+from tondo.features.findings import Finding
+from tondo.features.findings.reporting import report_findings
 from tondo.features.language.attributes import raising_method
 from tondo.features.language.expressions import (
     Aggregated,
@@ -220,11 +221,15 @@ class Aggregation(Operand):
 
     def __bool__(self) -> bool:  # type: ignore[override]
         # Raising would break `if aggregation:`, which is a valid test for None.
-        warnings.warn(
-            f"{self.kind}() is always true in Python, so `or`, `and` and `if` ignore its "
-            "value. To replace null, use .fill_null(0). To test for None, "
-            "use `is None`.",
-            stacklevel=2,
+        report_findings(
+            [
+                Finding(
+                    "python-constant",
+                    f"{self.kind}() is always true in Python, so `or`, `and` and `if` ignore its "
+                    "value",
+                    "To replace null, use .fill_null(0). To test for None, use `is None`.",
+                )
+            ]
         )
         return True
 
@@ -280,9 +285,14 @@ class _Equality(Call):
     def __bool__(self) -> bool:  # type: ignore[override]
         left, right = self.args
         if not isinstance(right, Aggregated):
-            warnings.warn(
-                "`and`, `or`, `in` and `if` compare an aggregation's definition, not its value. "
-                "Use & | ~, is_in([…]) or when(…).",
-                stacklevel=2,
+            report_findings(
+                [
+                    Finding(
+                        "python-constant",
+                        "`and`, `or`, `in` and `if` compare an aggregation's definition, not its "
+                        "value",
+                        "Use & | ~, is_in([…]) or when(…).",
+                    )
+                ]
             )
         return bool(structural_key(left) == structural_key(right)) == (self.op == "eq")

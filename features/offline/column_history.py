@@ -11,6 +11,7 @@ import pyarrow as pa
 from tondo.features.definitions.nested import feature_aggregations
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
+from tondo.features.findings import Finding
 from tondo.features.offline.column_periods import column_period_remarks, load_period_remarks
 from tondo.features.offline.lake import Lake, TableInfo
 from tondo.features.offline.load_review import LoadReader
@@ -21,7 +22,7 @@ from tondo.features.outside.table import open_external
 
 def missing_history_remarks(
     view: FeatureView, lake: Lake, snapshot: int | None = None
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Reports rows that a view skips or misreads, such as rows that lack a column.
 
     ``snapshot`` defaults to the latest. For a lake table, only file statistics are read.
@@ -50,7 +51,7 @@ def missing_history_remarks(
         yield from _ColumnGaps(view, counts, table).remarks()
 
 
-def spine_history_remarks(table: str, columns: Sequence[str], lake: Lake) -> Iterator[str]:
+def spine_history_remarks(table: str, columns: Sequence[str], lake: Lake) -> Iterator[Finding]:
     """Reports a model's input columns that were missing from some loads of a lake table."""
     if not hasattr(lake, "null_counts") or table not in lake.tables():
         return
@@ -60,14 +61,16 @@ def spine_history_remarks(table: str, columns: Sequence[str], lake: Lake) -> Ite
     counts, unfilled_names = iceberg.null_counts(table, stored_columns), unfilled_columns(info)
     for name in stored_columns:
         if count := (counts.empty if name in unfilled_names else counts.absent)[name]:
-            yield (
-                f"{count:,} of the {counts.rows:,} rows of {table} were stored without the column "
-                f"{name!r}, so models see nulls for those rows. To backfill the column, reload "
-                "the rows with --replace"
+            yield Finding(
+                "missing-history",
+                f"{count:,} of the {counts.rows:,} rows of {table} were stored without the "
+                f"column {name!r}, so models see nulls for those rows",
+                "To backfill the column, reload the rows with --replace",
+                subject=name,
             )
 
 
-def missing_id_remarks(source: Source, lake: Lake, snapshot: int) -> Iterator[str]:
+def missing_id_remarks(source: Source, lake: Lake, snapshot: int) -> Iterator[Finding]:
     """Warns about rows that cannot be deduplicated because they have no event id."""
     if source.id_columns and _describe_nonempty_table(source, lake, snapshot):
         iceberg: Any = lake
@@ -78,7 +81,7 @@ def missing_id_remarks(source: Source, lake: Lake, snapshot: int) -> Iterator[st
 
 def missing_value_remarks(
     read_load: LoadReader, source: Source, columns: Sequence[str], lake: Lake, snapshot: int
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Reports time ranges in a load where a column is entirely null."""
     if _describe_nonempty_table(source, lake, snapshot):
         iceberg: Any = lake
@@ -101,7 +104,7 @@ class _ColumnGaps:
     counts: NullCounts
     table: TableInfo | None = None
 
-    def remarks(self) -> Iterator[str]:
+    def remarks(self) -> Iterator[Finding]:
         view, source = self.view, self.view.source
         required_columns = dict.fromkeys((*_time_columns(source), *view.stored_key_columns))
         for name in required_columns:
@@ -120,32 +123,36 @@ class _ColumnGaps:
                 )
                 yield from self._missing_value_remarks(name, features)
 
-    def _skipped_row_remarks(self, name: str) -> Iterator[str]:
+    def _skipped_row_remarks(self, name: str) -> Iterator[Finding]:
         source, count = self.view.source, self.counts.nulls[name]
         if count and count == self.counts.rows:
             yield self._no_history_remark(name, f"{self.view.name}:*")
         elif count:
             # Some events have no key by nature, such as the orders of guests.
             is_data_error = name in _time_columns(source) or self._count_never_loaded(name)
-            yield (
+            yield Finding(
+                "rows-without-key",
                 f"{_format_row_count(source, self.counts, count)} no value in {name!r}, so "
                 f"{self.view.name}:* skips them"
-                + (f". To include them, {self._fix_hint}" if is_data_error else "")
+                + (f". To include them, {self._fix_hint}" if is_data_error else ""),
+                subject=self.view.name,
             )
 
-    def _missing_value_remarks(self, name: str, features: str) -> Iterator[str]:
+    def _missing_value_remarks(self, name: str, features: str) -> Iterator[Finding]:
         counts, table = self.counts, self.view.source.table
         if counts.rows and counts.empty[name] == counts.rows:
             yield self._no_history_remark(name, features)
         elif count := self._count_never_loaded(name):
             qualifier = "before it had" if count == counts.absent[name] else "without"
-            yield (
-                f"{count:,} of the {counts.rows:,} rows of {table} were stored {qualifier} the "
-                f"column {name!r}, so they contribute nothing to {features}. "
-                f"To backfill the column, {self._fix_hint}"
+            yield Finding(
+                "missing-history",
+                f"{count:,} of the {counts.rows:,} rows of {table} were stored {qualifier} "
+                f"the column {name!r}, so they contribute nothing to {features}",
+                f"To backfill the column, {self._fix_hint}",
+                subject=name,
             )
 
-    def _sequence_remarks(self) -> Iterator[str]:
+    def _sequence_remarks(self) -> Iterator[Finding]:
         source = self.view.source
         depends_on_order = any(
             a.kind in ("first", "last") or a.event_count for a in self.view.aggregations.values()
@@ -155,13 +162,16 @@ class _ColumnGaps:
             and depends_on_order
             and (count := self._count_never_loaded(source.sequence))
         ):
-            yield (
-                f"{_format_row_count(source, self.counts, count)} no value in {source.sequence!r} "
-                f"(sequence=), so first() and last() in {self.view.name} order them by value "
-                f"when timestamps are tied. To backfill the column, {self._fix_hint}"
+            yield Finding(
+                "missing-history",
+                f"{_format_row_count(source, self.counts, count)} no value in "
+                f"{source.sequence!r} (sequence=), so first() and last() in {self.view.name} "
+                "order them by value when timestamps are tied",
+                f"To backfill the column, {self._fix_hint}",
+                subject=source.sequence,
             )
 
-    def _before_image_remarks(self) -> Iterator[str]:
+    def _before_image_remarks(self) -> Iterator[Finding]:
         """Reports rows without the before-image flag, if that column may have been renamed."""
         source = self.view.source
         flag = source.before_image
@@ -170,17 +180,21 @@ class _ColumnGaps:
         if self.table is None or any(
             column.type == pa.bool_() and column.name != flag for column in self.table.schema
         ):
-            yield (
+            yield Finding(
+                "missing-history",
                 f"{_format_row_count(source, self.counts, count)} no value in {flag!r} "
-                "(before_image=), so these rows do not retract earlier rows. "
-                f"If they should, {self._fix_hint}"
+                "(before_image=), so these rows do not retract earlier rows",
+                f"If they should, {self._fix_hint}",
+                subject=flag,
             )
 
-    def _no_history_remark(self, name: str, features: str) -> str:
-        return (
-            f"column {name!r} is null in every row of {self.view.source.table}, so {features} "
-            f"has no history. If the column was renamed, keep its old name in the source, or "
-            f"{self._fix_hint}"
+    def _no_history_remark(self, name: str, features: str) -> Finding:
+        return Finding(
+            "missing-history",
+            f"column {name!r} is null in every row of {self.view.source.table}, so {features} has "
+            "no history",
+            f"If the column was renamed, keep its old name in the source, or {self._fix_hint}",
+            subject=name,
         )
 
     def _count_never_loaded(self, name: str) -> int:
@@ -193,13 +207,15 @@ class _ColumnGaps:
         return _reload_hint(self.view.source, self.counts)
 
 
-def _id_remarks(source: Source, counts: NullCounts) -> Iterator[str]:
+def _id_remarks(source: Source, counts: NullCounts) -> Iterator[Finding]:
     for name in source.id_columns:
         if name not in _time_columns(source) and (count := counts.nulls[name]):
-            yield (
+            yield Finding(
+                "missing-history",
                 f"{_format_row_count(source, counts, count)} no value in {name!r} "
-                "(event_id=), so these events cannot be deduplicated. "
-                f"To add the ids, {_reload_hint(source, counts)}"
+                "(event_id=), so these events cannot be deduplicated",
+                f"To add the ids, {_reload_hint(source, counts)}",
+                subject=name,
             )
 
 

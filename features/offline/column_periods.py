@@ -16,6 +16,7 @@ import pyarrow as pa
 
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.durations import DAY
+from tondo.features.findings import Finding
 from tondo.features.offline.load_review import LoadReader, format_row_count
 from tondo.features.offline.maintenance import format_day_tag
 from tondo.features.offline.null_counts import NullCounts
@@ -27,7 +28,7 @@ _SIGNIFICANCE_LEVEL = 0.001
 
 def column_period_remarks(
     table: ExternalTable, snapshot: int, columns: Sequence[str]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Reports periods in which a column is empty. Reads only columns that have nulls."""
     null_counts = table.null_counts(snapshot, columns).nulls if columns else Counter()
     names, time_column = [name for name in columns if null_counts[name]], table.source.event_time
@@ -38,15 +39,17 @@ def column_period_remarks(
     )
     for name, counts in values_by_day.items():
         for period in _empty_periods(rows_by_day, counts) if counts else ["in any row"]:
-            yield (
-                f"{table.address} has no value in {name!r} {period}, so features skip those rows. "
-                "If the column was renamed, merge the old and new columns in that table"
+            yield Finding(
+                "missing-history",
+                f"{table.address} has no value in {name!r} {period}, so features skip those rows",
+                "If the column was renamed, merge the old and new columns in that table",
+                subject=name,
             )
 
 
 def load_period_remarks(
     read: LoadReader, time_column: str, null_counts: NullCounts
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Warns about time ranges in which a newly loaded column is entirely null.
 
     ``null_counts`` contains the table's null counts after the load.
@@ -66,9 +69,11 @@ def load_period_remarks(
                 earlier_null_rate**loaded_count < _SIGNIFICANCE_LEVEL
             )
         for period in periods:
-            yield (
-                f"these rows have no value in {name!r} {period}, so features that use this column "
-                "skip them"
+            yield Finding(
+                "missing-history",
+                f"these rows have no value in {name!r} {period}, so features that use this "
+                "column skip them",
+                subject=name,
             )
 
 

@@ -11,6 +11,7 @@ import pyarrow as pa
 from tondo.features.algebra.view import to_micros_array, typed_columns
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
+from tondo.features.findings import Finding
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.known_rows import UInt64Array, non_null_mask, row_digests
 from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake
@@ -75,7 +76,7 @@ def reload_remarks(
     source: Source,
     views: Sequence[FeatureView],
     count: int,
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Warns if a load of ``count`` rows without ids may be an edited copy of an earlier load."""
     scope = ", including historical joins" if source.has_facts else ""
     hint = (
@@ -94,25 +95,38 @@ def reload_remarks(
         )
         match_count = _count_matches(read_new(columns), read_stored(columns), source, columns)
         if 2 * match_count > count:  # a few events may well share their time
-            yield (
+            yield Finding(
+                "duplicate-rows",
                 f"this load contains {format_row_count(match_count)} with the same "
-                f"{', '.join(columns)} as stored rows, so these events may be counted twice. {hint}"
+                f"{', '.join(columns)} as stored rows, so these events may be counted twice",
+                hint,
+                subject=source.name,
             )
         return
     columns = [*source.given_columns]
     match_count = _count_matches(read_new(columns), stored_reader(())(columns), source, columns)
     if match_count and views:
-        yield (
+        yield Finding(
+            "duplicate-rows",
             f"{match_count:,} of these rows were already in {source.table}. Features use the "
-            f"latest copy, but a model trained directly on this table sees both copies. {hint}"
+            "latest copy, but a model trained directly on this table sees both copies",
+            hint,
+            subject=source.name,
         )
     elif match_count:
-        yield (
-            f"{match_count:,} of these rows were already in {source.table} and now count twice. "
-            + hint
+        yield Finding(
+            "duplicate-rows",
+            f"{match_count:,} of these rows were already in {source.table} and now count "
+            "twice. " + hint,
+            subject=source.name,
         )
     elif not views:
-        yield f"the new rows were appended and did not replace the existing rows. {hint}"
+        yield Finding(
+            "appended-facts",
+            "the new rows were appended and did not replace the existing rows",
+            hint,
+            subject=source.name,
+        )
 
 
 def count_duplicate_rows(read: LoadReader, source: Source) -> int:
@@ -122,15 +136,16 @@ def count_duplicate_rows(read: LoadReader, source: Source) -> int:
     return len(digests) - len(np.unique(digests))
 
 
-def overlap_remarks(read_new: LoadReader, source: Source) -> Iterator[str]:
+def overlap_remarks(read_new: LoadReader, source: Source) -> Iterator[Finding]:
     """Warns about duplicate rows in a multi-file load without ids, as in overlapping exports."""
     if duplicates := count_duplicate_rows(read_new, source):
-        yield (
-            f"these files contain {format_row_count(duplicates)} identical to another row in all "
-            f"columns of {source.name}, and all copies are counted. "
-            f"If the files overlap, declare the id "
-            f"columns with event_id= in the source, apply it, and run: "
-            f"tondo features ingest {source.name} FILE --replace all"
+        yield Finding(
+            "duplicate-rows",
+            f"these files contain {format_row_count(duplicates)} identical to another row in "
+            f"all columns of {source.name}, and all copies are counted",
+            "If the files overlap, declare the id columns with event_id= in the source, apply "
+            f"it, and run: tondo features ingest {source.name} FILE --replace all",
+            subject=source.name,
         )
 
 

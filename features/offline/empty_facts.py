@@ -14,6 +14,7 @@ from tondo.features.algebra.view import typed_columns
 from tondo.features.definitions.key_mappings import key_expressions
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
+from tondo.features.findings import Finding
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import public_name
 from tondo.features.language.previous import uses_previous
@@ -31,7 +32,7 @@ _MAX_COLUMNS_SHOWN = 5
 
 def stale_value_remarks(
     read_new: LoadReader, read_earlier: LoadReader, source: Source, views: Sequence[FeatureView]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Yields a warning for each view that now mixes new and stale values.
 
     Earlier loads are only read if the new one has empty fields.
@@ -44,15 +45,17 @@ def stale_value_remarks(
         count = sum(map(len, stale_keys.values()))
         columns = [*dict.fromkeys(c for name in stale_keys for c in fields.input_columns(name))]
         name, keys = next(iter(stale_keys.items()))
-        yield (
-            f"{'1 field is' if count == 1 else f'{count:,} fields are'} empty in this load but "
-            "previously had a value. Affected columns: "
+        yield Finding(
+            "stale-last-value",
+            f"{'1 field is' if count == 1 else f'{count:,} fields are'} empty in this load "
+            "but previously had a value. Affected columns: "
             f"{', '.join(columns[:_MAX_COLUMNS_SHOWN])}"
             f"{', …' * (len(columns) > _MAX_COLUMNS_SHOWN)} "
-            f"(example key: {fields.format_key(read_new, keys[0])}). last() in "
-            f"{view.name} keeps the "
-            "earlier values. If an empty field means that the value was cleared, put fill_null(…) "
-            f"inside last() in the feature {public_name(name)}"
+            f"(example key: {fields.format_key(read_new, keys[0])}). last() in {view.name} "
+            "keeps the earlier values",
+            "If an empty field means that the value was cleared, put fill_null(…) inside "
+            f"last() in the feature {public_name(name)}",
+            subject=view.name,
         )
 
 

@@ -13,6 +13,7 @@ from tondo.features.definitions.nested import feature_aggregations
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY
+from tondo.features.findings import Finding
 from tondo.features.language.aggregations import COUNT_AGGREGATIONS
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.lake import Condition, Lake
@@ -27,7 +28,7 @@ def format_names_with_verb(names: Sequence[str]) -> str:
     return f"{', '.join(names[:_MAX_NAMES])}{suffix} {'is' if len(names) == 1 else 'are'}"
 
 
-def empty_feature_remarks(plan: ServicePlan, result_path: Path) -> list[str]:
+def empty_feature_remarks(plan: ServicePlan, result_path: Path) -> list[Finding]:
     """Reports features that are null, or are zero counts, in every row of a join result."""
     count_columns = {
         f"{view.role}__{name}"
@@ -46,12 +47,15 @@ def empty_feature_remarks(plan: ServicePlan, result_path: Path) -> list[str]:
         if not empty_columns:  # usually after the first batch
             return []
     if not has_rows:
-        return ["The result has no rows."]
+        return [Finding("empty-features", "The result has no rows.")]
     return [
-        f"{format_names_with_verb(list(empty_columns.values()))} empty in every row. "
-        "Check that the spine's keys "
-        "match the event keys, that its timestamps fall within the data's time range, and that "
-        "the features' filters match at least one event."
+        Finding(
+            "empty-features",
+            f"{format_names_with_verb(list(empty_columns.values()))} empty in every row",
+            "Check that the spine's keys match the event keys, that its timestamps fall within "
+            "the data's time range, and that the features' filters match at least one event.",
+            subject=", ".join(empty_columns.values()),
+        )
     ]
 
 

@@ -23,6 +23,7 @@ from tondo.features.definitions.sources import (
 )
 from tondo.features.durations import DAY
 from tondo.features.errors import BadInput, Conflict
+from tondo.features.findings import Finding
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.known_rows import DuplicateChecker, Ints, open_duplicate_checker
 from tondo.features.offline.lake import (
@@ -116,7 +117,7 @@ class IngestReport:
     known: int = 0
     doubled: int = 0
     replaced: int = 0
-    remarks: tuple[str, ...] = ()
+    remarks: tuple[Finding, ...] = ()
     conflicting: int = 0
     broken_rules: Mapping[str, int] = field(default_factory=FrozenMap)
 
@@ -189,7 +190,7 @@ class IngestPlan:
     digest: str
     left_out: Mapping[str, str]
     is_first: bool = False
-    remarks: tuple[str, ...] = ()
+    remarks: tuple[Finding, ...] = ()
     marks: Mapping[str, str] = field(default_factory=FrozenMap)
 
     def report(
@@ -230,31 +231,40 @@ class IngestPlan:
         )
 
 
-def _violation_remarks(source: Source, count: int, rules: Iterable[str]) -> Iterator[str]:
+def _violation_remarks(source: Source, count: int, rules: Iterable[str]) -> Iterator[Finding]:
     if count:
         table_name = dead_letter_name(source)
         names = "; ".join(rules)
-        yield f"{count:,} rows failed expectations but were loaded (see {table_name}): {names}"
-
-
-def _conflict_remarks(source: Source, count: int) -> Iterator[str]:
-    if count:
-        rows = "1 row differs" if count == 1 else f"{count:,} rows differ"
-        yield (
-            f"{rows} from the stored row with the same {', '.join(source.id_columns)}. The stored "
-            f"rows were kept, and the duplicates are in {dead_letter_name(source)}. To correct "
-            f"rows, reload entire days: tondo features ingest {source.name} FILE --replace DAY"
+        yield Finding(
+            "failed-expectations",
+            f"{count:,} rows failed expectations but were loaded (see {table_name}): {names}",
+            subject=source.name,
         )
 
 
-def _redelivery_remarks(source: Source, count: int) -> Iterator[str]:
+def _conflict_remarks(source: Source, count: int) -> Iterator[Finding]:
+    if count:
+        rows = "1 row differs" if count == 1 else f"{count:,} rows differ"
+        yield Finding(
+            "conflicting-rows",
+            f"{rows} from the stored row with the same {', '.join(source.id_columns)}. The "
+            f"stored rows were kept, and the duplicates are in {dead_letter_name(source)}",
+            f"To correct rows, reload entire days: tondo features ingest {source.name} FILE "
+            "--replace DAY",
+            subject=source.name,
+        )
+
+
+def _redelivery_remarks(source: Source, count: int) -> Iterator[Finding]:
     """Warns about rows that match stored rows except for their availability time."""
     if count and source.available_at != APPENDED_AT_COLUMN:
-        yield (
+        yield Finding(
+            "conflicting-rows",
             f"skipped {format_row_count(count)} whose {', '.join(source.id_columns)} is "
-            "stored with a "
-            f"different {source.available_at}. The stored timestamp was kept. To correct it, "
-            f"reload entire days: tondo features ingest {source.name} FILE --replace DAY"
+            f"stored with a different {source.available_at}. The stored timestamp was kept",
+            f"To correct it, reload entire days: tondo features ingest {source.name} FILE "
+            "--replace DAY",
+            subject=source.name,
         )
 
 
@@ -738,17 +748,19 @@ def range_conditions(source: Source, span: TimeRange) -> list[Condition]:
     return [Condition(source.event_time, ">=", start), Condition(source.event_time, "<", end)]
 
 
-def _outside_duplicate_remarks(source: Source, count: int) -> Iterator[str]:
+def _outside_duplicate_remarks(source: Source, count: int) -> Iterator[Finding]:
     if count:
-        yield (
+        yield Finding(
+            "conflicting-rows",
             f"{count:,} of the new rows have the same {', '.join(source.id_columns)} as a row "
-            "outside the range. Features use the duplicate that became available first. To move "
-            "a row, replace a range that covers both its old and new timestamps"
+            "outside the range. Features use the duplicate that became available first",
+            "To move a row, replace a range that covers both its old and new timestamps",
+            subject=source.name,
         )
 
 
 def _check_in_range(
-    source: Source, span: TimeRange, batches: Iterator[pa.Table], remarks: Sequence[str]
+    source: Source, span: TimeRange, batches: Iterator[pa.Table], remarks: Sequence[Finding]
 ) -> Iterator[pa.Table]:
     start, end = span
     for rows in batches:

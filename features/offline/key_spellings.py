@@ -8,6 +8,8 @@ from collections.abc import Iterable, Iterator
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.findings import Finding
+
 _SUSPICIOUS_FORMATS = {
     r"^\d+\.0$": "is formatted as a float (7.0 does not match 7)",
     r"^\d\.\d+E\+\d+$": "is in scientific notation (like 1.2E+11), so digits were lost",
@@ -16,7 +18,9 @@ _SUSPICIOUS_FORMATS = {
 _SUSPICIOUS_PATTERN = "|".join(_SUSPICIOUS_FORMATS)
 
 
-def key_spelling_remarks(batches: Iterable[pa.Table | pa.RecordBatch], label: str) -> Iterator[str]:
+def key_spelling_remarks(
+    batches: Iterable[pa.Table | pa.RecordBatch], label: str
+) -> Iterator[Finding]:
     """Reports suspiciously formatted keys. ``label`` names the data in the message."""
     counts = Counter[tuple[str, str]]()
     for batch in batches:
@@ -28,7 +32,9 @@ def key_spelling_remarks(batches: Iterable[pa.Table | pa.RecordBatch], label: st
                     pc.match_substring_regex(suspicious_keys, pattern)
                 ).as_py()
     for (name, problem), count in (+counts).items():
-        yield (
+        yield Finding(
+            "key-spelling",
             f"in {count:,} of the rows in {label}, column {name} {problem}. Keys and ids match "
-            "only if the strings are identical"
+            "only if the strings are identical",
+            subject=name,
         )

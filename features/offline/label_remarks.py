@@ -15,6 +15,7 @@ from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.join import spine_column
 from tondo.features.durations import DAY, duration
 from tondo.features.errors import NotFound, Unavailable
+from tondo.features.findings import Finding
 from tondo.features.labels.timeline import Timeline, format_time
 from tondo.features.offline.empty_features import is_always_null, read_result_batches
 from tondo.features.offline.events import open_event_table
@@ -28,21 +29,23 @@ _TIMESTAMP_SAMPLE_SIZE = 30
 
 def label_remarks(
     label: Label, result_path: Path, lake: Lake, snapshots: Mapping[str, int]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Warns if the label in a join result is always null or has conflicting values."""
     if is_always_null(result_path, label.name):
         timing_clause = "" if label.is_id else "occur at or after the row's timestamp and "
-        yield (
+        yield Finding(
+            "missing-labels",
             f"The label is empty in every row. A label event must match the row's "
             f"{', '.join(label.on)}. It must also {timing_clause}become available within "
-            f"{duration(label.horizon)} after the row."
+            f"{duration(label.horizon)} after the row.",
+            subject=label.name,
         )
         return
     with suppress(NotFound, Unavailable):  # an external table may have changed since
         yield from _conflict_remarks(label, lake, snapshots[label.source.table])
 
 
-def horizon_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[str]:
+def horizon_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[Finding]:
     """Warns if date-only label timestamps cause the horizon's last day to be excluded."""
     time_column = label.source.available_at
     if label.horizon % DAY or label.source.has_facts:
@@ -56,10 +59,12 @@ def horizon_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[str]:
     # Local midnight is two different times of day in UTC.
     if len(np.unique(times % DAY)) <= 2 < len(times):
         days = label.horizon // DAY  # two more hours also cover a clock change
-        yield (
-            f"{time_column} always has the same time of day. If the spine uses that time of day "
-            f"too, labels that arrive exactly {days}d later are excluded. To include them, "
-            f"use --within {days * 24 + 2}h."
+        yield Finding(
+            "label-boundary",
+            f"{time_column} always has the same time of day",
+            f"If the spine uses that time of day too, labels that arrive exactly {days}d "
+            f"later are excluded. To include them, use --within {days * 24 + 2}h.",
+            subject=label.name,
         )
 
 
@@ -71,7 +76,7 @@ def maturity_remarks(
     lake: Lake,
     snapshot: int,
     now: int,
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Warns about rows whose horizon reaches beyond the data, or into a later split."""
     source, arrivals = label.source, Timeline()
     if source.has_facts:
@@ -91,19 +96,25 @@ def maturity_remarks(
         immature += int((ends > until).sum())
         overlapping += int(reaches_later_split(rows, time_column, ends, splits).sum())
     if immature:
-        yield (
+        yield Finding(
+            "immature-labels",
             f"The label is immature in {format_row_count(immature)}: {source.name} ends at "
-            f"{format_time(until)}, so rows after {format_time(until - label.horizon)} have only "
-            "the labels that came early. Omit them for training."
+            f"{format_time(until)}, so rows after {format_time(until - label.horizon)} have "
+            "only the labels that came early",
+            "Omit them for training.",
+            subject=label.name,
         )
     if overlapping:
-        yield (
-            f"In {format_row_count(overlapping)}, the label can come from the period of a later "
-            f"split. Leave a gap of {duration(label.horizon)} between the splits."
+        yield Finding(
+            "label-leak",
+            f"In {format_row_count(overlapping)}, the label can come from the period of a "
+            "later split",
+            f"Leave a gap of {duration(label.horizon)} between the splits.",
+            subject=label.name,
         )
 
 
-def _conflict_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[str]:
+def _conflict_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[Finding]:
     """Warns if label events have the same key and timestamp but different values."""
     source = replace(label.source, lateness=None)  # late events are labels too
     order_columns = (source.event_time, source.available_at, *filter(None, [source.sequence]))
@@ -115,9 +126,11 @@ def _conflict_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[str]:
         read_on_time_rows, partial(open_event_table(source, lake).pieces, snapshot), source
     )
     if count := find_conflicts(read, source, names, value_columns).ids:
-        yield (
+        yield Finding(
+            "conflicting-rows",
             f"{source.table} has labels with the same {', '.join(names)} that differ in "
             f"{', '.join(value_columns)} ({count:,} case{'s' * (count > 1)}). The "
-            f"{'largest' if label.is_id else 'smallest'} value is used. Correct the rows, or set "
-            "sequence= in the source to break ties."
+            f"{'largest' if label.is_id else 'smallest'} value is used",
+            "Correct the rows, or set sequence= in the source to break ties.",
+            subject=source.name,
         )

@@ -21,6 +21,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import duration
 from tondo.features.errors import DefinitionError
+from tondo.features.findings import Finding
 from tondo.features.language.python_calls import calls_python
 from tondo.features.offline.events import group_files
 from tondo.features.offline.key_spellings import key_spelling_remarks
@@ -72,14 +73,18 @@ def added_rows_reader(
 
 def review_loaded_rows(
     read: LoadReader, source: Source, views: Sequence[FeatureView]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Yields warnings about late rows, missing keys and conflicting rows in a load."""
     yield from late_row_remarks(read, source)
     for keys in dict.fromkeys(view.event_key_columns for view in views):
         if keys and {*keys} <= source.columns.keys():
             count = sum(int((~non_null_mask(rows, keys)).sum()) for rows in read(keys))
             if count:
-                yield f"features ignore {format_row_count(count)} without {' or '.join(keys)}"
+                yield Finding(
+                    "rows-without-key",
+                    f"features ignore {format_row_count(count)} without {' or '.join(keys)}",
+                    subject=source.name,
+                )
     yield from computed_key_remarks(read, source, views)
     yield from key_remarks(read, source, views, "this load")
     if source.id_columns:
@@ -97,14 +102,16 @@ def review_loaded_rows(
 
 def computed_key_remarks(
     read: LoadReader, source: Source, views: Sequence[FeatureView]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Warns about rows whose key expression is null or fails."""
     for view in _views_with_computed_keys(source, views):
         batches = read(view.key_inputs or [source.event_time])
         if count := sum(int((~has_key_mask(view, rows)).sum()) for rows in batches):
-            yield (
+            yield Finding(
+                "rows-without-key",
                 f"{view.name} ignores {format_row_count(count)} whose key "
-                f"{' or '.join(view.entity.keys)} is null or cannot be computed"
+                f"{' or '.join(view.entity.keys)} is null or cannot be computed",
+                subject=view.name,
             )
 
 
@@ -122,7 +129,7 @@ def _views_with_computed_keys(source: Source, views: Sequence[FeatureView]) -> l
 
 def key_remarks(
     read: LoadReader, source: Source, views: Sequence[FeatureView], label: str
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Reports suspiciously formatted string keys and ids."""
     keys = dict.fromkeys(
         [*source.id_columns, *(key for v in views for key in v.stored_key_columns)]
@@ -133,19 +140,21 @@ def key_remarks(
         )
 
 
-def late_row_remarks(read: LoadReader, source: Source) -> Iterator[str]:
+def late_row_remarks(read: LoadReader, source: Source) -> Iterator[Finding]:
     """Warns about rows that exceed the source's ``lateness`` limit."""
     if source.lateness is None or source.event_time == source.available_at:
         return
     batches = read([source.event_time, source.available_at])
     if count := sum(int(late_event_mask(rows, source).sum()) for rows in batches):
-        yield (
+        yield Finding(
+            "late-rows",
             f"{format_row_count(count)} arrived more than {duration(source.lateness)} after "
-            f"{source.event_time} (lateness=), so features ignore them"
+            f"{source.event_time} (lateness=), so features ignore them",
+            subject=source.name,
         )
 
 
-def tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator[str]:
+def tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator[Finding]:
     """Warns if tied timestamps make first() or last() ambiguous across columns.
 
     Each feature breaks ties by its own value, so the results may come from different rows.
@@ -180,15 +189,17 @@ def tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator
         has_event_window = any(each.event_count for each in aggregations)
         features = "first(), last() and events()" if has_event_window else "first() and last()"
         key_prefix = f"{', '.join(view.key_inputs)} and " if view.key_inputs else ""
-        yield (
+        yield Finding(
+            "event-order",
             f"rows with the same {key_prefix}{source.event_time} differ in "
             f"{', '.join(conflicts.columns[:_MAX_COLUMNS_SHOWN])}, so {features} in "
-            f"{view.name} may take their values from different rows. "
-            "To break ties, set sequence= in the source"
+            f"{view.name} may take their values from different rows",
+            "To break ties, set sequence= in the source",
+            subject=view.name,
         )
 
 
-def _previous_tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator[str]:
+def _previous_tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator[Finding]:
     """Warns if previous() cannot order events, which is common if times are only dates."""
     order_columns = (source.event_time, source.available_at, *filter(None, [source.sequence]))
 
@@ -203,10 +214,13 @@ def _previous_tie_remarks(read: LoadReader, source: Source, view: FeatureView) -
             continue
         if find_conflicts(read_valid, source, names, others).ids:
             shared_columns = dict.fromkeys((*view.key_inputs, *by, source.event_time))
-            yield (
+            yield Finding(
+                "event-order",
                 f"several rows have the same {' and '.join(shared_columns)}, so previous() in "
-                f"{view.name} gives them all the same earlier event. To make them follow each "
-                "other, set sequence= in the source to a column that orders them"
+                f"{view.name} gives them all the same earlier event",
+                "To make them follow each other, set sequence= in the source to a column that "
+                "orders them",
+                subject=view.name,
             )
             return
 
@@ -221,13 +235,18 @@ def _count_replaced_facts(read: LoadReader, view: FeatureView) -> int:
     return sum(map(len, digests)) - len(np.unique(np.concatenate(digests)))
 
 
-def review_facts(read: LoadReader, source: Source, views: Sequence[FeatureView]) -> Iterator[str]:
+def review_facts(
+    read: LoadReader, source: Source, views: Sequence[FeatureView]
+) -> Iterator[Finding]:
     """Warns about keys with conflicting rows in a single load of facts."""
     for view in filter(fact_id_columns, _views_with_computed_keys(source, views)):
         if count := _count_replaced_facts(read, view):
-            yield (
+            yield Finding(
+                "conflicting-rows",
                 f"{view.name} ignores {format_row_count(count)} with the same "
-                f"{', '.join(view.entity.keys)} as another: it uses the row with the largest values"
+                f"{', '.join(view.entity.keys)} as another: it uses the row with the largest "
+                "values",
+                subject=view.name,
             )
     for names in dict.fromkeys(filter(None, map(fact_id_columns, views))):
         if {*names} <= source.columns.keys():
@@ -249,15 +268,18 @@ def read_on_time_rows(
     )
 
 
-def conflict_remark(conflicts: RowConflicts, names: Sequence[str], outcome: str) -> Iterator[str]:
+def conflict_remark(
+    conflicts: RowConflicts, names: Sequence[str], outcome: str
+) -> Iterator[Finding]:
     """Warns about conflicting rows. Omits row values, since warnings cannot be erased."""
     if conflicts.ids:
         suffix = ", …" if len(conflicts.columns) > _MAX_COLUMNS_SHOWN else ""
         values = "1 value" if conflicts.ids == 1 else f"{conflicts.ids:,} values"
-        yield (
+        yield Finding(
+            "conflicting-rows",
             f"rows with the same {', '.join(names)} differ in "
             f"{', '.join(conflicts.columns[:_MAX_COLUMNS_SHOWN])}"
-            f"{suffix} ({values} duplicated in one load). Rows are not merged: {outcome}"
+            f"{suffix} ({values} duplicated in one load). Rows are not merged: {outcome}",
         )
 
 

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Set
 from dataclasses import dataclass
 
 from tondo.features.definitions.sources import Source
+from tondo.features.findings import Finding
 from tondo.features.offline.lake import (
     FILE_DIGEST_PREFIX,
     MARK_PREFIX,
@@ -28,7 +29,10 @@ _FORMATS_KEY = f"{MARK_PREFIX}formats"
 """The summary key that lists hashes of the read options used by past loads."""
 _UNFILLED_KEY = f"{MARK_PREFIX}unfilled"
 """The summary key that lists columns missing from the source during a past load."""
-_REVERT_REMARK = "these files were loaded before, and their values now replace those of later loads"
+_REVERT_REMARK = Finding(
+    "already-loaded",
+    "these files were loaded before, and their values now replace those of later loads",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +40,7 @@ class SkippedFiles:
     """The digests of previously loaded files to skip, with any related warnings."""
 
     digests: frozenset[str] = frozenset()
-    remarks: tuple[str, ...] = ()
+    remarks: tuple[Finding, ...] = ()
 
 
 def files_to_skip(
@@ -87,24 +91,31 @@ def files_to_skip(
 
 def _skipped_file_remarks(
     table: TableInfo, source: Source, format: Format, *, is_intact: bool
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     if not is_intact and source.has_facts:
-        yield (
-            "skipped files whose content was loaded before, but later loads may have changed their "
-            "values. To restore a file's values, load it with --again"
+        yield Finding(
+            "already-loaded",
+            "skipped files whose content was loaded before, but later loads may have changed "
+            "their values",
+            "To restore a file's values, load it with --again",
+            subject=source.name,
         )
     elif not is_intact:
-        yield (
-            "skipped files that were loaded before, but rows have been replaced since. To revert "
-            "to these files, repeat the command with --replace all, or replace only the time "
-            "range that they cover"
+        yield Finding(
+            "already-loaded",
+            "skipped files that were loaded before, but rows have been replaced since",
+            "To revert to these files, repeat the command with --replace all, or replace only "
+            "the time range that they cover",
+            subject=source.name,
         )
     if {*table.summary.get(_FORMATS_KEY, "").split()} - {_hash_file_format(format)}:
-        yield (
-            f"{source.table} contains rows that were loaded with different options, and skipped "
-            "files are not reloaded. "
+        yield Finding(
+            "already-loaded",
+            f"{source.table} contains rows that were loaded with different options, and "
+            "skipped files are not reloaded. "
             + ("To add another sheet of a loaded workbook, use --again. " if format.sheet else "")
-            + "To apply the new options, load all files with --replace all"
+            + "To apply the new options, load all files with --replace all",
+            subject=source.name,
         )
 
 

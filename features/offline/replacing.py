@@ -14,6 +14,7 @@ from tondo.features.algebra.view import to_micros_array, typed_columns, valid_ev
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.known_rows import Mask, UInt64Array, row_digests
 from tondo.features.offline.lake import Condition
@@ -91,14 +92,16 @@ def check_no_erased_columns(
 
 def erased_value_remarks(
     table: str, old_counts: Counter[str], new_counts: Counter[str], missing_columns: Sequence[str]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Warns about columns whose values were lost because the replacement rows omit them."""
     for name in (
         name for name in old_counts - new_counts if name in missing_columns or not new_counts[name]
     ):
-        yield (
+        yield Finding(
+            "replaced-data",
             f"{table} now has fewer values in {name!r} because new rows lack that column: "
-            f"{new_counts[name]:,} instead of {old_counts[name]:,} in the replaced range"
+            f"{new_counts[name]:,} instead of {old_counts[name]:,} in the replaced range",
+            subject=table,
         )
 
 
@@ -161,20 +164,25 @@ def check_no_revived_duplicates(
 
 def row_loss_remarks(
     table: str, old_counts: Counter[int], new_counts: Counter[int]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Warns about days that lost some or all of their rows in a replacement."""
     if emptied_days := old_counts.keys() - new_counts.keys():
-        yield (
+        yield Finding(
+            "replaced-data",
             f"{table} is now empty for {_format_days(emptied_days)}: the files contain no "
-            f"replacements for the removed rows ({sum(old_counts[day] for day in emptied_days):,})"
+            "replacements for the removed rows "
+            f"({sum(old_counts[day] for day in emptied_days):,})",
+            subject=table,
         )
     if reduced_days := [day for day in new_counts if new_counts[day] < old_counts[day]]:
         old_total, new_total = (
             sum(counts[day] for day in reduced_days) for counts in (old_counts, new_counts)
         )
-        yield (
-            f"{table} now has fewer rows for {_format_days(reduced_days)}: {new_total:,} instead "
-            f"of {old_total:,}"
+        yield Finding(
+            "replaced-data",
+            f"{table} now has fewer rows for {_format_days(reduced_days)}: {new_total:,} "
+            f"instead of {old_total:,}",
+            subject=table,
         )
 
 
@@ -190,7 +198,7 @@ def _format_days(days: Iterable[int]) -> str:
     )
 
 
-def utc_day_remarks(span: tuple[int, int], zone: str | None) -> Iterator[str]:
+def utc_day_remarks(span: tuple[int, int], zone: str | None) -> Iterator[Finding]:
     """Warns if the range is a UTC day that differs from the local day in ``zone``."""
     start_us, end_us = span
     if zone is None or start_us % DAY or end_us - start_us != DAY:
@@ -202,8 +210,9 @@ def utc_day_remarks(span: tuple[int, int], zone: str | None) -> Iterator[str]:
     if local_midnights.cast(pa.int64()).to_pylist() == [start_us, end_us]:
         return
     start, stop = pa.array(span, pa.timestamp("us", zone)).to_pylist()
-    yield (
+    yield Finding(
+        "replaced-data",
         f"{midnights[0].as_py():%Y-%m-%d} is interpreted as a UTC day. In {zone}, it runs from "
         f"{start:%Y-%m-%d %H:%M} to {stop:%Y-%m-%d %H:%M}. For the local day, use --replace "
-        + "/".join(time.isoformat() for time in local_midnights.to_pylist())
+        + "/".join(time.isoformat() for time in local_midnights.to_pylist()),
     )

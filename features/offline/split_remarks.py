@@ -11,12 +11,13 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.findings import Finding
 from tondo.features.offline.load_review import format_row_count
 from tondo.features.offline.splits import SPLIT_BUCKETS, EntitySplit, is_in_split
 from tondo.features.offline.training_set import TrainingSet
 
 
-def split_remarks(training_set: TrainingSet, plan: ServicePlan) -> Iterator[str]:
+def split_remarks(training_set: TrainingSet, plan: ServicePlan) -> Iterator[Finding]:
     """Reports empty splits, overlapping splits and rows that are in no split."""
     splits, time_column = training_set.splits, training_set.time_column
     if not (splits and training_set.rows):
@@ -32,10 +33,18 @@ def split_remarks(training_set: TrainingSet, plan: ServicePlan) -> Iterator[str]
             for first, second in combinations(masks, 2):
                 overlaps[first, second] += int((masks[first] & masks[second]).sum())
             omitted_rows += int((~np.any(list(masks.values()), axis=0)).sum())
-    yield from (f"The split {name!r} has no rows." for name in splits if not sizes[name])
+    yield from (
+        Finding("split-rows", f"The split {name!r} has no rows.", subject=name)
+        for name in splits
+        if not sizes[name]
+    )
     for (first, second), count in overlaps.items():
         if count:
-            yield f"The splits {first!r} and {second!r} have {format_row_count(count)} in common."
+            yield Finding(
+                "split-rows",
+                f"The splits {first!r} and {second!r} have {format_row_count(count)} in common.",
+                subject=first,
+            )
     if omitted_rows:
         remark = f"The splits omit {omitted_rows:,} of {format_row_count(training_set.rows)}."
         if (
@@ -47,11 +56,12 @@ def split_remarks(training_set: TrainingSet, plan: ServicePlan) -> Iterator[str]
                 " Split sizes are percentages, and these add up to "
                 f"{bucket_count / SPLIT_BUCKETS:.1%}."
             )
-        yield remark
+        yield Finding("split-rows", remark)
     if partial_keys := [
         view.key_columns for view in plan.views if set() < set(view.key_columns) < set(keys)
     ]:
-        yield (
+        yield Finding(
+            "split-rows",
             f"Rows are split by the combination of {', '.join(keys)}, so the same "
-            f"{', '.join(partial_keys[0])} can be in several splits."
+            f"{', '.join(partial_keys[0])} can be in several splits.",
         )

@@ -18,6 +18,7 @@ from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput, Conflict, NotFound, Unavailable
+from tondo.features.findings import Finding
 from tondo.features.offline.column_history import missing_history_remarks
 from tondo.features.offline.comparison import count_duplicate_rows
 from tondo.features.offline.events import open_event_table
@@ -42,7 +43,7 @@ def stored_data_remarks(
     lake: Lake,
     snapshots: Mapping[str, int] | None = None,
     since: Mapping[str, int] | None = None,
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Yields data quality warnings about the views' source tables.
 
     ``snapshots`` selects the snapshots to check and defaults to the latest. For a table in
@@ -78,21 +79,29 @@ def stored_data_remarks(
                 yield from _external_remarks(read, source, source_views)
         except (BadInput, Conflict, NotFound, Unavailable) as error:
             # An external table may have changed since, or have bad rows that were not needed.
-            yield f"source {source.name} could not be checked: {error.what}"
+            yield Finding(
+                "unchecked",
+                f"source {source.name} could not be checked: {error.what}",
+                subject=source.name,
+            )
 
 
 def _external_remarks(
     read: LoadReader, source: Source, views: Sequence[FeatureView]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Checks an external table for late rows, altered keys and duplicates. Reads all rows."""
-    yield from (f"{source.table}: {text}" for text in late_row_remarks(read, source))
+    yield from (
+        each.about(source.name, f"{source.table}: ") for each in late_row_remarks(read, source)
+    )
     yield from key_remarks(read, source, views, source.table)
     if not source.id_columns and (duplicates := count_duplicate_rows(read, source)):
-        yield (
-            f"{source.table} has {format_row_count(duplicates)} identical to another row in all "
-            f"columns of {source.name}, and all copies are counted. "
-            f"Remove any duplicates from that table, "
-            "or declare the id columns with event_id= in the source"
+        yield Finding(
+            "duplicate-rows",
+            f"{source.table} has {format_row_count(duplicates)} identical to another row in "
+            f"all columns of {source.name}, and all copies are counted",
+            "Remove any duplicates from that table, or declare the id columns with event_id= "
+            "in the source",
+            subject=source.name,
         )
 
 
@@ -109,7 +118,7 @@ def _read_batches(
 
 def _joined_error_remarks(
     source: Source, views: Sequence[FeatureView], lake: Lake, snapshots: Mapping[str, int] | None
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Warns about errors in joined features, which downstream views treat as nulls."""
     plan = join_plan(source, {name for view in views for name in view.columns_read()})
     if plan is None:
@@ -146,7 +155,7 @@ def _joined_error_remarks(
 
 def _conflict_remarks(
     read: LoadReader, source: Source, views: Sequence[FeatureView]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Warns if rows with the same event id differ in a column used by the views."""
     ignored_columns = {
         *source.id_columns,
@@ -166,30 +175,36 @@ def _conflict_remarks(
             if source.at is None
             else "delete the unwanted rows, or set the arrival time column with available_at="
         )
-        yield (
-            f"{source.table} has rows with the same {', '.join(source.id_columns)} that differ in "
-            f"{', '.join(conflicts.columns)} ({conflicts.ids:,} id{'s' * (conflicts.ids > 1)}). "
-            "Features use the row that became available first, and ties go to the row with the "
-            f"smallest values, even if it was added later{window_clause(source)}. "
-            f"To override this, {remedy}"
+        yield Finding(
+            "conflicting-rows",
+            f"{source.table} has rows with the same {', '.join(source.id_columns)} that "
+            f"differ in {', '.join(conflicts.columns)} ({conflicts.ids:,} "
+            f"id{'s' * (conflicts.ids > 1)}). Features use the row that became available "
+            "first, and ties go to the row with the smallest values, even if it was added "
+            f"later{window_clause(source)}",
+            f"To override this, {remedy}",
+            subject=source.name,
         )
 
 
 def before_image_remarks(
     read: LoadReader, source: Source, views: Sequence[FeatureView]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Warns about before-images that have no matching row to retract."""
     for view in {view.name: view for view in views}.values() if source.before_image else ():
         columns = _retraction_match_columns(view)
         if not columns:  # a count of all rows
             continue
         if count := count_unmatched_before_images(read, source, view.stored_key_columns, columns):
-            yield (
-                f"{source.table} has {format_row_count(count)} with {source.before_image} "
-                "= true but no "
-                f"earlier row with the same {', '.join(columns)}. {view.name} subtracts such rows "
-                "anyway, so its values are wrong, and counts can be negative. Load the "
-                "missing rows, for example from a full snapshot taken before the first change"
+            yield Finding(
+                "before-images",
+                f"{source.table} has {format_row_count(count)} with {source.before_image} = "
+                f"true but no earlier row with the same {', '.join(columns)}. {view.name} "
+                "subtracts such rows anyway, so its values are wrong, and counts can be "
+                "negative",
+                "Load the missing rows, for example from a full snapshot taken before the "
+                "first change",
+                subject=view.name,
             )
 
 

@@ -15,6 +15,7 @@ from tondo.features.definitions.joined import join_plan, joined_column
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import Feature, FeatureView
+from tondo.features.findings import Finding
 from tondo.features.language.composition import is_internal, public_name
 from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
 from tondo.features.language.python_calls import calls_python
@@ -42,14 +43,14 @@ _OP_DESCRIPTIONS = {
 
 def text_constant_remarks(
     views: Iterable[ViewPlan], lake: Lake, snapshots: Mapping[str, int]
-) -> list[str]:
+) -> list[Finding]:
     """Warns about filter constants in the planned features that match no stored value."""
     check = LiteralCheck(lake, snapshots)
     check.add_views(views)
     return check.remarks()
 
 
-def view_constant_remarks(view: FeatureView, lake: Lake) -> list[str]:
+def view_constant_remarks(view: FeatureView, lake: Lake) -> list[Finding]:
     """Warns about filter constants in a view that match no value in the latest snapshot."""
     plan = ViewPlan.from_view(view.name, view, view.entity.keys, tuple(view.features))
     return text_constant_remarks([plan], lake, {})
@@ -57,7 +58,7 @@ def view_constant_remarks(view: FeatureView, lake: Lake) -> list[str]:
 
 def join_constant_remarks(
     plan: ServicePlan, result_path: Path, lake: Lake, snapshots: Mapping[str, int]
-) -> list[str]:
+) -> list[Finding]:
     """Warns about filter constants in a join plan that match no value in the data.
 
     ``result_path`` is the path of the join's result file.
@@ -69,7 +70,7 @@ def join_constant_remarks(
 
 def rule_constant_remarks(
     source: Source, read_load: LoadReader, violated_rules: Collection[str], lake: Lake
-) -> list[str]:
+) -> list[Finding]:
     """Reports likely typos in a source's rules, skipping the rules in ``violated_rules``."""
     if not isinstance(source.expect, Expect):
         return []
@@ -153,7 +154,7 @@ class LiteralCheck:
             outputs |= self._add_features(request.view.name, request.derived, scope)
         return NameScope(features=outputs)
 
-    def remarks(self, *, only_misspellings: bool = False) -> list[str]:
+    def remarks(self, *, only_misspellings: bool = False) -> list[Finding]:
         """Scans the data and returns warnings about unmatched constants."""
         conditions = self._conditions.values()
         run_searches([condition.search for condition in conditions])
@@ -213,7 +214,7 @@ def _describe_operand(value: Expr) -> str:
     return f"a value from {names}" if isinstance(value, Call) else names
 
 
-def _condition_remarks(condition: _Condition, only_misspellings: bool) -> Iterator[str]:
+def _condition_remarks(condition: _Condition, only_misspellings: bool) -> Iterator[Finding]:
     search = condition.search
     feature, *other_features = dict.fromkeys(condition.features)
     prefix = f"{feature} {_OP_DESCRIPTIONS[search.op].format(condition.subject)}"
@@ -227,9 +228,11 @@ def _condition_remarks(condition: _Condition, only_misspellings: bool) -> Iterat
     outcome = f"which matches {rows} of {tables}" if tables else "which no row can match"
     for constant, close_match in search.missing.items():
         if close_match is not None:
-            yield (
-                f"{prefix} {constant!r}, {outcome}, but some rows contain {close_match!r:.80}. "
-                f"Spelling, case and spaces must match exactly.{note}"
+            yield Finding(
+                "unmatched-constant",
+                f"{prefix} {constant!r}, {outcome}, but some rows contain {close_match!r:.80}",
+                f"Spelling, case and spaces must match exactly.{note}",
+                subject=feature,
             )
     unmatched_values = [
         repr(constant) for constant, close_match in search.missing.items() if close_match is None
@@ -238,9 +241,11 @@ def _condition_remarks(condition: _Condition, only_misspellings: bool) -> Iterat
     has_evidence = search.examples and (search.rows >= _MIN_ROWS or not tables)
     if unmatched_values and is_unexpected and has_evidence and not only_misspellings:
         examples = ", ".join(f"{value!r:.40}" for value in search.examples)
-        yield (
+        yield Finding(
+            "unmatched-constant",
             f"{prefix} {_format_list(unmatched_values)}, {outcome}. "
-            f"Actual values include {examples}.{note}"
+            f"Actual values include {examples}.{note}",
+            subject=feature,
         )
 
 

@@ -19,6 +19,7 @@ from tondo.features.batch.bad_value_remarks import (
 )
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.views import FeatureView
+from tondo.features.findings import Finding
 from tondo.features.language.python_calls import calls_python
 from tondo.features.online.cache import CachedEntity
 from tondo.features.online.served import NOWHERE
@@ -74,7 +75,7 @@ class CellErrors:
         self.counts.update(other.counts)
         self.failures.update(other.failures | self.failures)
 
-    def remarks(self, view: FeatureView, entities: int, *, is_incremental: bool) -> list[str]:
+    def remarks(self, view: FeatureView, entities: int, *, is_incremental: bool) -> list[Finding]:
         """Summarizes the errors and their causes. ``entities`` is the number of cells counted."""
         noun = "entity" if entities == 1 else "entities"
         total_label = f"{entities:,} {'updated ' if is_incremental else ''}{noun}"

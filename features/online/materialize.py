@@ -15,6 +15,7 @@ from tondo.features.algebra.layouts import layout_of
 from tondo.features.algebra.view import event_ids, valid_events
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput, Conflict, NotFound
+from tondo.features.findings import Finding
 from tondo.features.offline.added_rows import snapshot_rows
 from tondo.features.offline.events import LakeEvents, open_event_table
 from tondo.features.offline.exchange import ExchangePath
@@ -58,7 +59,7 @@ class MaterializeOutcome:
     left_out: int = 0
     updated_keys: int | None = None
     full_load_reason: str = ""
-    remarks: tuple[str, ...] = ()
+    remarks: tuple[Finding, ...] = ()
 
 
 def materialize(

@@ -24,6 +24,7 @@ from pyarrow.fs import FileInfo, FileSelector, FileSystem, FileType, LocalFileSy
 
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import NotFound
+from tondo.features.findings import Finding
 from tondo.features.offline.lake import Condition, filter_rows, to_arrow_expression
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.table import (
@@ -144,7 +145,7 @@ class ParquetEvents(ExternalTable):
                         counts.add_nulls(rows)
         return counts
 
-    def reading_remarks(self, snapshot: int, columns: Sequence[str]) -> Iterator[str]:
+    def reading_remarks(self, snapshot: int, columns: Sequence[str]) -> Iterator[Finding]:
         """Yields conversion warnings, and lists skipped files that may contain rows."""
         yield from super().reading_remarks(snapshot, columns)
         _, root = self._location
@@ -153,24 +154,32 @@ class ParquetEvents(ExternalTable):
             _mtime_ms(file) > snapshot >> _CHECKSUM_BITS
             for file in self._committed(self._data_files(entries))
         ):
-            yield (
+            yield Finding(
+                "skipped-files",
                 f"{self.address}: skipped {newer_file_count:,} "
-                f"file{'s' * (newer_file_count > 1)} written after the "
-                "time of this join. Folders are not versioned: if a file was rewritten or deleted "
-                "since then, its earlier rows are missing"
+                f"file{'s' * (newer_file_count > 1)} written after the time of this join. "
+                "Folders are not versioned: if a file was rewritten or deleted since then, "
+                "its earlier rows are missing",
+                subject=self.source.name,
             )
         data_files = _select_data_files(root, entries, self._SUFFIXES)
         committed_paths = {file.path for file in self._committed(data_files)}
         if names := sorted(f.base_name for f in data_files if f.path not in committed_paths):
-            yield f"{self.address}: skipped {_list_names(names)}: {UNCOMMITTED_REASON}"
+            yield Finding(
+                "skipped-files",
+                f"{self.address}: skipped {_list_names(names)}: {UNCOMMITTED_REASON}",
+                subject=self.source.name,
+            )
         data_paths = {file.path for file in data_files}
         skipped_files = (entry for entry in entries if entry.path not in data_paths)
         paths = (PurePosixPath(entry.path[len(root) :].strip("/")) for entry in skipped_files)
         if names := sorted(str(path) for path in paths if _may_have_rows(path)):
-            yield (
+            yield Finding(
+                "skipped-files",
                 f"{self.address}: skipped {_list_names(names)}. Only files that end in "
                 f"{' or '.join(self._SUFFIXES)}, or have no suffix, are read. Names that start "
-                "with _ or a dot are ignored"
+                "with _ or a dot are ignored",
+                subject=self.source.name,
             )
 
     def _recorded_null_counts(

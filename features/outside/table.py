@@ -15,6 +15,7 @@ import pyarrow as pa
 from tondo.features.algebra.view import well_formed_mask
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import Conflict, DefinitionError, NotFound, TondoError, Unavailable
+from tondo.features.findings import Finding
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Condition, filter_rows
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.places import Delta, Iceberg, Orc, Parquet, Query
@@ -290,13 +291,15 @@ class ExternalTable(ABC):
             counts.add_nulls(rows)
         return counts
 
-    def reading_remarks(self, snapshot: int, columns: Sequence[str]) -> Iterator[str]:
+    def reading_remarks(self, snapshot: int, columns: Sequence[str]) -> Iterator[Finding]:
         """Yields conversion warnings, scanning only the columns that could trigger a warning."""
         self._remarks = ConversionWarnings()
         types = {name: self.source.columns[name] for name in self._ambiguous_columns(columns)}
         for _ in self.rows(snapshot, types, ()) if types else ():
             pass
-        yield from (f"{self.address}: {text}" for text in self._remarks.messages())
+        yield from (
+            each.about(self.source.name, f"{self.address}: ") for each in self._remarks.messages()
+        )
 
     def _ambiguous_columns(self, columns: Sequence[str]) -> list[str]:
         """Returns time columns stored as strings, local times, or numbers with a set unit."""

@@ -12,6 +12,7 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 from tondo.features.reading.format import Format
 
 AMBIGUOUS_MARKER = "?"
@@ -46,7 +47,7 @@ class ConversionWarnings:
     """
 
     counts: Counter[str] = field(default_factory=Counter)
-    sentences: list[str] = field(default_factory=list)
+    sentences: list[Finding] = field(default_factory=list)
 
     def add(self, what: str, rows: int) -> None:
         """Adds ``rows`` to the number of rows affected by a warning."""
@@ -56,9 +57,12 @@ class ConversionWarnings:
     def __add__(self, other: ConversionWarnings) -> ConversionWarnings:
         return ConversionWarnings(self.counts + other.counts, self.sentences + other.sentences)
 
-    def messages(self) -> tuple[str, ...]:
+    def messages(self) -> tuple[Finding, ...]:
         """Returns one message per warning."""
-        messages = (f"{warning} in {rows:,} of the rows" for warning, rows in self.counts.items())
+        messages = (
+            Finding("converted-values", f"{warning} in {rows:,} of the rows")
+            for warning, rows in self.counts.items()
+        )
         return (*dict.fromkeys(self.sentences), *messages)
 
 

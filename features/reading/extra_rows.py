@@ -22,6 +22,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 from tondo.features.reading.numbers import CURRENCIES, PLACEHOLDERS, UNIT_NAMES
 from tondo.features.reading.subtotals import find_subtotal_rows
 
@@ -88,20 +89,26 @@ class ExtraRow:
     is_kept: bool = False
 
 
-def describe_extra_rows(file: str, rows: Sequence[ExtraRow]) -> Iterator[str]:
+def describe_extra_rows(file: str, rows: Sequence[ExtraRow]) -> Iterator[Finding]:
     """Yields one message per kind of skipped or suspicious row."""
     for (kind, is_kept), count in Counter((row.kind, row.is_kept) for row in rows).items():
         first_row = next(row for row in rows if (row.kind, row.is_kept) == (kind, is_kept))
         suffix = f", and {count - 1:,} more like it" if count > 1 else ""
         if is_kept:
             label = f" ({first_row.text[:60]!r})" if first_row.text else ""
-            yield (
+            yield Finding(
+                "non-data-rows",
                 f"{file}: kept {first_row.place}, which looks like "
                 f"{_KIND_DESCRIPTIONS[kind]}{label}{suffix}; "
-                "remove it from the file if it is not data"
+                "remove it from the file if it is not data",
+                subject=file,
             )
         else:
-            yield f"{file}: skipped {first_row.place} with {kind} ({first_row.text[:60]!r}){suffix}"
+            yield Finding(
+                "non-data-rows",
+                f"{file}: skipped {first_row.place} with {kind} ({first_row.text[:60]!r}){suffix}",
+                subject=file,
+            )
 
 
 def classify_line(cells: Sequence[str], *, is_at_end: bool) -> str | None:

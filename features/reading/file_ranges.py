@@ -11,6 +11,7 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from tondo.features.durations import DAY
+from tondo.features.findings import Finding
 from tondo.features.reading.names import is_named_like_an_id
 from tondo.features.reading.value_changes import detect_abrupt_change
 
@@ -22,7 +23,7 @@ _MIN_CONCENTRATION, _SHIFT_HOURS = 0.5, 1.5
 """How concentrated times of day must be (0 to 1), and how far apart, to suggest two zones."""
 
 
-def range_warnings(rows_by_file: Mapping[Path, pa.Table]) -> Iterator[str]:
+def range_warnings(rows_by_file: Mapping[Path, pa.Table]) -> Iterator[Finding]:
     """Yields warnings for columns whose scale, time of day or distribution varies by file."""
     if len(rows_by_file) < 2:
         return
@@ -31,7 +32,7 @@ def range_warnings(rows_by_file: Mapping[Path, pa.Table]) -> Iterator[str]:
         yield from [*_unit_warnings(name, columns)] or _change_warnings(name, columns)
 
 
-def _unit_warnings(name: str, columns: Mapping[Path, pa.Array]) -> Iterator[str]:
+def _unit_warnings(name: str, columns: Mapping[Path, pa.Array]) -> Iterator[Finding]:
     arrow_type = next(iter(columns.values())).type
     is_time = pa.types.is_timestamp(arrow_type)
     is_number = pa.types.is_integer(arrow_type) or pa.types.is_floating(arrow_type)
@@ -47,14 +48,16 @@ def _unit_warnings(name: str, columns: Mapping[Path, pa.Array]) -> Iterator[str]
     yield from (_time_zone_warnings if is_time else _scale_warnings)(name, values)
 
 
-def _change_warnings(name: str, columns: Mapping[Path, pa.Array]) -> Iterator[str]:
+def _change_warnings(name: str, columns: Mapping[Path, pa.Array]) -> Iterator[Finding]:
     for previous_path, path in pairwise(columns):
         if change := detect_abrupt_change(
             columns[previous_path], columns[path], is_id=is_named_like_an_id(name)
         ):
-            yield (
-                f"between {previous_path.name} and {path.name}, {name} {change.text}. "
-                "Check that both files use the same units and codes"
+            yield Finding(
+                "files-differ",
+                f"between {previous_path.name} and {path.name}, {name} {change.text}",
+                "Check that both files use the same units and codes",
+                subject=name,
             )
             return
 
@@ -69,7 +72,7 @@ def differ_in_scale(low_values: Floats, high_values: Floats) -> bool:
     )
 
 
-def _scale_warnings(name: str, values: Mapping[Path, Floats]) -> Iterator[str]:
+def _scale_warnings(name: str, values: Mapping[Path, Floats]) -> Iterator[Finding]:
     magnitudes = {path: np.abs(numbers[numbers != 0]) for path, numbers in values.items()}
     medians = {
         path: float(np.median(numbers))
@@ -80,15 +83,17 @@ def _scale_warnings(name: str, values: Mapping[Path, Floats]) -> Iterator[str]:
     # Growth fills the range between the smallest and the largest; a change of unit leaves a gap.
     for low_path, high_path in pairwise(sorted_paths):
         if differ_in_scale(magnitudes[low_path], magnitudes[high_path]):
-            yield (
+            yield Finding(
+                "files-differ",
                 f"{name} is typically {medians[low_path]:,.6g} in {low_path.name}, but "
-                f"{medians[high_path]:,.6g} in {high_path.name}. If their units or decimal "
-                "separators differ, correct the files"
+                f"{medians[high_path]:,.6g} in {high_path.name}",
+                "If their units or decimal separators differ, correct the files",
+                subject=name,
             )
             return
 
 
-def _time_zone_warnings(name: str, values: Mapping[Path, Floats]) -> Iterator[str]:
+def _time_zone_warnings(name: str, values: Mapping[Path, Floats]) -> Iterator[Finding]:
     # As points on a circle, 23:00 and 01:00 have their mean at midnight.
     means = {
         path: np.exp(2j * np.pi * (times % DAY) / DAY).mean()
@@ -101,9 +106,12 @@ def _time_zone_warnings(name: str, values: Mapping[Path, Floats]) -> Iterator[st
         noise = 12 / np.sqrt(min(len(values[old_path]), len(values[new_path])))
         if abs(hours) > _SHIFT_HOURS + noise:
             direction = "later" if hours > 0 else "earlier"
-            yield (
-                f"the time of day in column {name} is about {abs(hours):.0f} hours {direction} "
-                f"in {new_path.name} than in {old_path.name}. If the files use different time "
-                "zones, include a UTC offset, as in 2025-01-31T10:00:00+01:00"
+            yield Finding(
+                "files-differ",
+                f"the time of day in column {name} is about {abs(hours):.0f} hours "
+                f"{direction} in {new_path.name} than in {old_path.name}",
+                "If the files use different time zones, include a UTC offset, as in "
+                "2025-01-31T10:00:00+01:00",
+                subject=name,
             )
             return

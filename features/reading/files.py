@@ -17,6 +17,7 @@ import pyarrow as pa
 from pyarrow.fs import LocalFileSystem
 
 from tondo.features.errors import BadInput, NotFound
+from tondo.features.findings import Finding
 from tondo.features.reading.spark_streams import UNCOMMITTED_REASON, commit_filter
 from tondo.features.reading.table_formats import (
     check_files_are_current,
@@ -167,7 +168,7 @@ def _walk_folder(
             yield entry, "permission denied"
 
 
-def skipped_file_warnings(paths: Iterable[str | Path]) -> Iterator[str]:
+def skipped_file_warnings(paths: Iterable[str | Path]) -> Iterator[Finding]:
     """Yields warnings that list the files and subfolders skipped by ``list_data_files``."""
     for folder in filter(Path.is_dir, map(Path, paths)):
         names_by_reason: dict[str, list[str]] = {}
@@ -179,10 +180,15 @@ def skipped_file_warnings(paths: Iterable[str | Path]) -> Iterator[str]:
                 name = entry.relative_to(folder).as_posix() + "/" * os.path.isdir(entry)
                 names_by_reason.setdefault(reason, []).append(name)
         yield from (
-            f"skipped {', '.join(names)}: {reason}" for reason, names in names_by_reason.items()
+            Finding("skipped-files", f"skipped {', '.join(names)}: {reason}", subject=folder.name)
+            for reason, names in names_by_reason.items()
         )
         if checksum_count:
-            yield f"skipped {checksum_count:,} checksum file{'s' * (checksum_count > 1)} (.crc)"
+            yield Finding(
+                "skipped-files",
+                f"skipped {checksum_count:,} checksum file{'s' * (checksum_count > 1)} (.crc)",
+                subject=folder.name,
+            )
 
 
 def visible_names(is_folder_by_name: Mapping[str, bool]) -> set[str]:

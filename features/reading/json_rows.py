@@ -14,6 +14,7 @@ import orjson
 import pyarrow as pa
 
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 from tondo.features.reading.encodings import detect_encoding, encoding_error, open_text
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
@@ -105,13 +106,15 @@ class JsonRows(FileReader):
             remarks = [self._late_fields_warning(new_fields)] if new_fields else []
             yield FileBatch(columns, len(batch), batch[0][0], remarks=remarks)
 
-    def _late_fields_warning(self, names: Sequence[str]) -> str:
+    def _late_fields_warning(self, names: Sequence[str]) -> Finding:
         listing = ", ".join(map(repr, names[:_MAX_LISTED_FIELDS])) + ", …" * (
             len(names) > _MAX_LISTED_FIELDS
         )
-        return (
-            f"{self.file.name}: skipped {listing} (not present in the first {_PIECE_ROWS:,} rows). "
-            "To load a skipped field, add its exact name to schema="
+        return Finding(
+            "skipped-columns",
+            f"{self.file.name}: skipped {listing} (not present in the first {_PIECE_ROWS:,} rows)",
+            "To load a skipped field, add its exact name to schema=",
+            subject=self.file.name,
         )
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.findings import Finding
 from tondo.features.reading.nested_values import map_leaves
 
 _DAY_US = 86_400_000_000
@@ -20,7 +21,7 @@ _UNITS_PER_DAY = {
 }
 
 
-def julian_date_warnings(columns: Mapping[str, pa.Array]) -> Iterator[str]:
+def julian_date_warnings(columns: Mapping[str, pa.Array]) -> Iterator[Finding]:
     """Warns of values that are days or minutes off. Most are placeholders, such as the year 1."""
     for name, values in columns.items():
         while pa.types.is_list(values.type) or pa.types.is_map(values.type):
@@ -31,14 +32,21 @@ def julian_date_warnings(columns: Mapping[str, pa.Array]) -> Iterator[str]:
             continue
         earliest = pc.min(values).cast(pa.timestamp("us", "UTC"), safe=False).value
         if earliest < _GREGORIAN_START_US:
-            yield (
-                f"column {name!r} has dates before 1582 in the Julian calendar, which may be up "
-                "to ten days off. To avoid this, write Parquet with "
-                "spark.sql.parquet.datetimeRebaseModeInWrite and int96RebaseModeInWrite set to "
-                "CORRECTED"
+            yield Finding(
+                "converted-values",
+                f"column {name!r} has dates before 1582 in the Julian calendar, which may be "
+                "up to ten days off",
+                "To avoid this, write Parquet with "
+                "spark.sql.parquet.datetimeRebaseModeInWrite and int96RebaseModeInWrite set "
+                "to CORRECTED",
+                subject=name,
             )
         elif is_instant and earliest < _YEAR_1900_US:
-            yield f"column {name!r} has times before 1900, which may differ from those in Spark"
+            yield Finding(
+                "converted-values",
+                f"column {name!r} has times before 1900, which may differ from those in Spark",
+                subject=name,
+            )
 
 
 def rebase_first_day(columns: Mapping[str, pa.Array]) -> dict[str, pa.Array]:

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 import numpy as np
 import pyarrow as pa
 
+from tondo.features.findings import Finding
 from tondo.features.reading.column import AMBIGUOUS_MARKER
 from tondo.features.reading.extra_rows import ExtraRow, Mask, describe_extra_rows, find_extra_rows
 from tondo.features.reading.names import normalize_name
@@ -97,7 +98,7 @@ class TextTableReader(FileReader):
         is_empty: Mask,
         non_data_rows: Iterable[int],
         first_row: int,
-    ) -> tuple[str, ...]:
+    ) -> tuple[Finding, ...]:
         """Returns a warning about rows that have values only in unread columns."""
         valid_masks = [column.is_valid().to_numpy(zero_copy_only=False) for column in columns]
         has_only_unread_values = is_empty & np.any(valid_masks, axis=0)
@@ -106,7 +107,13 @@ class TextTableReader(FileReader):
         rows = np.flatnonzero(has_only_unread_values) + first_row
         overflow_note = f", and {len(rows) - 1:,} more like it" if len(rows) > 1 else ""
         return (
-            (f"{self.file.name}: skipped row {rows[0]} with {kind}{overflow_note}",)
+            (
+                Finding(
+                    "non-data-rows",
+                    f"{self.file.name}: skipped row {rows[0]} with {kind}{overflow_note}",
+                    subject=self.file.name,
+                ),
+            )
             if len(rows)
             else ()
         )

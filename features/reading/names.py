@@ -11,6 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 
 _PANDAS_INDEX_PATTERN = re.compile(r"__index_level_\d+__")
 _ID_NAME_PATTERN = re.compile(r"(^|_|:)(id|key|code|no|nr|num|number|uuid|sku)$|num$")
@@ -66,16 +67,17 @@ def normalize_name(name: str) -> str:
     return re.sub(r"[\W_]+", "_", name).strip("_").casefold()
 
 
-def header_warnings(headers: Mapping[str, str]) -> Iterator[str]:
+def header_warnings(headers: Mapping[str, str]) -> Iterator[Finding]:
     """Yields a warning if a column's header differs between files by a symbol such as $ or %."""
     examples: dict[str, str] = {}
     for file, header in headers.items():
         symbols = [c for c in header if c in "%‰#" or unicodedata.category(c).startswith("S")]
         examples.setdefault("".join(symbols), f"{header!r} in {file}")
     if len(examples) > 1:
-        yield (
-            f"{' and '.join(examples.values())} are read as one column. If they differ in unit or "
-            "meaning, convert the values or rename a column"
+        yield Finding(
+            "files-differ",
+            f"{' and '.join(examples.values())} are read as one column",
+            "If they differ in unit or meaning, convert the values or rename a column",
         )
 
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from tondo.features.findings import Finding
 from tondo.features.reading.files import DataFile
 
 BATCH_ROWS = 500_000
@@ -47,7 +48,7 @@ class FileBatch:
     first_row: int = 1
     decimal: str | None = None
     row_numbers: Sequence[int] | None = None
-    remarks: Sequence[str] = ()
+    remarks: Sequence[Finding] = ()
 
 
 @dataclass(frozen=True, slots=True)

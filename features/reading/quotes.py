@@ -8,6 +8,7 @@ import re
 from dataclasses import dataclass
 
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 from tondo.features.reading.encodings import open_text
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.layout import TextLayout
@@ -21,7 +22,7 @@ _QUOTING_HINT = (
 )
 
 
-def check_quotes(file: DataFile, encoding: str, layout: TextLayout) -> tuple[str, ...]:
+def check_quotes(file: DataFile, encoding: str, layout: TextLayout) -> tuple[Finding, ...]:
     """Returns warnings about suspicious quotes. Raises BadInput if a quote swallows rows."""
     scanner = _QuoteScanner(file.name, layout)
     with open_text(file, encoding) as stream:
@@ -78,7 +79,7 @@ class _QuoteScanner:
         self._line_at(block, len(block))
         self._counted_offset = 0
 
-    def finish(self) -> tuple[str, ...]:
+    def finish(self) -> tuple[Finding, ...]:
         """Returns the collected warnings. Raises BadInput if the text ends inside quotes."""
         if self._value:
             raise BadInput(
@@ -87,8 +88,12 @@ class _QuoteScanner:
                 f"{_QUOTING_HINT}",
             )
         return tuple(
-            f"{self._name}, line {line}{f' and {count - 1:,} more' * (count > 1)}: "
-            f"{message}. {_QUOTING_HINT}"
+            Finding(
+                "damaged-cells",
+                f"{self._name}, line {line}{f' and {count - 1:,} more' * (count > 1)}: {message}",
+                _QUOTING_HINT,
+                subject=self._name,
+            )
             for message, (line, count) in self._warnings.items()
         )
 

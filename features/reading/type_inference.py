@@ -9,6 +9,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.findings import Finding
 from tondo.features.reading.casts import arrow_type_kind
 from tondo.features.reading.column import AmbiguousValue, BadColumn, ColumnContext
 from tondo.features.reading.numbers import (
@@ -117,8 +118,13 @@ def cast_to_inferred_type(
         cleaned_strings
     ):
         column.remarks.sentences.append(
-            f"column {column.name!r} was read as numbers, so values such as 1.1 and 1.10 are "
-            "treated as equal. If the values are codes, pass the rows as Parquet or a data frame"
+            Finding(
+                "converted-values",
+                f"column {column.name!r} was read as numbers, so values such as 1.1 and 1.10 are "
+                "treated as equal",
+                "If the values are codes, pass the rows as Parquet or a data frame",
+                subject=column.name,
+            )
         )
     return values
 

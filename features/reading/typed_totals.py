@@ -14,6 +14,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.findings import Finding
 from tondo.features.reading.casts import arrow_type_kind
 from tondo.features.reading.extra_rows import TOTALS_ROW, ExtraRow, Mask, describe_extra_rows
 from tondo.features.reading.piece import FileBatch
@@ -26,7 +27,7 @@ _MIN_TERMS = 3
 """The minimum number of terms in a total. Fewer could match by chance."""
 
 
-def total_row_warnings(file: str, batch: FileBatch) -> tuple[str, ...]:
+def total_row_warnings(file: str, batch: FileBatch) -> tuple[Finding, ...]:
     """Returns a warning if some rows in a batch look like totals."""
     if batch.rows <= _MIN_TERMS or len(batch.columns) < 2:
         return ()

@@ -15,6 +15,7 @@ import pyarrow as pa
 from python_calamine import CalamineError, CalamineWorkbook
 
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
 from tondo.features.reading.layout import TextTableReader, detect_layout
@@ -82,7 +83,7 @@ class SheetRows(TextTableReader):
             remarks += swapped_date_warnings(self.file.name, self.names[index], columns[index])
         yield replace(batch, remarks=(*batch.remarks, *remarks))
 
-    def _check_unreadable_cells(self, columns: Set[int]) -> list[str]:
+    def _check_unreadable_cells(self, columns: Set[int]) -> list[Finding]:
         """Returns a warning about error cells. Raises BadInput for an uncalculated formula."""
         cells = find_unreadable_cells(self.file.path, self.sheet) if columns else []
         cells = [cell for cell in cells if cell.row >= self.layout.lines and cell.column in columns]
@@ -96,9 +97,15 @@ class SheetRows(TextTableReader):
         if not cells:
             return []
         count = "1 cell has an error" if len(cells) == 1 else f"{len(cells):,} cells have errors"
-        return [f"{self.file.name}: {count}, read as null: {cells[0].error} in {cells[0].name}"]
+        return [
+            Finding(
+                "damaged-cells",
+                f"{self.file.name}: {count}, read as null: {cells[0].error} in {cells[0].name}",
+                subject=self.file.name,
+            )
+        ]
 
-    def _merged_cell_warnings(self, columns: Set[int]) -> Iterator[str]:
+    def _merged_cell_warnings(self, columns: Set[int]) -> Iterator[Finding]:
         """Yields a warning for each given column with a merged cell that spans several rows."""
         with _open_workbook(self.file) as book:
             ranges = book.get_sheet_by_name(self.sheet).merged_cell_ranges or ()
@@ -108,9 +115,12 @@ class SheetRows(TextTableReader):
             if bottom > top >= self.layout.lines and column in columns
         }
         for column in sorted(merged_columns):
-            yield (
-                f"{self.file.name}: column {self.names[column]} has merged cells, so all but their "
-                "first row are read as null. Unmerge the cells and fill in each row"
+            yield Finding(
+                "damaged-cells",
+                f"{self.file.name}: column {self.names[column]} has merged cells, so all but "
+                "their first row are read as null",
+                "Unmerge the cells and fill in each row",
+                subject=self.file.name,
             )
 
 

@@ -7,6 +7,8 @@ from collections.abc import Iterator
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.findings import Finding
+
 _DATE_CELL_PATTERN = r"^\d{4}-(?P<first>\d\d)-(?P<second>\d\d)(?:T|$)"
 _TEXT_DATE_PATTERN = r"^\s*(?P<first>\d\d?)[-./](?P<second>\d\d?)[-./](?:\d\d){1,2}(?:[\s,T]|$)"
 _MAX_MONTH = 12
@@ -14,7 +16,7 @@ _MIN_FRACTION = 0.9
 """The fraction of cells that must fit the pattern, since some may be edited by hand."""
 
 
-def swapped_date_warnings(file: str, name: str, strings: pa.Array) -> Iterator[str]:
+def swapped_date_warnings(file: str, name: str, strings: pa.Array) -> Iterator[Finding]:
     """Yields a warning if a spreadsheet appears to have swapped days and months.
 
     The symptom is that ambiguous dates are stored as date cells while the rest remain text.
@@ -33,12 +35,14 @@ def swapped_date_warnings(file: str, name: str, strings: pa.Array) -> Iterator[s
         and len(ambiguous_dates) >= _MIN_FRACTION * len(date_cells)
         and any(month != day for month, day in ambiguous_dates)
     ):
-        yield (
-            f"{file}: day and month of {name} may be swapped in {len(ambiguous_dates):,} of its "
-            "rows. Dates with a day above 12, "
-            f"such as {strings.filter(is_text)[0].as_py()!r}, are stored "
-            "as text, which suggests that the spreadsheet assumed the wrong date order. Use the "
-            "original export, or reimport it with the correct date order"
+        yield Finding(
+            "converted-values",
+            f"{file}: day and month of {name} may be swapped in {len(ambiguous_dates):,} of "
+            "its rows. Dates with a day above 12, such as "
+            f"{strings.filter(is_text)[0].as_py()!r}, are stored as text, which suggests that "
+            "the spreadsheet assumed the wrong date order",
+            "Use the original export, or reimport it with the correct date order",
+            subject=name,
         )
 
 

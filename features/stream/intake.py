@@ -20,6 +20,7 @@ import pyarrow as pa
 from tondo.features.algebra.view import event_ids
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import Conflict
+from tondo.features.findings import Finding
 from tondo.features.offline.buckets import assign_buckets
 from tondo.features.offline.ingest import compute_load_digest
 from tondo.features.reading.column import ConversionWarnings
@@ -41,7 +42,7 @@ class AppendResult:
 
     rows: int
     skipped: tuple[str, ...]
-    remarks: tuple[str, ...]
+    remarks: tuple[Finding, ...]
 
 
 @dataclass(frozen=True, slots=True)

@@ -104,3 +104,8 @@ def _fsync_path(path: Path, flags: int) -> None:
 def is_partition(folder: Path) -> bool:
     """Checks whether a folder is a Hive partition (``key=value``)."""
     return folder.name.find("=") > 0
+
+
+def cache_folder(name: str) -> Path:
+    """Returns one of Tondo's folders in the user's cache."""
+    return Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "tondo", name)

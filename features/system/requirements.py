@@ -15,6 +15,7 @@ from importlib.metadata import distributions
 from pathlib import Path
 
 from tondo.features.errors import BadInput
+from tondo.features.system.files import cache_folder
 from tondo.features.system.supervised_process import child_environment
 
 
@@ -32,7 +33,7 @@ def install_requirements(
     if all(_is_installed(each, path) for each in requirements for path in {"", inherited}):
         return None
     cache_key = "\n".join((*sorted(requirements), sys.version))
-    folder = _cache_folder() / hashlib.sha256(cache_key.encode()).hexdigest()[:16]
+    folder = cache_folder("packages") / hashlib.sha256(cache_key.encode()).hexdigest()[:16]
     if not folder.exists():
         folder.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(prefix=".new-", dir=folder.parent) as scratch:
@@ -63,11 +64,6 @@ def _default_import_path() -> tuple[str, ...]:
     if result.returncode:
         raise OSError(f"{sys.executable} exited with status {result.returncode}")
     return tuple(json.loads(result.stdout.splitlines()[-1]))
-
-
-def _cache_folder() -> Path:
-    cache_home = os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache"
-    return Path(cache_home, "tondo", "packages")
 
 
 def _install(requirements: Sequence[str], folder: Path, owner: str) -> None:

@@ -19,6 +19,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from tondo.features.findings import Finding
 from tondo.features.user_code.bundles import FILES
 from tondo.features.user_code.calls import as_arguments
 from tondo.features.user_code.capture.originals import Original
@@ -28,7 +29,6 @@ from tondo.features.user_code.child.main import call_load
 from tondo.features.user_code.child.protocol import pack, unpack
 from tondo.features.user_code.failures import FunctionUnavailable, RowFailure
 from tondo.features.user_code.findings import (
-    Finding,
     differ_clearly,
     finding,
     format_call,

@@ -5,10 +5,10 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+from tondo.features.findings import Finding
 from tondo.features.user_code.failures import RowFailure
 from tondo.features.user_code.messages import RowResult
 from tondo.features.user_code.process import Observations
@@ -63,21 +63,24 @@ HINTS = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class Finding:
-    """A problem with a function. Most kinds have a standard hint in ``HINTS``."""
-
-    kind: str
-    message: str
-    hint: str
-
-    def __str__(self) -> str:
-        return f"{self.message}\nHint: {self.hint}"
+_KINDS_BY_CODE = {
+    "function-batch": ("batch", "rounding"),
+    "function-clock": ("clock",),
+    "function-environment": ("files", "missing_files", "network", "programs", "variables"),
+    "function-fails": ("always_fails", "crash", "exception", "memory", "timeout"),
+    "function-key-order": ("key_order",),
+    "function-lost-state": ("direct_call",),
+    "function-memory-leak": ("leak",),
+    "function-not-deterministic": ("hash_seed", "order", "process", "repeat"),
+    "function-time-zone": ("result_zone", "time_zone"),
+    "function-unusable": ("type",),
+}
 
 
 def finding(kind: str, message: str) -> Finding:
-    """Returns a finding with the usual hint for its kind."""
-    return Finding(kind, message, HINTS[kind])
+    """Returns a finding with the code and the hint for a kind of problem."""
+    code = next(code for code, kinds in _KINDS_BY_CODE.items() if kind in kinds)
+    return Finding(code, message, HINTS[kind])
 
 
 def dependency_findings(spec: FunctionSpec, observations: Observations) -> Iterator[Finding]:

@@ -16,6 +16,7 @@ import orjson
 import pyarrow as pa
 
 from tondo.features.durations import SECOND
+from tondo.features.findings import Finding as Finding
 from tondo.features.user_code.bundles import CODE, MANIFEST
 from tondo.features.user_code.calls import as_arguments
 from tondo.features.user_code.clock_calls import clock_calls
@@ -25,7 +26,6 @@ from tondo.features.user_code.distinct_rows import (
     are_identical,
 )
 from tondo.features.user_code.failures import FunctionUnavailable, RowFailure
-from tondo.features.user_code.findings import Finding as Finding
 from tondo.features.user_code.findings import (
     dependency_findings,
     finding,
@@ -104,7 +104,7 @@ def try_function(
     except _Refused as refusal:
         trial.report.refusals.append(refusal.args[0])
     except FunctionUnavailable as error:
-        trial.report.refusals.append(Finding("load", error.what, error.hint))
+        trial.report.refusals.append(Finding("function-unusable", error.what, error.hint))
     finally:
         trial.end_process()
     return trial.report
@@ -217,7 +217,7 @@ class _Trial:
         self._conditions = conditions
 
     def _warn(self, warning: Finding) -> None:
-        if all(other.kind != warning.kind for other in self.report.warnings):
+        if all(other.hint != warning.hint for other in self.report.warnings):
             self.report.warnings.append(warning)
 
     def _compute_reference(self) -> ColumnResults:

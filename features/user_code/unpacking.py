@@ -14,7 +14,7 @@ from pathlib import Path
 
 import orjson
 
-from tondo.features.system.files import storage
+from tondo.features.system.files import cache_folder, storage
 from tondo.features.user_code.bundles import CODE, FILES, MANIFEST
 from tondo.features.user_code.listings import BundleListing, FileOpener
 
@@ -29,8 +29,7 @@ _pins_lock = threading.Lock()
 
 def cached_folder(digest: str, unpack: Callable[[Path], None]) -> Path:
     """Returns a bundle's folder, calling ``unpack`` to create it unless it is there and intact."""
-    cache_home = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
-    root = Path(cache_home, "tondo", "code").absolute()
+    root = cache_folder("code").absolute()
     with storage(root, "code cache"):
         folder = _writable_root(root) / digest
         with folder.with_suffix(".lock").open("w") as lock:

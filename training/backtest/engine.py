@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 
 from tondo.features.definitions.periods import format_period
+from tondo.features.findings.results import with_findings
 from tondo.training.backtest import summary
 from tondo.training.backtest.baseline import NaiveBaseline
 from tondo.training.backtest.dates import format_date, format_timestamp, read_times
@@ -42,7 +43,7 @@ def run_backtest(
         if write and scored.rows.num_rows:
             write(fold.start, scored)
     means = summary.summarize(model.metric, periods)
-    return {
+    result: BacktestResult = {
         "family": model.family,
         "answer": model.answer_kind,
         "metric": model.metric,
@@ -57,12 +58,13 @@ def run_backtest(
         "periods": [period.result for period in periods],
         "summary": means,
         "conclusion": summary.conclude(model.metric, every, means),
-        "warnings": [*summary.result_warnings(model, plan, periods), *fitter.warnings],
+        "warnings": [],
         "resumed_folds": fitter.cached_count,
         "on_ray": False,
         "seconds": time.perf_counter() - start_time,
         "predictions": None,
     }
+    return with_findings(result, [*summary.result_warnings(model, plan, periods), *fitter.warnings])
 
 
 def _score_folds(

@@ -13,6 +13,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.features.errors import BadInput, DamagedData
+from tondo.features.findings import Finding
 from tondo.features.system.project_folders import find_import_roots
 from tondo.training.backtest.fold_model import FoldModel, train_fold
 from tondo.training.backtest.folds import Fold, select_rows
@@ -57,7 +58,7 @@ class FoldFitter:
     workers: FoldWorkers
     caching: CacheContext | None
     cached_count: int = 0
-    warnings: list[str] = field(default_factory=list)
+    warnings: list[Finding] = field(default_factory=list)
 
     def fit(self, folds: Sequence[Fold]) -> Iterator[FoldModel | None]:
         """Yields each fold's model in order, or None if it cannot be trained."""
@@ -142,4 +143,9 @@ class FoldFitter:
             self._warn(str(error))
 
     def _warn(self, reason: str) -> None:
-        self.warnings = [f"Folds are not cached, so an interrupted backtest starts over: {reason}."]
+        self.warnings = [
+            Finding(
+                "not-cached",
+                f"Folds are not cached, so an interrupted backtest starts over: {reason}.",
+            )
+        ]

@@ -12,6 +12,7 @@ from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND, Duration, duration
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 from tondo.features.offline.ingest import REPLACED_AT_KEY
 from tondo.features.offline.lake import Lake
 from tondo.training.backtest.dates import format_date, read_times
@@ -47,13 +48,18 @@ def with_label_delay(model: CanvasModel, delay: int | None) -> CanvasModel:
     return replace(model, spine=replace(spine, label_delay=Duration(delay)))
 
 
-def check_label_timing(model: CanvasModel, rows: pa.Table, source: Source | None) -> list[str]:
+def check_label_timing(model: CanvasModel, rows: pa.Table, source: Source | None) -> list[Finding]:
     """Raises BadInput unless it is known when a label column got its value. Returns warnings."""
     spine = model.spine
     if not spine.column_labels() or spine.label_delay is not None or spine.label_known_at:
         return []
     if spine.has_delay:
-        return [f"Label columns are assumed to be known after {duration(spine.delay)}, too."]
+        return [
+            Finding(
+                "backtest-method",
+                f"Label columns are assumed to be known after {duration(spine.delay)}, too.",
+            )
+        ]
     delays = read_times(rows, KNOWN_AT) - read_times(rows, spine.time)
     median = int(np.median(delays))
     is_delayed = np.mean(delays > 0) >= _MIN_DELAYED_FRACTION and median >= _MIN_OUTCOME_DELAY
@@ -66,41 +72,52 @@ def check_label_timing(model: CanvasModel, rows: pa.Table, source: Source | None
         )
     unit = next(unit for unit in (DAY, HOUR, MINUTE, SECOND) if median >= 2 * unit)
     return [
-        f"A label counts as known when its row is available ({source.available_at}), typically "
-        f"{duration(median - median % unit)} after {spine.time}. If labels are filled in later, "
-        "pass --label-delay."
+        Finding(
+            "backtest-method",
+            f"A label counts as known when its row is available ({source.available_at}), "
+            f"typically {duration(median - median % unit)} after {spine.time}",
+            "If labels are filled in later, pass --label-delay.",
+        )
     ]
 
 
 def hindsight_warnings(
     sources: Iterable[Source], spine_table: str, lake: Lake, first_date: int
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Warns of tables that may show a fold values from after its date."""
     by_table = {source.table: source for source in _with_inputs(sources)}
     for source in by_table.values():
         if source.has_facts:
-            yield (
+            yield Finding(
+                "hindsight",
                 f"{source.name} has no event times, so its first load counts as always known. "
-                "Values in it that changed after a fold's date leak into that fold."
+                "Values in it that changed after a fold's date leak into that fold.",
+                subject=source.name,
             )
         if source.at is not None:
-            yield (
-                f"{source.name} is an external table. If its rows were updated in place, earlier "
-                "folds see the new values."
+            yield Finding(
+                "hindsight",
+                f"{source.name} is an external table",
+                "If its rows were updated in place, earlier folds see the new values.",
+                subject=source.name,
             )
         elif source.derived is not None:
-            yield (
-                f"{source.name} is a derived table. Earlier folds see its rows as they are now, "
-                "including those that were recomputed from later data."
+            yield Finding(
+                "hindsight",
+                f"{source.name} is a derived table. Earlier folds see its rows as they are "
+                "now, including those that were recomputed from later data.",
+                subject=source.name,
             )
     for table in sorted({spine_table, *by_table} & {*lake.tables()}):
         if table in by_table and by_table[table].derived is not None:
             continue
         replaced_at = int(lake.describe(table).summary.get(REPLACED_AT_KEY, first_date))
         if replaced_at > first_date:
-            yield (
+            yield Finding(
+                "hindsight",
                 f"Rows of {table} were corrected with --replace at {format_date(replaced_at)}. "
-                "That rewrites history, so earlier folds see the corrected table."
+                "That rewrites history, so earlier folds see the corrected table.",
+                subject=table,
             )
 
 

@@ -1,8 +1,10 @@
 """The result of a backtest. Times are RFC 3339 in UTC, and ranges exclude their end."""
 
-from typing import Literal
+from typing import Literal, NotRequired
 
 from typing_extensions import TypedDict
+
+from tondo.features.findings.finding import FindingData
 
 PeriodStatus = Literal["scored", "partial", "immature", "empty", "undefined", "untrainable"]
 """The outcome of a period.
@@ -96,6 +98,7 @@ class BacktestResult(TypedDict):
     summary: BacktestSummary
     conclusion: str  # a sentence about the gain from retraining
     warnings: list[str]
+    findings: NotRequired[list[FindingData]]
     resumed_folds: int
     on_ray: bool
     seconds: float

@@ -11,6 +11,7 @@ import pyarrow as pa
 
 from tondo.features.definitions.periods import format_period
 from tondo.features.durations import duration
+from tondo.features.findings import Finding
 from tondo.features.values.number_text import format_score
 from tondo.training.backtest.dates import format_date, format_timestamp, read_times
 from tondo.training.backtest.folds import MIN_HISTORY_FRACTION, Fold, FoldPlan
@@ -191,28 +192,38 @@ def describe_intervals(entity: Sequence[str]) -> str:
 
 def result_warnings(
     model: CanvasModel, plan: FoldPlan, periods: Sequence[MeasuredPeriod]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Yields the reasons to read the summary with care."""
     if count := sum(not period.is_comparable for period in periods):
-        yield f"The means omit {count} of {len(periods)} periods, which could not be scored."
+        yield Finding(
+            "backtest-method",
+            f"The means omit {count} of {len(periods)} periods, which could not be scored.",
+        )
     counts = [each["train"]["rows"] for period in periods if (each := period.result["model"])]
     if counts[0] < MIN_HISTORY_FRACTION * counts[-1]:
-        yield (
+        yield Finding(
+            "backtest-method",
             f"The never-retrained model had only {counts[0] / counts[-1]:.0%} as many training "
-            "rows as the last fold, so the gain reflects more data as well as newer data."
+            "rows as the last fold, so the gain reflects more data as well as newer data.",
         )
     if count := _count_cut_groups(model, plan):
-        yield (
-            f"{count:,} group(s) have rows in more than one period, and each part is ranked on its "
-            f"own. To keep them whole, give all rows of a {model.spine.group} the same time."
+        yield Finding(
+            "backtest-method",
+            f"{count:,} group(s) have rows in more than one period, and each part is ranked "
+            "on its own",
+            f"To keep them whole, give all rows of a {model.spine.group} the same time.",
         )
     if model.prepare or model.evaluate:
-        yield (
+        yield Finding(
+            "backtest-method",
             "Periods are scored as served, against the spine's label. The model's prepare and "
-            "evaluate steps do not apply to the scored rows."
+            "evaluate steps do not apply to the scored rows.",
         )
     if model.framework == "text":
-        yield "The pretrained model may have learned from texts that are newer than a fold's date."
+        yield Finding(
+            "hindsight",
+            "The pretrained model may have learned from texts that are newer than a fold's date.",
+        )
 
 
 def _count_cut_groups(model: CanvasModel, plan: FoldPlan) -> int:

@@ -20,6 +20,7 @@ import pyarrow.feather as feather
 
 from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.errors import BadInput, DamagedData
+from tondo.features.findings import Finding
 from tondo.features.values.timestamps import to_epoch_micros
 from tondo.training.package import Package, load_package
 from tondo.training.spilling import collect_array, collect_table, should_spill
@@ -44,6 +45,8 @@ class ValueWriter:
             value = value.item()
         if isinstance(value, float) and not math.isfinite(value):
             return {"float": str(value)}
+        if isinstance(value, Finding):
+            return {"finding": value.data()}
         if isinstance(value, (*_SCALAR_TYPES, float)):
             return value
         for kind, name, write in _FILE_WRITERS:
@@ -95,6 +98,8 @@ def read_value(data: Any, folder: Path, packages: Path) -> Any:
     match data:
         case {"float": text}:
             return float(text)
+        case {"finding": attributes}:
+            return Finding(**attributes)
         case {"time": moment}:
             return moment
         case {"path": path}:

@@ -8,6 +8,7 @@ import numpy as np
 import pyarrow.compute as pc
 
 from tondo.features.errors import BadInput
+from tondo.features.findings.results import with_findings
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split
 from tondo.training.evaluation import Evaluation, outcomes
@@ -44,7 +45,7 @@ def measured(model: CanvasModel, dataset: Dataset, package: Package) -> PageMeas
     sample_outcomes = {k: _score_sample(model, splits[k], runtime) for k in ("train", "validate")}
     metrics = [*METRIC_FUNCTIONS[answer.kind], *model.top_k_metrics]
     segments = segment_rows(model, dataset.plan, dataset.test.table)
-    return {
+    result: PageMeasurements = {
         "rows": {k: len(split.label) for k, split in splits.items()},
         "periods": {k: date_range(split, model.spine.time) for k, split in splits.items()},
         "margins": {
@@ -57,9 +58,11 @@ def measured(model: CanvasModel, dataset: Dataset, package: Package) -> PageMeas
             package, runtime, splits["test"].matrix, test_outcomes, model.metric
         ),
         "unit": raw_output_unit(package),
-        "remarks": evaluation_warnings(model, dataset, package),
+        "remarks": [],
+        "findings": [],
         **output_sections(test_outcomes, answer),
     }
+    return with_findings(result, evaluation_warnings(model, dataset, package))
 
 
 def build_page_data(

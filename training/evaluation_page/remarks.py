@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
+from tondo.features.findings import Finding
 from tondo.features.reading.names import is_named_like_an_id
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split
@@ -27,7 +28,7 @@ _MIN_TEST_ROWS = 200
 _NEAR_PERFECT_SCORE = 0.995
 
 
-def evaluation_warnings(model: CanvasModel, dataset: Dataset, package: Package) -> list[str]:
+def evaluation_warnings(model: CanvasModel, dataset: Dataset, package: Package) -> list[Finding]:
     """Returns warnings about suspicious features, periods and labels."""
     return [
         *_feature_warnings(dataset, package),
@@ -58,7 +59,7 @@ def _reads_request(plan: ServicePlan, ref: str) -> bool:
     return any(request.view.name == role for request in plan.requests)
 
 
-def _feature_warnings(dataset: Dataset, package: Package) -> Iterator[str]:
+def _feature_warnings(dataset: Dataset, package: Package) -> Iterator[Finding]:
     dataset = _with_package_columns(dataset, package)
     splits, train = dataset.splits(), dataset.train
     sample = slice(None, None, max(1, len(train.label) // _SAMPLE_ROWS))
@@ -84,34 +85,46 @@ def _feature_warnings(dataset: Dataset, package: Package) -> Iterator[str]:
         if values.shape[1] != 1:
             continue
         is_id = is_named_like_an_id(name) and len(np.unique(values)) == len(values)
-        if warning := describe_leak(name, values[:, 0], labels, is_id=is_id, limit=limit):
-            yield (
-                f"{warning}. Check that this feature is available at prediction time. "
-                "If it is not, the model will perform much worse in production."
+        if leak := describe_leak(name, values[:, 0], labels, is_id=is_id, limit=limit):
+            yield Finding(
+                "label-leak",
+                leak,
+                "Check that this feature is available at prediction time. If it is not, the "
+                "model will perform much worse in production.",
+                subject=name,
             )
 
 
-def _value_warnings(name: str, values: Mapping[str, Matrix]) -> Iterator[str]:
+def _value_warnings(name: str, values: Mapping[str, Matrix]) -> Iterator[Finding]:
     """Warns if a feature is missing or constant throughout any split."""
     null_splits = [split for split, rows in values.items() if np.isnan(rows).all()]
     if null_splits:
-        yield f"{name} is missing in all rows for {_format_names(null_splits)}."
+        yield Finding(
+            "constant-feature",
+            f"{name} is missing in all rows for {_format_names(null_splits)}.",
+            subject=name,
+        )
         return
     constant_splits = [split for split, rows in values.items() if (rows == rows[0]).all()]
     if constant_splits:
-        yield f"{name} has the same value in all rows for {_format_names(constant_splits)}."
+        yield Finding(
+            "constant-feature",
+            f"{name} has the same value in all rows for {_format_names(constant_splits)}.",
+            subject=name,
+        )
 
 
-def _overlap_warnings(model: CanvasModel, dataset: Dataset) -> Iterator[str]:
+def _overlap_warnings(model: CanvasModel, dataset: Dataset) -> Iterator[Finding]:
     if model.spine.time == ARRIVAL_COLUMN:
         return
     train_range, test_range = (
         _time_range(split, model.spine.time) for split in (dataset.train, dataset.test)
     )
     if train_range is not None and test_range is not None and train_range[1] >= test_range[0]:
-        yield (
-            "The training and test rows overlap in time, so these metrics overstate the model's "
-            "performance on future data."
+        yield Finding(
+            "test-overlap",
+            "The training and test rows overlap in time, so these metrics overstate the "
+            "model's performance on future data.",
         )
 
 
@@ -125,14 +138,20 @@ def _time_range(split: Split, time_column: str) -> tuple[int, int] | None:
     return None if low is None or high is None else (low, high)
 
 
-def _label_warnings(dataset: Dataset) -> Iterator[str]:
+def _label_warnings(dataset: Dataset) -> Iterator[Finding]:
     test_labels, answer = dataset.test.label, dataset.answer
     if len(test_labels) < _MIN_TEST_ROWS:
-        yield f"There are only {len(test_labels):,} test rows, so all metrics are rough estimates."
+        yield Finding(
+            "few-test-rows",
+            f"There are only {len(test_labels):,} test rows, so all metrics are rough estimates.",
+        )
     else:
         yield from noisy_metric_remarks(answer.kind, test_labels)
     if answer.kind == "probability" and len(np.unique(test_labels)) < 2:
-        yield "All test rows have the same outcome, so the model cannot be evaluated."
+        yield Finding(
+            "few-test-rows",
+            "All test rows have the same outcome, so the model cannot be evaluated.",
+        )
     if answer.kind in ("value", "values", "quantiles") and (
         warning := label_precision_warning(test_labels)
     ):
@@ -142,10 +161,17 @@ def _label_warnings(dataset: Dataset) -> Iterator[str]:
     for name, split in dataset.splits().items():
         absent_classes = [c for k, c in enumerate(answer.names) if not (split.label == k).any()]
         if absent_classes:
-            yield f"No row in the {name} split has the class {_format_names(absent_classes)}."
+            yield Finding(
+                "few-test-rows",
+                f"No row in the {name} split has the class {_format_names(absent_classes)}.",
+                subject=name,
+            )
     unseen_rows = int((test_labels < 0).sum())
     if unseen_rows:
-        yield f"{unseen_rows:,} test rows have a class that the model never saw and cannot predict."
+        yield Finding(
+            "few-test-rows",
+            f"{unseen_rows:,} test rows have a class that the model never saw and cannot predict.",
+        )
 
 
 def _format_names(names: list[str]) -> str:

@@ -5,6 +5,7 @@ The page must also be able to render data written by earlier releases.
 
 from typing import Any, NotRequired, TypedDict
 
+from tondo.features.findings.finding import FindingData
 from tondo.training.results import ModelAnswer
 
 
@@ -84,6 +85,7 @@ class PageMeasurements(AnswerSections):
     resampled: NotRequired[list[str]]  # the key of the entities that intervals resample
     unit: str
     remarks: list[str]
+    findings: NotRequired[list[FindingData]]
 
 
 class PageNumbers(PageMeasurements):

@@ -11,6 +11,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.errors import BadInput, TondoError
+from tondo.features.findings import Finding
 from tondo.features.language.expressions import Col, Expr
 from tondo.features.values.dtypes import from_arrow
 from tondo.training.package.answer import Answer
@@ -73,17 +74,19 @@ def match_classes(
     return None
 
 
-def confirm_match(match: ClassMatch | None, answer: Answer, scores: Floats, labels: Floats) -> str:
-    """Checks a class match against the scores of labeled rows, and returns a warning or "".
+def confirm_match(
+    match: ClassMatch | None, answer: Answer, scores: Floats, labels: Floats
+) -> Finding | None:
+    """Checks a class match against the scores of labeled rows, and returns a warning or None.
 
     Raises BadInput if the rows contradict a match that was only assumed.
     """
     if match is None or match.is_chosen:
-        return ""
+        return None
     if answer.kind == "probability":
         return _confirm_positive(match, scores, labels)
     if not match.is_assumed:
-        return ""
+        return None
     present_classes = [index for index in range(len(answer.names)) if (labels == index).any()]
     means = np.array(
         [scores[labels == index][:, present_classes].mean(axis=0) for index in present_classes]
@@ -97,9 +100,11 @@ def confirm_match(match: ClassMatch | None, answer: Answer, scores: Floats, labe
             f"{join_names(answer.names)}",
             _classes_hint(answer.names),
         )
-    return (
+    return Finding(
+        "assumed-outputs",
         f"the model's numeric classes were mapped to {join_names(answer.names)}, which is "
-        "consistent with the labels. To change the mapping, reimport the model with --classes"
+        "consistent with the labels",
+        "To change the mapping, reimport the model with --classes",
     )
 
 
@@ -113,16 +118,18 @@ def is_reversed(scores: Floats, labels: Floats) -> bool:
     )
 
 
-def _confirm_positive(match: ClassMatch, scores: Floats, labels: Floats) -> str:
+def _confirm_positive(match: ClassMatch, scores: Floats, labels: Floats) -> Finding | None:
     if not is_reversed(scores, labels):
-        return ""
+        return None
     message = "the model's scores are lower for positive rows than for negative rows"
     if match.is_assumed:
         raise BadInput(
             f"{message}, so class 1 may be the negative class",
             "Specify the positive class with --positive-class 0 or --positive-class 1.",
         )
-    return f"{message}; if its classes are swapped, import it with --positive-class"
+    return Finding(
+        "assumed-outputs", f"{message}; if its classes are swapped, import it with --positive-class"
+    )
 
 
 def _match_positive(classes: Sequence[object], options: ClassOptions) -> ClassMatch:

@@ -8,6 +8,7 @@ from typing import Any
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 from tondo.training.package.columns import MatrixColumn, output_types
 from tondo.training.package.file_columns import is_generic_tensor_name, join_names
 from tondo.training.package.fitted_types import FamilyRows
@@ -15,17 +16,22 @@ from tondo.training.package.fitted_types import FamilyRows
 _MAX_UNKNOWN_FRACTION = 0.05
 
 
-def position_warning(plan: ServicePlan, columns: Sequence[MatrixColumn], tensor: str = "") -> str:
-    """Returns a warning that lists the columns passed by position, or "" if unambiguous.
+def position_warning(
+    plan: ServicePlan, columns: Sequence[MatrixColumn], tensor: str = ""
+) -> Finding | None:
+    """Returns a warning that lists the columns passed by position, or None if unambiguous.
 
     ``tensor`` is the name of the model's only input. Raises BadInput if the name refers to a
     feature that the family's column does not use.
     """
     if len(columns) != 1:
         column_list = join_names(column.name for column in columns)
-        return f"the model has no input names, so columns are passed in this order: {column_list}"
+        return Finding(
+            "input-order",
+            f"the model has no input names, so columns are passed in this order: {column_list}",
+        )
     if is_generic_tensor_name(tensor):
-        return ""
+        return None
     (column,), name = columns, tensor.replace(":", "__")
     features = [
         output for output in output_types(plan) if name in (output, output.partition("__")[2])
@@ -35,12 +41,14 @@ def position_warning(plan: ServicePlan, columns: Sequence[MatrixColumn], tensor:
             f"the model expects input {tensor}, but the family's only column is {column.name}",
             f"Declare {features[0]} as columns= in model.py, or rename the model's input.",
         )
-    return f"the family has no column {tensor}, so {column.name} is used for that input"
+    return Finding(
+        "input-order", f"the family has no column {tensor}, so {column.name} is used for that input"
+    )
 
 
 def unknown_categories_warning(
     column: MatrixColumn, categories: Iterable[Any], rows: FamilyRows
-) -> str:
+) -> Finding | None:
     """Returns a warning if many values are unknown to the model, or differ only in case."""
     known_categories = set(categories)
     pairs = rows.values(column).drop_null().value_counts().to_pylist()
@@ -53,10 +61,12 @@ def unknown_categories_warning(
         _normalize_category(value) in normalized_categories for value in unseen_counts
     )
     if not has_near_match and unseen_counts.total() <= _MAX_UNKNOWN_FRACTION * counts.total():
-        return ""
-    return (
+        return None
+    return Finding(
+        "input-values",
         f"{100 * unseen_counts.total() / counts.total():.3g}% of the values in {column.name} "
-        "are not among the model's categories; check that their spelling matches the training data"
+        "are not among the model's categories; check that their spelling matches the training data",
+        subject=column.name,
     )
 
 

@@ -13,6 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 from tondo.features.language.expressions import Col, Expr
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
@@ -164,42 +165,50 @@ def check_positive_output(
         )
 
 
-def describe_served_outputs(names: Sequence[str], answer: Answer) -> str:
+def describe_served_outputs(names: Sequence[str], answer: Answer) -> list[Finding]:
     """Returns a note on which outputs are served, and on targets matched by position."""
     if len(names) > 1:
         pairs = zip(names, answer.names, strict=True)
         descriptions = (name if name == target else f"{name} as {target}" for name, target in pairs)
-        return f"serving model outputs {join_names(descriptions)}"
-    remarks = [f"serving model output {name}" for name in names]
+        return [Finding("served-outputs", f"serving model outputs {join_names(descriptions)}")]
+    remarks = [Finding("served-outputs", f"serving model output {name}") for name in names]
     if answer.kind == "values" and not answer.is_single:
         remarks.append(
-            "the model's outputs are matched to the targets by position, as "
-            f"{join_names(answer.names)}. If the model was trained with a different target order, "
-            "reorder the label in model.py and reimport the model"
+            Finding(
+                "assumed-outputs",
+                "the model's outputs are matched to the targets by position, as "
+                f"{join_names(answer.names)}",
+                "If the model was trained with a different target order, reorder the label in "
+                "model.py and reimport the model",
+            )
         )
-    return "; ".join(remarks)
+    return remarks
 
 
-def levels_warning(names: Sequence[str], answer: Answer) -> str:
-    """Returns a warning if quantile levels cannot be inferred from the output names, else ""."""
+def levels_warning(names: Sequence[str], answer: Answer) -> Finding | None:
+    """Returns a warning if quantile levels cannot be inferred from the output names, else None."""
     if answer.kind != "quantiles":
-        return ""
+        return None
     with suppress(BadInput):
         if names and _match_levels(names, answer):
-            return ""
-    return (
+            return None
+    return Finding(
+        "assumed-outputs",
         "the model does not record its quantile levels, so they are assumed to be "
-        f"{join_names(answer.names)}. If it was fitted for other levels, set quantiles= in model.py"
+        f"{join_names(answer.names)}",
+        "If it was fitted for other levels, set quantiles= in model.py",
     )
 
 
-def unnamed_outputs_warning(names: Sequence[str], answer: Answer) -> str:
-    """Returns a warning that result columns are matched by position, or "" if they are named."""
+def unnamed_outputs_warning(names: Sequence[str], answer: Answer) -> Finding | None:
+    """Returns a warning that result columns are matched by position, or None if they are named."""
     if len(answer.names) < 2 or not are_numbered(names) or are_numbered(answer.names):
-        return ""
-    return (
+        return None
+    return Finding(
+        "assumed-outputs",
         f"predict returns unnamed columns, which are interpreted as {join_names(answer.names)}, "
-        "in this order. To match them by name, return a data frame with these columns"
+        "in this order",
+        "To match them by name, return a data frame with these columns",
     )
 
 

@@ -54,8 +54,8 @@ def import_model_file(file: Path, dataset: Dataset, options: ImportOptions) -> F
         return fitted_model
     if answer.kind == "values":
         fitted_model = reorder_targets(fitted_model, indexes)
-    remark = describe_served_outputs([names[index] for index in indexes], answer)
-    return replace(fitted_model, remark="; ".join(filter(None, (fitted_model.remark, remark))))
+    remarks = describe_served_outputs([names[index] for index in indexes], answer)
+    return fitted_model.with_remarks(*remarks)
 
 
 def _has_multiple_outputs(file: Path) -> bool:

@@ -86,13 +86,12 @@ def select_output_columns(
         is_named = indexes and (options.chosen or not are_numbered(names))
         served_names = [names[index] for index in indexes] if is_named else []
         remarks = [
-            model.remark,
-            describe_served_outputs(served_names, answer),
+            *describe_served_outputs(served_names, answer),
             levels_warning(served_names, answer),
         ]
         if answer.kind == "classes" and not indexes:
             remarks.append(unnamed_outputs_warning(names, answer))
-        model = replace(model, remark="; ".join(filter(None, remarks)))
+        model = model.with_remarks(*remarks)
     elif scores is not None:
         # The choice changes the digest, so it is only recorded if it changes predictions.
         default_indexes = default_columns(names, answer.kind, answer.names) or ()

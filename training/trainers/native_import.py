@@ -13,6 +13,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 from tondo.training.dataset import Dataset
 from tondo.training.package import lightgbm_files, xgboost_files
 from tondo.training.package.answer import Answer
@@ -79,7 +80,7 @@ class _ModelFileInfo:
     """The input columns, metadata and remarks extracted from a model file."""
 
     columns: tuple[MatrixColumn, ...]
-    remarks: Sequence[str] = ()
+    remarks: Sequence[Finding | None] = ()
     missing_texts: dict[str, str] | None = None
     whole_numbers: Sequence[int] = ()
     best_round: str | None = None
@@ -112,7 +113,7 @@ def import_native_model(
     )
     info = _READERS[kind](file, dataset, rows)
     columns = info.columns
-    order_remark = "" if options.logged.columns else _order_remark(file, dataset)
+    order_remark = None if options.logged.columns else _order_remark(file, dataset)
     outputs: Sequence[str] = ()
     if kind == "onnx":
         from tondo.training.package.onnx_models import select_served_outputs, served_classes
@@ -152,29 +153,31 @@ def import_native_model(
     if len(outputs) > 1 and class_match:
         outputs = [outputs[index] for index in class_match.indexes]
     if not options.logged.outputs:  # signature outputs are matched later
-        remarks.append(describe_served_outputs(outputs, answer))
+        remarks.extend(describe_served_outputs(outputs, answer))
     if not info.levels:
         remarks.append(levels_warning(options.logged.outputs or outputs, answer))
     if info.best_round is not None and spec.rounds is None:
         remarks.append(
-            f"the model stopped early and uses only the rounds up to {info.best_round}; "
-            "to use all rounds, as Booster.predict does, save it with joblib"
+            Finding(
+                "served-outputs",
+                f"the model stopped early and uses only the rounds up to {info.best_round}; "
+                "to use all rounds, as Booster.predict does, save it with joblib",
+            )
         )
     if kind == "onnx":
         from tondo.training.package.onnx_models import read_fill_values
 
         fill_values = read_fill_values(model.content) or [np.nan] * spec.columns
         imputed_names = np.array(input_names(columns))[~np.isnan(fill_values)].tolist()
-        remarks.append(median_remark("it", imputed_names) if spec.fills_as_needed else "")
+        remarks.append(median_remark("it", imputed_names) if spec.fills_as_needed else None)
         remarks.append(
             _check_onnx_precision(file, dataset, columns, replace(spec, fill=(*fill_values,)))
         )
-    remark = "; ".join(filter(None, remarks))
-    return FittedModel(model.content, 0, {}, 0.0, kind, "", columns=columns, remark=remark)
+    return FittedModel(model.content, 0, {}, 0.0, kind, "", columns=columns).with_remarks(*remarks)
 
 
-def _order_remark(file: Path, dataset: Dataset) -> str:
-    """Returns a warning if the model's inputs are matched by position, otherwise ""."""
+def _order_remark(file: Path, dataset: Dataset) -> Finding | None:
+    """Returns a warning if the model's inputs are matched by position, otherwise None."""
     names, tensor_name, columns = read_input_names(file), "", dataset.columns
     if not names and FRAMEWORK_BY_SUFFIX[file.suffix.lower()] == "onnx":
         from tondo.training.package.onnx_inputs import single_input_name
@@ -182,19 +185,20 @@ def _order_remark(file: Path, dataset: Dataset) -> str:
         tensor_name = single_input_name(file.read_bytes())
         names = tensor_columns(tensor_name, len(input_names(columns)), columns)
     return (
-        ""
+        None
         if has_meaningful_names(names, columns)
         else position_warning(dataset.plan, columns, tensor_name)
     )
 
 
-def median_remark(model: str, imputed_columns: Collection[str]) -> str:
-    """Returns a remark listing the median-imputed columns, or "" if there are none."""
-    remark = (
+def median_remark(model: str, imputed_columns: Collection[str]) -> Finding | None:
+    """Returns a remark listing the median-imputed columns, or None if there are none."""
+    remark = Finding(
+        "input-values",
         f"{model} cannot predict without {', '.join(imputed_columns)}: missing values are "
-        "replaced with the median of the training rows"
+        "replaced with the median of the training rows",
     )
-    return remark if imputed_columns else ""
+    return remark if imputed_columns else None
 
 
 def _reject_reordering(match: ClassMatch | None, answer: Answer) -> ClassMatch | None:
@@ -323,15 +327,16 @@ def _exact_matrix(columns: Sequence[MatrixColumn], rows: FamilyRows) -> Floats:
     return matrix_from_columns(columns, [rows.values(column) for column in columns])
 
 
-def _rounding_remark(is_affected: Any, names: Sequence[str]) -> str:
+def _rounding_remark(is_affected: Any, names: Sequence[str]) -> Finding | None:
     """Reports how many rows float32 rounding affects. Raises BadInput if there are too many."""
     count = int(is_affected.sum())
     if count > max(1, _MAX_ROUNDING_FRACTION * len(is_affected)):
         raise _precision_error(names)
-    remark = (
-        f"rounding inputs to float32 can change the scores of {count} of {len(is_affected):,} rows"
+    remark = Finding(
+        "precision-loss",
+        f"rounding inputs to float32 can change the scores of {count} of {len(is_affected):,} rows",
     )
-    return remark if count else ""
+    return remark if count else None
 
 
 def _precision_error(names: Sequence[str]) -> BadInput:
@@ -380,26 +385,39 @@ def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo
             )
         if names:
             missing_strings[spec.name] = names[0]
-            remarks.append(f"missing {spec.name} values are treated as category {names[0]!r}")
+            remarks.append(
+                Finding(
+                    "input-values",
+                    f"missing {spec.name} values are treated as category {names[0]!r}",
+                )
+            )
         elif "" in spec.texts and imputes_empty_strings(content):
-            remarks.append(f"missing {spec.name} values are treated as empty strings")
+            remarks.append(
+                Finding("input-values", f"missing {spec.name} values are treated as empty strings")
+            )
         elif "" in spec.texts:
             missing_strings[spec.name] = UNSEEN_CATEGORY
     for dtype, digits in (("float16", "three"), ("float64", "seven")):
         if names := [spec.name for spec in inputs if spec.texts is None and spec.dtype == dtype]:
             remarks.append(
-                f"{dtype} inputs are rounded to about {digits} digits: {join_names(names)}"
+                Finding(
+                    "precision-loss",
+                    f"{dtype} inputs are rounded to about {digits} digits: {join_names(names)}",
+                )
             )
     if names := [spec.name for spec in inputs if spec.read_as == "float64"]:
         remarks.append(
-            f"integers beyond 2**24 are rounded to about seven digits: {join_names(names)}"
+            Finding(
+                "precision-loss",
+                f"integers beyond 2**24 are rounded to about seven digits: {join_names(names)}",
+            )
         )
     return _ModelFileInfo(tuple(columns.values()), remarks, missing_strings, integer_inputs)
 
 
 def _check_onnx_precision(
     file: Path, dataset: Dataset, columns: Sequence[MatrixColumn], spec: ImportSpec
-) -> str:
+) -> Finding | None:
     """Compares an ONNX model's scores on exact and float32 inputs, and returns a remark."""
     from tondo.training.package.onnx_inputs import input_columns, with_single_input
     from tondo.training.package.onnx_models import with_scores_last
@@ -414,7 +432,7 @@ def _check_onnx_precision(
     names = [column.name for column, changed in zip(inputs, is_changed, strict=True) if changed]
     names = [column.name for column in inputs if column.name in names and not column.is_float32]
     if not names:
-        return ""
+        return None
     single_input_model = with_single_input(content, spec.columns, spec.missing_texts, is_exact=True)
     model = ExternalModel(
         "onnx", with_scores_last(single_input_model, dataset.answer, spec.outputs)
@@ -430,10 +448,11 @@ def _check_onnx_precision(
 
 def _read_torch(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo:
     categorical_names = [column.name for column in dataset.columns if column.categories is not None]
-    remark = (
+    remark = Finding(
+        "input-values",
         f"the file does not list the categories of {join_names(categorical_names)}, so they are "
         "numbered by their frequency in the family's training rows; the model must have been "
-        "trained on the same rows"
+        "trained on the same rows",
     )
     return _ModelFileInfo(dataset.columns, [remark] if categorical_names else [])
 

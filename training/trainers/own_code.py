@@ -89,8 +89,8 @@ def custom_model(
     }
     remark = rounding_warning(lossy_sample_columns(dataset.inputs, family_rows(dataset)))
     return replace(
-        pack_code(spec, dataset, code_files, model_files), files=packed_files, remark=remark
-    )
+        pack_code(spec, dataset, code_files, model_files), files=packed_files
+    ).with_remarks(remark)
 
 
 def pack_code(

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Protocol
 
+from tondo.features.findings import Finding
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import MatrixColumn
@@ -56,7 +57,7 @@ class FittedModel:
         expected: The trainer's scores for the validation rows, if it computed any.
         from_disk: Whether the rows did not fit in a worker's memory.
         columns: The model's inputs, if they differ from the dataset's columns.
-        remark: Caveats to show to the user.
+        remarks: Caveats to show to the user.
         files: The files packaged with a custom class.
         before_refit: The validation scores from before the model was refit on those rows.
     """
@@ -71,9 +72,13 @@ class FittedModel:
     expected: Floats | None = None
     from_disk: bool = False
     columns: tuple[MatrixColumn, ...] = ()
-    remark: str = ""
+    remarks: tuple[Finding, ...] = ()
     files: PackedFiles | None = None
     before_refit: Floats | None = None
+
+    def with_remarks(self, *remarks: Finding | None) -> FittedModel:
+        """Returns a copy with further remarks, leaving out None and those that it already has."""
+        return replace(self, remarks=tuple(dict.fromkeys(filter(None, (*self.remarks, *remarks)))))
 
 
 class Trainer(Protocol):

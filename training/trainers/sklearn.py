@@ -16,6 +16,7 @@ import orjson
 
 from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput, DamagedData
+from tondo.features.findings import Finding
 from tondo.training.argument_types import check_argument
 from tondo.training.errors import TrainingError
 from tondo.training.package.answer import Answer
@@ -133,18 +134,18 @@ def fit_sklearn(estimator: Any, dataset: Dataset) -> FittedModel:
     model = convert_estimator(
         estimator, dataset, EstimatorUsage(uses_names, classes, find_input_steps(estimator, names))
     )
-    remark = "; ".join(filter(None, (model.remark, _fitted_levels_remark(estimator, answer))))
-    return replace(model, seconds=time.perf_counter() - start_time, remark=remark)
+    model = model.with_remarks(_fitted_levels_remark(estimator, answer))
+    return replace(model, seconds=time.perf_counter() - start_time)
 
 
-def _fitted_levels_remark(estimator: Any, answer: Answer) -> str:
+def _fitted_levels_remark(estimator: Any, answer: Answer) -> Finding | None:
     """Returns a warning if the estimator's quantile levels are unknown or mismatched."""
     levels = quantile_levels(estimator) if answer.kind == "quantiles" else []
     try:
         check_quantile_levels(levels, answer)
     except BadInput as error:
-        return f"{error.what}. {error.hint}"
-    return "" if levels else levels_warning((), answer)
+        return Finding("assumed-outputs", error.what, error.hint)
+    return None if levels else levels_warning((), answer)
 
 
 def check_probabilities(estimator: Any) -> None:
@@ -206,24 +207,27 @@ def convert_estimator(
             _predict_split(reference, dataset, split)
         _check_batch_independence(reference, dataset, expected_scores)
         fitted_model = _pack_pickle(reference, dataset, failure_reason)
-    remarks = (
-        fitted_model.remark,
-        median_remark(type(estimator).__name__, medians),
-        _encoder_remark(usage.readers),
+    fitted_model = fitted_model.with_remarks(
+        median_remark(type(estimator).__name__, medians), _encoder_remark(usage.readers)
     )
     return replace(
         fitted_model,
         framework_version=f"scikit-learn {sklearn.__version__}",
         expected=expected_scores,
-        remark="; ".join(filter(None, remarks)),
     )
 
 
-def _encoder_remark(input_steps: Sequence[InputStep]) -> str:
-    """Returns a warning about columns whose encoder rejects unseen categories, or ""."""
+def _encoder_remark(input_steps: Sequence[InputStep]) -> Finding | None:
+    """Returns a warning about columns whose encoder rejects unseen categories, or None."""
     strict_encoders = [r for r in input_steps if getattr(r.step, "handle_unknown", "") == "error"]
     names = ", ".join(encoder_categories(strict_encoders))
-    return names and f"unseen categories of {names} raise an error (handle_unknown='error')"
+    return (
+        Finding(
+            "input-values", f"unseen categories of {names} raise an error (handle_unknown='error')"
+        )
+        if names
+        else None
+    )
 
 
 def _selects_by_name(estimator: Any) -> bool:

@@ -157,7 +157,7 @@ class RuleActions:
         for number in sorted(set(replaced_versions)):
             with suppress(NotFound):  # a deployment may name a version that does not exist
                 messages.append(
-                    replacement_warning(version, self.gallery.get(version.family, number))
+                    replacement_warning(version, self.gallery.get(version.family, number)) or ""
                 )
         return "; warning: ".join(filter(None, messages))
 

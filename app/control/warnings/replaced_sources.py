@@ -9,13 +9,14 @@ from tondo.app.control.warnings.source_changes import retroactive_effects
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import FOREVER, duration
+from tondo.features.findings import Finding
 
 
 def successor_warnings(
     old_resources: Sequence[Resource],
     new_resources: Sequence[Resource],
     nonempty_tables: Collection[str],
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Warns when a replacement source interprets the stored rows differently."""
     old_sources, new_sources = _sources_by_name(old_resources), _sources_by_name(new_resources)
     replacements = {
@@ -31,14 +32,18 @@ def successor_warnings(
         if source and successor and (source.at or source.table in nonempty_tables):
             for note in retroactive_effects(source, successor):
                 if "keep=" not in note:  # retention_warnings covers retention changes
-                    yield f"Source/{new_name} replaces {old_name}, and {note}."
+                    yield Finding(
+                        "retroactive-change",
+                        f"Source/{new_name} replaces {old_name}, and {note}.",
+                        subject=f"Source/{new_name}",
+                    )
 
 
 def retention_warnings(
     old_resources: Sequence[Resource],
     new_resources: Sequence[Resource],
     nonempty_tables: Iterable[str],
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Warns when adding, moving or removing a source shortens a table's retention period."""
     old_sources, new_sources = _sources_by_name(old_resources), _sources_by_name(new_resources)
     changed_names = [
@@ -60,10 +65,12 @@ def retention_warnings(
         if (retention := _table_retention(table, new_sources.values())) < _table_retention(
             table, old_sources.values()
         ):
-            yield (
+            yield Finding(
+                "retroactive-change",
                 f"The next maintenance run will delete rows in {table} older than "
-                f"{duration(retention)}. After this change, that is the longest keep= among the "
-                "table's sources."
+                f"{duration(retention)}. After this change, that is the longest keep= among "
+                "the table's sources.",
+                subject=table,
             )
 
 

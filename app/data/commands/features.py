@@ -15,7 +15,6 @@ from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.session import current_client, parse_pairs
 from tondo.app.data.commands import preview
 from tondo.app.data.commands.statistics import stats
-from tondo.app.data.service.load_remarks import skipped_column_warnings
 from tondo.app.errors import TondoError, Usage
 from tondo.app.terminal.output import Output, OutputOption, print_note, show_result
 from tondo.app.terminal.progress import progress
@@ -69,8 +68,6 @@ def ingest(
         project=project,
         **written,
     )
-    for text in (*skipped_column_warnings(result["leftOut"]), *result["remarks"]):
-        print_note(text)
     for view in result.get("toMaterialize", ()):
         print_note(
             f"new rows for view {view} are not online yet. Run: tondo features materialize {view}"
@@ -146,8 +143,6 @@ def _raise_load_errors(errors: Mapping[str, BaseException], view_count: int) -> 
 
 
 def _print_materialize_notes(result: MaterializeResult) -> None:
-    for remark in result.get("remarks", ()):
-        print_note(remark)
     for version in (result, *result.get("kept", ())):
         if "fullLoadReason" in version:
             print_note(f"{version['view']} needed a full load: {version['fullLoadReason']}")
@@ -197,8 +192,8 @@ def get(
     """Read the online features of one entity."""
     keys, fields = parse_pairs(key or (), "--key"), parse_pairs(request or (), "--request")
     data = current_client().get(service, keys, request=fields, at=at, explain=explain, text=True)
-    for remark in data.pop("remarks", ()):
-        print_note(remark)
+    data.pop("remarks", None)  # the output has only the values
+    data.pop("findings", None)
     show_result(data, output, lambda: _format_values(data))
 
 

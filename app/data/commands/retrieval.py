@@ -14,7 +14,6 @@ from tondo.app.terminal.output import (
     Columns,
     Output,
     OutputOption,
-    print_note,
     show_list,
     show_result,
 )
@@ -107,8 +106,6 @@ def join(
     result = current_client().write_join(
         rows.pop("spine", None), features, out, as_of=as_of, **rows, **written
     )
-    for text in result["remarks"]:
-        print_note(text)
     show_result(result, output, lambda: _format_join_summary(result))
 
 
@@ -147,8 +144,6 @@ def create(
     }
     options = {"splits": periods, "shares": fractions, **rows, **written}
     result = current_client().create_training_set(options.pop("spine", None), features, **options)
-    for text in result["remarks"]:
-        print_note(text)
     show_result(result, output, lambda: f"training set {result['id']}: {result['rows']:,} rows")
 
 

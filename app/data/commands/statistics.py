@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from tondo.app.client.session import current_client
-from tondo.app.terminal.output import Output, OutputOption, print_note, show_result
+from tondo.app.terminal.output import Output, OutputOption, show_result
 from tondo.app.terminal.text import align_columns, format_count, format_short_time
 from tondo.app.times import format_time
 
@@ -49,8 +49,6 @@ def stats(
     """Compute and store statistics of a view's features."""
     result = current_client().stats(view, since=since, until=until, rows=rows)
     show_result(result, output, lambda: format_statistics(result))
-    for remark in result.get("remarks", ()):
-        print_note(remark)
 
 
 def format_statistics(statistics: ComputedStatistics | LatestStatistics) -> str:

@@ -17,6 +17,8 @@ from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.requests import Until, parse_cutoff, parse_optional_time
 from tondo.features.definitions.library import resolve
+from tondo.features.findings import Finding
+from tondo.features.findings.results import with_findings
 from tondo.features.system.progress import ProgressCallback
 
 
@@ -90,17 +92,23 @@ def read_values(platform: Platform, who: Identity, request: Values) -> OnlineVal
         row = parse_row(plan, request.keys, request.request)
     values = online.read_online_features(platform, plan, row, timestamp, request.explain)
     remarks = [
-        f"key {name} is missing: features that depend on it are absent"
+        Finding(
+            "missing-key",
+            f"key {name} is missing: features that depend on it are absent",
+            subject=name,
+        )
         for name in plan.key_columns.keys() - request.keys.keys()
     ]
     if "error" in values["states"].values():
         remarks += [
-            f"{view} is not online yet: tondo features materialize {view}"
+            Finding(
+                "not-online",
+                f"{view} is not online yet: tondo features materialize {view}",
+                subject=view,
+            )
             for view in online.unmaterialized_views(platform.online(), plan)
         ]
-    if remarks:
-        values["remarks"] = remarks
-    return values
+    return with_findings(values, remarks)
 
 
 @operation("GET", "/services/{service}/offline", Role.VIEWER)

@@ -37,6 +37,7 @@ from tondo.app.user_code.service.storing import store_plan_functions
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
+from tondo.features.findings.results import read_findings, set_findings
 from tondo.features.offline.dated_spine import DateRange
 from tondo.features.offline.labels import Label
 from tondo.features.offline.splits import Split, entity_splits
@@ -170,7 +171,7 @@ def _join_drafts(
                 scoped_platform, identity, library, drafts.untried, spine, request.time
             )
     summary = retrieval.join(platform, drafts.plan, options, out, advance)
-    return {**summary, "remarks": [*dict.fromkeys(remarks), *summary["remarks"]]}
+    return set_findings(summary, [*remarks, *read_findings(summary)])
 
 
 def _join_options(

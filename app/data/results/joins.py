@@ -4,6 +4,8 @@ from typing import Literal, NotRequired
 
 from typing_extensions import TypedDict
 
+from tondo.features.findings.finding import FindingData
+
 
 class JoinSummary(TypedDict):
     """A summary of a completed join.
@@ -19,6 +21,7 @@ class JoinSummary(TypedDict):
     snapshots: dict[str, int]
     asOf: str | None
     remarks: list[str]
+    findings: NotRequired[list[FindingData]]
 
 
 class SplitByEntity(TypedDict):
@@ -61,6 +64,7 @@ class CreatedTrainingSet(TrainingSetRecord):
     """A new training set's metadata, with any data quality warnings in ``remarks``."""
 
     remarks: list[str]
+    findings: NotRequired[list[FindingData]]
 
 
 RebuildOutcome = Literal["bit-equal", "erased", "gone", "different"]

@@ -4,6 +4,8 @@ from typing import Any, NotRequired
 
 from typing_extensions import TypedDict
 
+from tondo.features.findings.finding import FindingData
+
 
 class PreviewedColumn(TypedDict):
     """A column's type and sample values.
@@ -51,6 +53,7 @@ class IngestResult(TypedDict):
     ignored: list[str]
     leftOut: dict[str, str]
     remarks: list[str]
+    findings: NotRequired[list[FindingData]]
     conflicting: NotRequired[int]
     brokenRules: NotRequired[dict[str, int]]
     replacedAll: NotRequired[bool]

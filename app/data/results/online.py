@@ -4,6 +4,7 @@ from typing import Any, NotRequired
 
 from typing_extensions import TypedDict
 
+from tondo.features.findings.finding import FindingData
 from tondo.serving.results import ServedProvenance
 
 
@@ -23,6 +24,7 @@ class MaterializedVersion(TypedDict):
     cut: int
     keys: int
     remarks: NotRequired[list[str]]
+    findings: NotRequired[list[FindingData]]
     earlierThan: NotRequired[int]
     leftOut: NotRequired[int]
     updatedKeys: NotRequired[int]
@@ -63,3 +65,4 @@ class OnlineValues(TypedDict):
     provenance: NotRequired[dict[str, ServedProvenance]]
     offline: NotRequired[OfflineRead]
     remarks: NotRequired[list[str]]
+    findings: NotRequired[list[FindingData]]

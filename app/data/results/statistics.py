@@ -5,6 +5,8 @@ from typing import NotRequired
 
 from typing_extensions import TypedDict
 
+from tondo.features.findings.finding import FindingData
+
 
 class FeatureValueStatistics(TypedDict):
     """Statistics for one feature. Fields that do not apply to its type are null.
@@ -49,6 +51,7 @@ class ComputedStatistics(_Statistics):
     fingerprint: str
     snapshot: int
     remarks: NotRequired[list[str]]
+    findings: NotRequired[list[FindingData]]
 
 
 class LatestStatistics(_Statistics):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -29,6 +28,7 @@ from tondo.app.operations.permissions import mask_not_found, scope_to_caller
 from tondo.app.times import parse_as_of, parse_time
 from tondo.features.definitions.facts import VALID_FROM_COLUMN
 from tondo.features.definitions.sources import Source
+from tondo.features.findings.reporting import report_findings
 from tondo.features.offline.events import DerivedEvents, LakeEvents
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.splits import Split
@@ -131,8 +131,7 @@ def plan_scan(
     if derived := derived_sources_of_table(platform, name):
         events = DerivedEvents(lake, derived[0])
     snapshot = events.latest() if selection.as_of is None else events.as_of(selection.as_of)
-    for warning in derived_table_warnings(platform, derived, {name: snapshot}):
-        logging.getLogger("tondo").warning("%s", warning)
+    report_findings(derived_table_warnings(platform, derived, {name: snapshot}))
     if isinstance(table, Source):
         where = _time_range(name, table.event_time, selection)
         return scan_source(table, lake, snapshot, selection.columns, where)

@@ -20,6 +20,7 @@ from tondo.features.derived.planning import (
     with_input_schema,
 )
 from tondo.features.derived.state import InputState, read_state, require_derived
+from tondo.features.findings import Finding
 from tondo.features.offline.lake import Lake, Snapshot
 from tondo.features.outside.table import open_external
 from tondo.features.values.naming import is_lake_table
@@ -79,7 +80,7 @@ def describe_state(platform: Platform, source: Source) -> DerivedTableState:
 
 def derived_table_warnings(
     platform: Platform, sources: Iterable[Source], snapshots: Mapping[str, int]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Warns about reading derived tables that are behind their inputs, or were not checked."""
     derived = {each.name: each for each in with_joined_sources(sources) if each.derived}
     if not derived:
@@ -89,24 +90,32 @@ def derived_table_warnings(
         state = read_state(lake, source.table, snapshots.get(source.table))
         is_latest = state == read_state(lake, source.table)  # else the past was requested
         if is_latest and (reason := behind_reason(lake, source, platform.clock.now())):
-            yield (
-                f"derived table {source.table} is behind its inputs: {reason}. "
-                f"Run: tondo features derive {name}"
+            yield Finding(
+                "derived-behind",
+                f"derived table {source.table} is behind its inputs: {reason}",
+                f"Run: tondo features derive {name}",
+                subject=name,
             )
     read_snapshots = {each.table: snapshots.get(each.table) for each in derived.values()}
     read_snapshots = {**upstream_snapshots(lake, read_snapshots), **read_snapshots}
     for source in derived_sources(derived.values()):
         state = read_state(lake, source.table, read_snapshots.get(source.table))
         if state is not None and state.check.status == "skipped":
-            yield (
+            yield Finding(
+                "derived-leak-risk",
                 f"{source.table} was derived without the leak check, so its rows may include "
-                f"data from their future. To check it, run: tondo features derive {source.name}"
+                "data from their future",
+                f"To check it, run: tondo features derive {source.name}",
+                subject=source.name,
             )
         elif state is not None and state.check.status == "inconclusive":
-            yield (
-                f"the leak check of {source.table} was inconclusive, so its rows may include data "
-                "from their future. When its inputs have more history, run: "
-                f"tondo features derive {source.name} --full"
+            yield Finding(
+                "derived-leak-risk",
+                f"the leak check of {source.table} was inconclusive, so its rows may include "
+                "data from their future",
+                f"When its inputs have more history, run: tondo features derive {source.name} "
+                "--full",
+                subject=source.name,
             )
 
 

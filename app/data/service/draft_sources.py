@@ -22,6 +22,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView, ViewRole
 from tondo.features.derived.state import require_derived
+from tondo.features.findings import Finding
 from tondo.features.offline.lake import with_table_schema
 from tondo.features.outside.table import open_external
 from tondo.features.values.dtypes import from_arrow
@@ -51,7 +52,7 @@ class DraftSources:
         self._platform, self._caller, self._library = platform, caller, library
         self._bound_sources: dict[Source, Source] = {}
         self.by_name: dict[str, Source] = {}
-        self.remarks: list[str] = []
+        self.remarks: list[Finding] = []
 
     def bind(self, member: FeatureView | ViewRole) -> FeatureView | ViewRole:
         """Returns a copy of a view or role that can be joined.
@@ -134,7 +135,7 @@ class DraftSources:
                     "Correct the type, or remove schema= to use the table's.",
                 )
 
-    def _difference_remarks(self, source: Source) -> Iterator[str]:
+    def _difference_remarks(self, source: Source) -> Iterator[Finding]:
         """Warns if a source was declared again without an option such as ``available_at``."""
         differences = [
             [f"{name}=" for name in _EVENT_OPTIONS if getattr(other, name) != getattr(source, name)]
@@ -143,10 +144,12 @@ class DraftSources:
         ]
         if differences and all(differences):
             options = min(differences, key=len)
-            yield (
+            yield Finding(
+                "unapplied-features",
                 f"Source {source.name} differs from the applied source of {source.table} in "
-                f"{', '.join(options)}, so different events may count. To get "
-                "the same values, import the source from its project."
+                f"{', '.join(options)}, so different events may count",
+                "To get the same values, import the source from its project.",
+                subject=source.name,
             )
 
 

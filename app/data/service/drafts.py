@@ -32,6 +32,7 @@ from tondo.features.definitions.views import (
     ServiceMember,
     ViewRole,
 )
+from tondo.features.findings import Finding
 from tondo.features.values.naming import short_name
 
 Draft = ServiceMember | FeatureService
@@ -47,7 +48,7 @@ class DraftPlan:
 
     plan: ServicePlan
     sources: dict[str, Source]
-    remarks: list[str]
+    remarks: list[Finding]
     untried: list[Draft]
 
 

@@ -15,6 +15,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY
+from tondo.features.findings import Finding
 from tondo.features.language.previous import node_within, previous_nodes, previous_reach
 from tondo.features.offline.empty_features import format_names_with_verb
 from tondo.features.offline.load_review import format_row_count
@@ -36,22 +37,24 @@ def expired_join_warnings(
     time_column: str,
     snapshots: Mapping[str, int],
     label_source: Source | None = None,
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Yields warnings for joined rows whose features or labels depend on expired source rows."""
 
     def source_warnings(
         source: Source, cutoff: int, earliest_times: Mapping[str, int]
-    ) -> Iterator[str]:
+    ) -> Iterator[Finding]:
         counts = dict.fromkeys(earliest_times, 0)
         for part in spine_parts(spine, plan, time_column):
             times = to_micros_array(spine_column(part, time_column, "time").drop_null())
             for name, start in earliest_times.items():
                 counts[name] += int((times < start).sum())
         if names := [name for name, count in counts.items() if count]:
-            yield (
+            yield Finding(
+                "expired-rows",
                 f"{_incomplete_message(source, cutoff, names)} in "
-                f"{format_row_count(max(counts.values()))}. "
-                f"{_remedy_hint(source, earliest_times.values())}"
+                f"{format_row_count(max(counts.values()))}",
+                _remedy_hint(source, earliest_times.values()),
+                subject=source.name,
             )
 
     lake = platform.lake()
@@ -70,13 +73,18 @@ def expired_join_warnings(
         yield from source_warnings(label_source, cutoff, {"the label": cutoff})
 
 
-def expired_view_warnings(platform: Platform, view: FeatureView, at: int) -> Iterator[str]:
+def expired_view_warnings(platform: Platform, view: FeatureView, at: int) -> Iterator[Finding]:
     """Yields a warning if a view's values at time ``at`` (UTC µs) depend on expired rows."""
     if (cutoff := _retention_cutoff(platform.lake(), view.source, None)) is not None:
         earliest_times = _earliest_complete_times(view, cutoff)
         if names := [name for name, start in earliest_times.items() if at < start]:
             hint = _remedy_hint(view.source, earliest_times.values())
-            yield f"{_incomplete_message(view.source, cutoff, names)}. {hint}"
+            yield Finding(
+                "expired-rows",
+                _incomplete_message(view.source, cutoff, names),
+                hint,
+                subject=view.source.name,
+            )
 
 
 def _retention_cutoff(lake: MaintainedLake, source: Source, snapshot: int | None) -> int | None:

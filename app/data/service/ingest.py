@@ -9,11 +9,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypedDict
 
 import orjson
-import pyarrow.compute as pc
 
 from tondo.app.data.results.loading import IngestResult
 from tondo.app.data.service.large_work import ingest_files
+from tondo.app.data.service.load_checks import Load, check_load
 from tondo.app.data.service.load_lock import project_ingest_lock, table_ingest_lock
+from tondo.app.data.service.load_remarks import with_omissions
 from tondo.app.data.service.online import land_stream, outdated_views, views_to_materialize
 from tondo.app.data.service.shared_tables import other_column_readers
 from tondo.app.data.service.stream_ingest import ingest_stream
@@ -29,25 +30,19 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import SECOND
+from tondo.features.findings import Finding
+from tondo.features.findings.results import with_findings
 from tondo.features.language.expressions import fits_int64
 from tondo.features.language.values import validate_value
-from tondo.features.offline.column_history import missing_id_remarks, missing_value_remarks
-from tondo.features.offline.comparison import overlap_remarks, reload_remarks
-from tondo.features.offline.empty_facts import stale_value_remarks
 from tondo.features.offline.ingest import (
     ALL_TIME,
     IngestReport,
     RowValidator,
     TimeRange,
     open_rows,
-    range_conditions,
     replace_range,
 )
-from tondo.features.offline.lake import Condition, source_table_spec, with_table_schema
-from tondo.features.offline.load_review import LoadReader, added_rows_reader, review_loaded_rows
-from tondo.features.offline.stored_review import before_image_remarks
-from tondo.features.offline.text_constants import rule_constant_remarks
-from tondo.features.reading.files import list_data_files
+from tondo.features.offline.lake import source_table_spec, with_table_schema
 from tondo.features.reading.format import Format
 from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback
@@ -93,12 +88,7 @@ def ingest_source(
     ambiguous or the project's quota would be exceeded.
     """
     source = library.source(platform.resolve_name("Source", name))
-    if source.derived is not None:
-        inputs = ", ".join(each.name for each in source.inputs.values())
-        raise BadInput(
-            f"source {source.name!r} is derived, so rows cannot be loaded into it",
-            f"Load its inputs ({inputs}), then run: tondo features derive {source.name}",
-        )
+    _reject_derived(source)
     required_columns = _required_columns(library, source)
     quota = StorageQuota.for_resource(platform, "Source", source.name)
     options: _LoadOptions = {
@@ -113,8 +103,10 @@ def ingest_source(
         land_stream(platform, source)
     with project_ingest_lock(quota):
         if stream:
-            return ingest_stream(platform, source, files, again, advance, format, required_columns)
-        sync_warnings: Sequence[str] = ()
+            return with_omissions(
+                ingest_stream(platform, source, files, again, advance, format, required_columns)
+            )
+        sync_warnings: Sequence[Finding] = ()
         if sync and source.table in platform.tables():
             command = shlex.join(["tondo", "features", "ingest", source.name, *sync])
             action, sync_warnings, files = _prepare_sync(
@@ -123,37 +115,28 @@ def ingest_source(
             span, again = ALL_TIME if action == "replace" else None, action == "update"
         if files:
             quota.check_ingest(source, files, span, again, format=format, needed=required_columns)
-        with table_ingest_lock(platform, source):
-            if not files:
-                snapshot = platform.lake().describe(source.table).snapshot
-                report = IngestReport(source.table, snapshot=snapshot, nothing_to_do=True)
-            elif span is None:
-                report = ingest_files(platform, source, files, again=again, **options)
-            else:
-                readers = other_column_readers(platform, source)
-                report = replace_range(
-                    platform.lake(), source, files, span, readers=readers, **options
-                )
+        report = _write_rows(platform, source, files, span, again, options)
     result = _ingest_result(report, source)
-    has_multiple_files = len(list_data_files(files)) > 1 if files else False
-    load_warnings = _ingest_warnings(
-        platform, library, source, report, span, again, has_multiple_files
+    load = Load(
+        platform.lake(),
+        library,
+        with_table_schema(source, platform.lake()),
+        _source_views(library, source),
+        report,
+        span,
+        again,
+        files,
     )
-    result["remarks"] += [*sync_warnings, *load_warnings]
-    if source.has_facts and report.replaced and _source_views(library, source):
-        result["remarks"].append(
-            f"{source.table} has no event times, so its new rows apply to all times, including "
-            "historical joins. To record a change instead of a correction, load without --replace"
-        )
-    if report.replaced and source.stream and source.id_columns and not source.duplicate_window:
-        result["remarks"].append(
-            f"stream {source.stream} remembers the ids of replaced events, and rejects them as "
-            "duplicates. To restore such an event, load it from a file or send it with a new id"
-        )
+    findings = [*sync_warnings, *check_load(load)]
     if (report.rows or report.replaced) and (names := _downstream_names(platform, library, source)):
-        result["remarks"].append(
-            f"to update derived tables, run: tondo features derive {' '.join(names)}"
+        findings.append(
+            Finding(
+                "derive-next",
+                f"to update derived tables, run: tondo features derive {' '.join(names)}",
+                subject=source.name,
+            )
         )
+    result = with_findings(result, findings)
     views = [] if result["nothingToDo"] else views_to_materialize(platform, library, source)
     if sync or report.rows or report.replaced:
         views += outdated_views(platform, library, source)
@@ -161,7 +144,36 @@ def ingest_source(
         result["replacedAll"] = span == ALL_TIME
     if views:
         result["toMaterialize"] = views
-    return result
+    return with_omissions(result)
+
+
+def _reject_derived(source: Source) -> None:
+    if source.derived is not None:
+        inputs = ", ".join(each.name for each in source.inputs.values())
+        raise BadInput(
+            f"source {source.name!r} is derived, so rows cannot be loaded into it",
+            f"Load its inputs ({inputs}), then run: tondo features derive {source.name}",
+        )
+
+
+def _write_rows(
+    platform: Platform,
+    source: Source,
+    files: Sequence[Path],
+    span: tuple[int, int] | None,
+    again: bool,
+    options: _LoadOptions,
+) -> IngestReport:
+    with table_ingest_lock(platform, source):
+        if not files:
+            snapshot = platform.lake().describe(source.table).snapshot
+            report = IngestReport(source.table, snapshot=snapshot, nothing_to_do=True)
+        elif span is None:
+            report = ingest_files(platform, source, files, again=again, **options)
+        else:
+            readers = other_column_readers(platform, source)
+            report = replace_range(platform.lake(), source, files, span, readers=readers, **options)
+    return report
 
 
 def _downstream_names(platform: Platform, library: Library, source: Source) -> list[str]:
@@ -182,7 +194,7 @@ def _prepare_sync(
     files: Sequence[Path],
     command: str,
     options: _LoadOptions,
-) -> tuple[str, Sequence[str], Sequence[Path]]:
+) -> tuple[str, Sequence[Finding], Sequence[Path]]:
     """Returns the sync action for a source, its warnings and the files to load."""
     tolerance = options["future_tolerance"]
     typed_source, typed_files, _ = open_rows(
@@ -198,81 +210,6 @@ def _prepare_sync(
 
 def _source_views(library: Library, source: Source) -> list[FeatureView]:
     return [view for view in library.views() if view.source.name == source.name]
-
-
-def _ingest_warnings(
-    platform: Platform,
-    library: Library,
-    source: Source,
-    report: IngestReport,
-    replace_range: TimeRange | None,
-    is_reload: bool,
-    has_multiple_files: bool,
-) -> list[str]:
-    """Returns warnings about new rows that features will ignore or count twice."""
-    if not (report.rows and report.snapshot):
-        return []
-    lake, views = platform.lake(), _source_views(library, source)
-    snapshot_ids = [each.id for each in lake.history(source.table).snapshots]
-    previous_snapshot = dict(zip(snapshot_ids[1:], snapshot_ids, strict=False)).get(report.snapshot)
-    with lake.reading(source.table, report.snapshot):
-        where = range_conditions(source, replace_range) if replace_range else ()
-        read_new_rows = added_rows_reader(
-            lake, source.table, previous_snapshot, report.snapshot, where
-        )
-        typed_source = with_table_schema(source, lake)
-        warnings = list(review_loaded_rows(read_new_rows, typed_source, views))
-        warnings += missing_id_remarks(typed_source, lake, report.snapshot)
-        warnings += rule_constant_remarks(typed_source, read_new_rows, report.broken_rules, lake)
-        warnings += _shared_table_warnings(library, source)
-        if not source.has_facts:
-            aggregated_columns = {
-                n for v in views for each in v.aggregations.values() for n in each.columns()
-            }
-            columns = [name for name in typed_source.given_columns if name in aggregated_columns]
-            warnings += missing_value_remarks(
-                read_new_rows, typed_source, columns, lake, report.snapshot
-            )
-        # Views only read the latest fact per key, so duplicate facts are harmless.
-        if has_multiple_files and not (
-            source.id_columns or is_reload or (source.has_facts and views)
-        ):
-            warnings += overlap_remarks(read_new_rows, typed_source)
-        before_image_column = typed_source.before_image
-        if before_image_column and any(
-            pc.any(rows[before_image_column]).as_py()
-            for rows in read_new_rows([before_image_column])
-        ):
-            read_all_rows = added_rows_reader(lake, source.table, None, report.snapshot)
-            warnings += before_image_remarks(read_all_rows, typed_source, views)
-        if not previous_snapshot or replace_range:
-            return warnings
-
-        def previous_rows_reader(where: Sequence[Condition] = ()) -> LoadReader:
-            return added_rows_reader(lake, source.table, None, previous_snapshot, where)
-
-        with lake.reading(source.table, previous_snapshot):
-            if source.has_facts:
-                warnings += stale_value_remarks(
-                    read_new_rows, previous_rows_reader(), typed_source, views
-                )
-            if not (source.event_id or is_reload or report.doubled):
-                warnings += reload_remarks(
-                    read_new_rows, previous_rows_reader, typed_source, views, report.rows
-                )
-        return warnings
-
-
-def _shared_table_warnings(library: Library, source: Source) -> list[str]:
-    """Warns if another source uses the same table, which is often a copy-and-paste mistake."""
-    sources = (each for each in library.definitions() if isinstance(each, Source))
-    if all(other.table != source.table or other.name == source.name for other in sources):
-        return []
-    # The other source stays unnamed, as its project may be hidden from the caller.
-    return [
-        f"another source also reads {source.table}, so this load and any --replace affect both "
-        "sources. If they contain different events, set a separate table= on each source"
-    ]
 
 
 def _required_columns(library: Library, source: Source) -> dict[str, DType | None]:
@@ -343,11 +280,13 @@ def _to_json_value(value: Any) -> Any:
 
 
 def _ingest_result(report: IngestReport, source: Source) -> IngestResult:
-    duplicate_warning = (
-        f"{report.doubled:,} of these rows were already in {report.table} and now count twice. "
+    duplicate_warning = Finding(
+        "duplicate-rows",
+        f"{report.doubled:,} of these rows were already in {report.table} and now count twice",
         "To deduplicate events, set the source's event_id= to an id column. If the stored rows "
-        "lack that column, they must be reloaded. To replace all stored rows with these "
-        f"files, run: tondo features ingest {source.name} FILE --replace all"
+        "lack that column, they must be reloaded. To replace all stored rows with these files, "
+        f"run: tondo features ingest {source.name} FILE --replace all",
+        subject=source.name,
     )
     result: IngestResult = {
         "table": report.table,
@@ -362,8 +301,11 @@ def _ingest_result(report: IngestReport, source: Source) -> IngestResult:
         "skipped": list(report.skipped),
         "ignored": list(report.ignored),
         "leftOut": dict(report.left_out),
-        "remarks": [*report.remarks, *([duplicate_warning] if report.doubled else [])],
+        "remarks": [],
     }
+    result = with_findings(
+        result, [*report.remarks, *([duplicate_warning] if report.doubled else [])]
+    )
     if report.conflicting:
         result["conflicting"] = report.conflicting
     if report.broken_rules:

@@ -24,6 +24,7 @@ from tondo.features.definitions.labels import Label
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.findings import Finding
 from tondo.features.labels.coverage import measure_coverage
 from tondo.features.labels.engine import label_batches
 from tondo.features.labels.plan import equivalent_view, label_plan
@@ -47,7 +48,7 @@ class JoinLabel:
     """A label whose source the caller may read, and warnings about that source."""
 
     definition: Label
-    remarks: tuple[str, ...] = ()
+    remarks: tuple[Finding, ...] = ()
 
     def with_keys(self, plan: ServicePlan) -> ServicePlan:
         """Returns a plan for reading a spine, which also gives the label's keys their types."""
@@ -109,7 +110,7 @@ def write_labeled_rows(
     as_of: int | None,
     drop: bool,
     splits: Mapping[str, Split] | None,
-) -> tuple[Mapping[str, int], list[str]]:
+) -> tuple[Mapping[str, int], list[Finding]]:
     """Writes the spine with a column ``label``. Returns the snapshots read, and remarks.
 
     ``drop`` omits the rows with a null label. A training set passes its ``splits``, and never
@@ -154,11 +155,18 @@ def write_labeled_rows(
         if not report.mature:
             raise BadInput("no row has a complete label", " ".join(remarks))
         count = format_row_count(report.rows - report.mature)
-        remarks.append(f"The training set omits the {count} without a complete label.")
+        remarks.append(
+            Finding(
+                "row-selection", f"The training set omits the {count} without a complete label."
+            )
+        )
     if gap_rows:
         remarks.append(
-            f"The training set omits {format_row_count(gap_rows)} whose label is complete only "
-            "after the next split starts."
+            Finding(
+                "row-selection",
+                f"The training set omits {format_row_count(gap_rows)} whose label is complete only "
+                "after the next split starts.",
+            )
         )
     remarks += derived_table_warnings(platform, [definition.source], coverage.snapshots)
     remarks += stored_data_remarks([equivalent_view(definition)], lake, coverage.snapshots)

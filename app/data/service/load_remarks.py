@@ -5,19 +5,27 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
+from tondo.features.findings import Finding
+from tondo.features.findings.results import with_findings
+
 if TYPE_CHECKING:
     from tondo.app.data.results.loading import IngestResult
 
 
-def skipped_column_warnings(columns: Mapping[str, str]) -> list[str]:
+def skipped_column_warnings(columns: Mapping[str, str]) -> list[Finding]:
     """Describes the skipped columns, with one line per reason."""
     columns_by_reason: dict[str, list[str]] = {}
     for name, reason in columns.items():
         columns_by_reason.setdefault(reason, []).append(name)
-    return [f"skipped {', '.join(names)}: {reason}" for reason, names in columns_by_reason.items()]
+    return [
+        Finding(
+            "skipped-columns", f"skipped {', '.join(names)}: {reason}", subject=", ".join(names)
+        )
+        for reason, names in columns_by_reason.items()
+    ]
 
 
-def rejection_warnings(result: IngestResult) -> Iterator[str]:
+def rejection_warnings(result: IngestResult) -> Iterator[Finding]:
     """Yields a warning if a load sent rows to the dead-letter table."""
     broken_rules = result.get("brokenRules", {})
     counts = {
@@ -27,4 +35,15 @@ def rejection_warnings(result: IngestResult) -> Iterator[str]:
         "too late": result.get("late", 0),
     }
     if reasons := [f"{count:,} {reason}" for reason, count in counts.items() if count > 0]:
-        yield f"rows were sent to the dead-letter table for {result['table']}: {', '.join(reasons)}"
+        yield Finding(
+            "rejected-rows",
+            f"rows were sent to the dead-letter table for {result['table']}: {', '.join(reasons)}",
+            subject=result["table"],
+        )
+
+
+def with_omissions(result: IngestResult) -> IngestResult:
+    """Adds findings for the columns and rows that a load left out."""
+    return with_findings(
+        result, [*skipped_column_warnings(result["leftOut"]), *rejection_warnings(result)]
+    )

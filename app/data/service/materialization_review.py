@@ -12,6 +12,7 @@ from collections.abc import Sequence
 
 from tondo.app.times import format_time
 from tondo.features.definitions.views import FeatureView
+from tondo.features.findings import Finding
 from tondo.features.offline.maintenance import ColumnSpan, MaintainedLake
 from tondo.features.offline.stored_review import stored_data_remarks
 
@@ -20,7 +21,9 @@ _SMALL_TABLE_ROWS = 50_000
 _FULL_LOAD_ROWS = 1_000_000
 
 
-def review_stored_rows(view: FeatureView, lake: MaintainedLake, base_cut: int | None) -> list[str]:
+def review_stored_rows(
+    view: FeatureView, lake: MaintainedLake, base_cut: int | None
+) -> list[Finding]:
     """Returns warnings. ``base_cut`` (UTC µs) is the previous cut, or None after a full load."""
     source, table = view.source, view.source.table
     max_rows = _FULL_LOAD_ROWS if base_cut is None else _SMALL_TABLE_ROWS
@@ -33,8 +36,12 @@ def review_stored_rows(view: FeatureView, lake: MaintainedLake, base_cut: int | 
         return list(stored_data_remarks([view], lake))
     return [
         *stored_data_remarks([view], lake, since={table: start}),
-        f"{table} is large, so only the rows available since {format_time(start)} were checked "
-        "for conflicting ids and ties. A join checks all rows",
+        Finding(
+            "unchecked",
+            f"{table} is large, so only the rows available since {format_time(start)} were checked "
+            "for conflicting ids and ties. A join checks all rows",
+            subject=source.name,
+        ),
     ]
 
 

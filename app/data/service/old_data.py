@@ -9,13 +9,14 @@ from tondo.features.definitions.library import Library
 from tondo.features.definitions.nested import feature_aggregations
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY, HOUR, SECOND, duration
+from tondo.features.findings import Finding
 from tondo.features.offline.empty_features import format_names_with_verb
 from tondo.features.online.store import Version
 
 
 def stale_data_warnings(
     library: Library, view: FeatureView, events: NewestEvents, version: Version, now: int
-) -> list[str]:
+) -> list[Finding]:
     """Warns if a view's online version has features that are empty for every entity.
 
     The check is skipped if all of the view's services use ``clock="replay"``, because their
@@ -30,10 +31,15 @@ def stale_data_warnings(
     age = now - newest_at
     age_text = f"{age // DAY:,} days" if age >= 2 * DAY else _format_age(age)
     return [
-        f"The newest event of {view.source.name} is {age_text} old ({format_time(newest_at)}), so "
-        f"{_describe_effects(view, names)} for every {view.entity.name}. "
-        "Load newer rows and materialize again. To serve historical data instead, set "
-        'clock="replay" in the feature service.'
+        Finding(
+            "old-data",
+            f"The newest event of {view.source.name} is {age_text} old "
+            f"({format_time(newest_at)}), so {_describe_effects(view, names)} for every "
+            f"{view.entity.name}",
+            "Load newer rows and materialize again. To serve historical data instead, set "
+            'clock="replay" in the feature service.',
+            subject=view.name,
+        )
     ]
 
 

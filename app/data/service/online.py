@@ -40,6 +40,8 @@ from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
+from tondo.features.findings import Finding
+from tondo.features.findings.results import read_findings, set_findings, with_findings
 from tondo.features.offline.join import resolve_snapshots
 from tondo.features.offline.lake import Lake, with_manifest_cache
 from tondo.features.offline.staged_join import StageRunner
@@ -100,23 +102,30 @@ def materialize_with_older_versions(
     base_cut = previous_versions[0].cut if previous_versions and "updatedKeys" in result else None
     warnings = [
         *_stale_view_warnings(platform, platform.library(), main_view, lambda: lake),
-        *result.get("remarks", ()),
+        *read_findings(result),
         *review_stored_rows(main_view, lake, base_cut),
     ]
     warnings += expired_view_warnings(platform, main_view, cutoff)
     warnings += derived_table_warnings(platform, [main_view.source], {})
     warnings += view_constant_remarks(main_view, lake)
     if any(unknown_placed_views(platform)):  # without names: they may belong to another project
-        warnings.append("online.placement lists a view that does not exist. Run: tondo doctor")
+        warnings.append(
+            Finding(
+                "unknown-name",
+                "online.placement lists a view that does not exist",
+                "Run: tondo doctor",
+                subject="online.placement",
+            )
+        )
+    if entry_point.is_background:  # erasure does not clean the logs of jobs
+        warnings = [*map(without_tracebacks, warnings)]
+        older_results = [
+            set_findings(each, map(without_tracebacks, read_findings(each)))
+            for each in older_results
+        ]
     if older_results:
         result["kept"] = list(older_results)
-    if warnings:
-        result["remarks"] = warnings
-    if entry_point.is_background:  # erasure does not clean the logs of jobs
-        for version in (result, *older_results):
-            if "remarks" in version:
-                version["remarks"] = [*map(without_tracebacks, version["remarks"])]
-    return result
+    return set_findings(result, warnings)
 
 
 def _materialize_definitions(
@@ -253,13 +262,11 @@ def _materialize(
         result["updatedKeys"] = report.updated_keys
     if report.full_load_reason:
         result["fullLoadReason"] = report.full_load_reason
-    if report.remarks:
-        result["remarks"] = list(report.remarks)
     if later_versions:
         result["earlierThan"] = later_versions[0]
     if report.left_out:
         result["leftOut"] = report.left_out
-    return result
+    return with_findings(result, report.remarks)
 
 
 def _ray_runner(cluster: Cluster, view: FeatureView, on_progress: ProgressCallback) -> StageRunner:
@@ -354,9 +361,9 @@ def unmaterialized_views(online_store: OnlineStore, plan: ServicePlan) -> list[s
     return []
 
 
-def stale_service_warnings(platform: Platform, service: str) -> list[str]:
+def stale_service_warnings(platform: Platform, service: str) -> list[Finding]:
     """Returns warnings for a service's online views whose data is older than their windows."""
-    library, warnings = platform.library(), list[str]()
+    library, warnings = platform.library(), list[Finding]()
     with suppress(NotFound, Unavailable):  # a model may outlive its service; the store may be down
         views = {view_id(each.view): each.view for each in resolve(library, service).views}
         for view in views.values():
@@ -366,7 +373,7 @@ def stale_service_warnings(platform: Platform, service: str) -> list[str]:
 
 def _stale_view_warnings(
     platform: Platform, library: Library, view: FeatureView, open_lake: Callable[[], Lake]
-) -> list[str]:
+) -> list[Finding]:
     versions = platform.online().versions(view_id(view))
     if not versions:
         return []

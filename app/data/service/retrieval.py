@@ -35,6 +35,8 @@ from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import from_data
 from tondo.features.errors import Conflict, DamagedData
+from tondo.features.findings import Finding
+from tondo.features.findings.results import with_findings
 from tondo.features.offline.dated_spine import DateRange, write_dated_spine
 from tondo.features.offline.empty_features import empty_feature_remarks, read_result_batches
 from tondo.features.offline.join import snapshots_as_of
@@ -102,19 +104,24 @@ def join(
         )
         snapshots = {**label_snapshots, **report.snapshots}
         result_warnings = list(_join_warnings(platform, plan, options, spine, out, snapshots))
-    return {
+    result: JoinSummary = {
         "out": report.out,
         "rows": report.rows,
         "features": len(plan.outputs),
         "seconds": report.seconds,
         "snapshots": snapshots,
         "asOf": None if options.as_of is None else format_time(options.as_of),
-        "remarks": [
+        "remarks": [],
+        "findings": [],
+    }
+    return with_findings(
+        result,
+        [
             *remarks.messages(),
             *bad_value_remarks(plan, report.bad_values, report.rows),
             *result_warnings,
         ],
-    }
+    )
 
 
 def first_spine_rows(plan: ServicePlan, options: JoinOptions) -> pa.Table | None:
@@ -278,10 +285,12 @@ def create_set(
     value_warnings = bad_value_remarks(
         plan, read_bad_values(Path(training_set.folder)), training_set.rows
     )
-    return {
+    result: CreatedTrainingSet = {
         **training_set_record(training_set),
-        "remarks": [*remarks.messages(), *value_warnings, *result_warnings],
+        "remarks": [],
+        "findings": [],
     }
+    return with_findings(result, [*remarks.messages(), *value_warnings, *result_warnings])
 
 
 def _join_warnings(
@@ -291,7 +300,7 @@ def _join_warnings(
     spine: Path,
     result_path: Path,
     snapshots: Mapping[str, int],
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Yields warnings about potentially misleading join results."""
     if options.as_of is not None:
         empty_tables = [
@@ -300,7 +309,12 @@ def _join_warnings(
             if not snapshot_id and is_lake_table(table)
         ]
         yield from (
-            f"{table} was not loaded yet at {format_time(options.as_of)}." for table in empty_tables
+            Finding(
+                "empty-features",
+                f"{table} was not loaded yet at {format_time(options.as_of)}.",
+                subject=table,
+            )
+            for table in empty_tables
         )
     string_keys = [name for name, dtype in plan.key_columns.items() if dtype == "str"]
     if string_keys and not isinstance(options.spine, DateRange):
@@ -309,10 +323,11 @@ def _join_warnings(
         )
         yield from key_spelling_remarks(keys, "the spine")
     if isinstance(options.spine, DateRange) and all(v.view.source.has_facts for v in plan.views):
-        yield (
-            "These sources have no event times, so rows are generated at every timestamp for each "
-            "initially loaded entity, even before the entity existed. Add an event-based view, "
-            "or pass a spine."
+        yield Finding(
+            "hindsight",
+            "These sources have no event times, so rows are generated at every timestamp for "
+            "each initially loaded entity, even before the entity existed",
+            "Add an event-based view, or pass a spine.",
         )
     yield from empty_feature_remarks(plan, result_path)
     yield from join_constant_remarks(plan, result_path, platform.lake(), snapshots)
@@ -322,7 +337,10 @@ def _join_warnings(
             snapshot = snapshots[options.label.source.table]
             yield from horizon_remarks(options.label, platform.lake(), snapshot)
         elif not options.label.is_id:
-            yield "With --inclusive, events at a row's timestamp count as features, not labels."
+            yield Finding(
+                "row-selection",
+                "With --inclusive, events at a row's timestamp count as features, not labels.",
+            )
     label_source = None if options.label is None else options.label.source
     yield from expired_join_warnings(
         platform, plan, spine, options.time_column, snapshots, label_source

@@ -19,6 +19,7 @@ from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.files import write_json_atomically
 from tondo.app.times import format_time
 from tondo.features.definitions.library import Library, resolve
+from tondo.features.findings.results import with_findings
 from tondo.features.offline.statistics import FeatureStatistics, TimeBounds, view_statistics
 from tondo.features.system.progress import ProgressCallback
 
@@ -56,8 +57,9 @@ def compute_view_statistics(
     path.parent.mkdir(parents=True, exist_ok=True)
     write_json_atomically(path, data)
     sources = [library.view(view).source]
-    if remarks := [*derived_table_warnings(platform, sources, {stats.table: stats.snapshot})]:
-        data["remarks"] = remarks
+    data = with_findings(
+        data, derived_table_warnings(platform, sources, {stats.table: stats.snapshot})
+    )
     on_progress("done", 1, 1)
     return data
 

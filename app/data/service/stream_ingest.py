@@ -25,6 +25,8 @@ from tondo.app.streams.service.processors import (
     open_local_processors,
 )
 from tondo.features.definitions.sources import Source
+from tondo.features.findings import Finding
+from tondo.features.findings.results import with_findings
 from tondo.features.offline.ingest import (
     REASON_COLUMN,
     RULE_VIOLATION_PREFIX,
@@ -104,16 +106,17 @@ def ingest_stream(
         "skipped": list(report.skipped),
         "ignored": list(skipped_columns),
         "leftOut": dict(skipped_columns),
-        "remarks": [*report.remarks, *(conflict_warnings if report.rows else ())],
+        "remarks": [],
     }
+    result = with_findings(result, [*report.remarks, *(conflict_warnings if report.rows else ())])
     if any(map(event_functions, platform.active_definitions().views_for_source(source))):
-        result["remarks"] += _wait_for_functions(platform, source)
+        result = with_findings(result, _wait_for_functions(platform, source))
     if violations:
         result["brokenRules"] = violations
     return result
 
 
-def _conflict_warnings(lake: Lake, source: Source, files: Sequence[TypedRows]) -> Iterator[str]:
+def _conflict_warnings(lake: Lake, source: Source, files: Sequence[TypedRows]) -> Iterator[Finding]:
     """Yields warnings for rows that have the same event id but different values."""
     if not source.id_columns:
         return
@@ -133,9 +136,11 @@ def _conflict_warnings(lake: Lake, source: Source, files: Sequence[TypedRows]) -
         with open_duplicate_checker(lake, source) as stored_rows:
             count = sum(stored_rows.split(table)[1].num_rows for table in read_rows())
         if count:
-            yield (
-                f"the values of {format_row_count(count)} differ from the stored row with the same "
-                f"{', '.join(source.id_columns)}. The stored rows take precedence"
+            yield Finding(
+                "conflicting-rows",
+                f"the values of {format_row_count(count)} differ from the stored row with the "
+                f"same {', '.join(source.id_columns)}. The stored rows take precedence",
+                subject=source.name,
             )
 
 
@@ -206,7 +211,7 @@ def _flush_and_count(platform: Platform, source: Source) -> dict[str, int]:
     return {outcome: sum(each[outcome] for each in stats) for outcome in OUTCOMES}
 
 
-def _wait_for_functions(platform: Platform, source: Source) -> list[str]:
+def _wait_for_functions(platform: Platform, source: Source) -> list[Finding]:
     """Lets views with Python functions catch up, and returns a warning for each that has not."""
     cluster, stats = platform.cluster(), list[Mapping[str, Any]]()
     if cluster is None:
@@ -220,7 +225,7 @@ def _wait_for_functions(platform: Platform, source: Source) -> list[str]:
         stats = wait_for_actors(ray, [worker.catch_up.remote(0, 0) for worker in workers])
     causes = {lag["view"]: lag["cause"] for each in stats for lag in each.get("lagging_views", ())}
     messages = describe_lagging_views(platform, source.name, causes, "behind its stream")
-    return [f"{message}. {hint}" for message in messages]
+    return [Finding("not-online", message, hint, subject=source.name) for message in messages]
 
 
 def _open_log(platform: Platform, source: Source) -> Any:

@@ -14,6 +14,7 @@ import pyarrow as pa
 
 from tondo.app.errors import Conflict
 from tondo.features.definitions.sources import Source
+from tondo.features.findings import Finding
 from tondo.features.offline.comparison import TableDifferences, compare_with_table
 from tondo.features.offline.ingest import RowValidator, compute_load_digest
 from tondo.features.offline.lake import Lake
@@ -31,7 +32,7 @@ class SyncPlan:
     """
 
     action: Literal["nothing", "add", "update", "replace"]
-    remarks: tuple[str, ...] = ()
+    remarks: tuple[Finding, ...] = ()
 
 
 def plan_sync(
@@ -87,21 +88,25 @@ def plan_sync(
     return SyncPlan("replace")
 
 
-def _changed_files_warning(source: Source, command: str) -> str:
-    return (
+def _changed_files_warning(source: Source, command: str) -> Finding:
+    return Finding(
+        "appended-facts",
         f"The files of {source.name} have changed, or other rows were loaded after them. Features "
-        "use the files' values from now on, and keys missing from the files are retained. "
-        f"A model trained on {source.table} uses both the old "
-        f"and the new rows. To replace the old rows instead, run: {command} --replace all"
+        "use the files' values from now on, and keys missing from the files are retained. A model "
+        f"trained on {source.table} uses both the old and the new rows",
+        f"To replace the old rows instead, run: {command} --replace all",
+        subject=source.name,
     )
 
 
-def _retained_rows_warning(source: Source, difference: TableDifferences, command: str) -> str:
-    return (
-        f"{source.table} keeps {format_row_count(difference.missing)} from earlier loads "
-        "not found in "
-        f"the current files. To keep only the rows in the files{_stream_loss_clause(difference)}: "
-        f"{command} --replace all"
+def _retained_rows_warning(source: Source, difference: TableDifferences, command: str) -> Finding:
+    return Finding(
+        "appended-facts",
+        f"{source.table} keeps {format_row_count(difference.missing)} from earlier loads not "
+        "found in the current files",
+        f"To keep only the rows in the files{_stream_loss_clause(difference)}: {command} "
+        "--replace all",
+        subject=source.name,
     )
 
 

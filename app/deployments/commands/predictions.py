@@ -39,8 +39,7 @@ def predict(
         client = current_client()
         if example:
             sample = client.example(model)
-            for line in (sample["predict"], *sample.get("remarks", ())):
-                print_note(line)
+            print_note(sample["predict"])
             request = sample["request"]
         else:
             request = _parse_json(body)

@@ -17,6 +17,7 @@ from tondo.app.deployments.policy.label_delays import check_experiment_delays
 from tondo.app.deployments.policy.rollout import build_stages
 from tondo.app.errors import DefinitionError
 from tondo.features.definitions.library import Library
+from tondo.features.findings import Finding
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.arms.split import CANARY, SHADOW
 from tondo.serving.capacity.node_pools import RESERVED_POOL
@@ -125,16 +126,18 @@ def check_experiments(resources: Sequence[Resource], library: Library) -> None:
 
 def missing_rollout_warnings(
     resources: Sequence[Resource], changed_addresses: Collection[str]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Yields a warning for each changed tier 1 deployment that has no rollout."""
     strict_projects = _strict_projects(resources)
     for resource in resources:
         if resource.kind != "Deployment" or not {resource.address} & set(changed_addresses):
             continue
         if resource.project in strict_projects and not resource.spec.get("rollout"):
-            yield (
+            yield Finding(
+                "deployment-risk",
                 f"{resource.address} is in tier {STRICT_TIER} without a rollout: "
-                "new versions will receive all traffic immediately"
+                "new versions will receive all traffic immediately",
+                subject=resource.address,
             )
 
 
@@ -156,20 +159,22 @@ def check_node_pools(resources: Sequence[Resource]) -> None:
 
 def unused_gpu_warnings(
     resources: Sequence[Resource], changed_addresses: Collection[str]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Yields a warning for each changed deployment that gets its GPUs only under high load."""
     for resource in resources:
         is_changed = resource.kind == "Deployment" and resource.address in changed_addresses
         if is_changed and resource.spec.get("gpus") and resource.spec["replicas"] == "auto":
-            yield (
+            yield Finding(
+                "deployment-risk",
                 f"{resource.address} runs on shared CPUs until its load is high: "
-                "to always use a GPU, set replicas: own"
+                "to always use a GPU, set replicas: own",
+                subject=resource.address,
             )
 
 
 def single_gpu_replica_warnings(
     resources: Sequence[Resource], changed_addresses: Collection[str]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Yields a warning for each tier 1 or 2 GPU deployment that a change leaves without a spare."""
     projects = project_specs(resources)
     for resource in (r for r in resources if r.kind == "Deployment" and r.spec.get("gpus")):
@@ -182,9 +187,11 @@ def single_gpu_replica_warnings(
         limits = DeploymentSpec.model_validate(resource.spec).replica_limits
         if limits.minimum is not None and limits.minimum < 2:
             maximum = " and max_replicas: 2" if resource.spec.get("max_replicas") == 1 else ""
-            yield (
+            yield Finding(
+                "deployment-risk",
                 f"{resource.address} is in tier {tier}, but may run on a single GPU replica: "
-                f"to survive its loss, set min_replicas: 2{maximum}"
+                f"to survive its loss, set min_replicas: 2{maximum}",
+                subject=resource.address,
             )
 
 

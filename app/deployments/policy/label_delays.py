@@ -10,6 +10,7 @@ from tondo.app.catalog.specs import ExperimentSpec, RolloutSpec
 from tondo.app.deployments.policy.rollout import Stage, build_stages
 from tondo.app.errors import DefinitionError
 from tondo.features.durations import duration
+from tondo.features.findings import Finding
 from tondo.serving.arms.split import SHADOW
 
 
@@ -31,7 +32,7 @@ def describe_short_stages(stages: Sequence[Stage], delay: int) -> str:
 
 def short_stage_warnings(
     resources: Sequence[Resource], changed_addresses: Collection[str]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Yields a warning for each changed rollout with a stage that is too short for its label."""
     families = {r.name: r for r in resources if r.kind == "ModelFamily"}
     for resource in (r for r in resources if r.kind == "Deployment" and r.spec.get("rollout")):
@@ -39,9 +40,11 @@ def short_stage_warnings(
         if resource.address in changed_addresses or f"ModelFamily/{family}" in changed_addresses:
             stages = build_stages(RolloutSpec.model_validate(resource.spec["rollout"]))
             if problem := describe_short_stages(stages, label_delay(families.get(family))):
-                yield (
+                yield Finding(
+                    "deployment-risk",
                     f"{resource.address}: {problem}; to compare them on past requests, "
-                    f"use tondo replay {resource.name} before you promote a version"
+                    f"use tondo replay {resource.name} before you promote a version",
+                    subject=resource.address,
                 )
 
 

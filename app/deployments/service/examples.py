@@ -14,6 +14,7 @@ from tondo.app.data.service.served_log import load_version_plans
 from tondo.app.deployments.results import ExampleRequest
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
+from tondo.features.findings import Finding
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.training.gallery import ModelVersion
 
@@ -51,13 +52,17 @@ def build_example_request(platform: Platform, version: ModelVersion, part: str) 
     return payload
 
 
-def optional_field_remarks(platform: Platform, version: ModelVersion) -> list[str]:
+def optional_field_remarks(platform: Platform, version: ModelVersion) -> list[Finding]:
     """Mentions the event id. The example omits it, because a training row's id already counts."""
     with platform.gallery() as gallery:
         plans = load_version_plans(platform.artifacts(), gallery, (version.family, version.version))
     names = ", ".join(dict.fromkeys(name for plan in plans for name in plan.optional_columns))
     remark = f'if you push an event before its request, add its id ({names}) to "request"'
-    return [f"{remark}, so that it counts once"] if names else []
+    return (
+        [Finding("optional-event-id", f"{remark}, so that it counts once", subject=version.family)]
+        if names
+        else []
+    )
 
 
 def _cast_first_value(column: pa.Array, dtype: DType) -> Any:

@@ -24,6 +24,8 @@ from tondo.app.runs.service.training_quota import check_project_quota
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.planning import refresh_reason
 from tondo.features.derived.state import read_state
+from tondo.features.findings import Finding
+from tondo.features.findings.results import with_findings
 from tondo.features.system.progress import ProgressCallback
 
 
@@ -51,8 +53,12 @@ def derive_with_upstream(
             )
         elif behind_reason(platform.lake(), each, platform.clock.now()):
             remarks.append(
-                f"{name}: input {each.name} is out of date. Ask a developer of its project to "
-                f"run: tondo features derive {each.name}"
+                Finding(
+                    "derived-behind",
+                    f"{name}: input {each.name} is out of date",
+                    f"Ask a developer of its project to run: tondo features derive {each.name}",
+                    subject=each.name,
+                )
             )
     state = read_state(platform.lake(), source.table)
     has_rows_to_check = state is not None and state.check.status == "skipped" and not skip_check
@@ -60,7 +66,7 @@ def derive_with_upstream(
     result = _update(platform, source, run, on_progress)
     if has_rows_to_check and not full:
         result["reason"] = "its rows had not been checked"
-    result["remarks"] += remarks
+    result = with_findings(result, remarks)
     return {**result, "upstream": upstream}
 
 

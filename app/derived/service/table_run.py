@@ -20,6 +20,8 @@ from tondo.app.quotas.service.storage import StorageQuota
 from tondo.app.runs.service.compute_usage import new_standalone_usage_file, track_usage
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.state import require_derived
+from tondo.features.findings import Finding
+from tondo.features.findings.results import with_findings
 from tondo.features.offline.ingest import dead_letter_name
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.load_review import format_row_count
@@ -149,14 +151,21 @@ def _to_result(source: Source, report: DeriveReport) -> DerivedTable:
     remarks = [*report.remarks, *(check.notes if check else ())]
     if report.pending_rows:
         remarks.append(
-            f"withheld {format_row_count(report.pending_rows)} with a future availability time"
+            Finding(
+                "row-selection",
+                f"withheld {format_row_count(report.pending_rows)} with a future availability time",
+            )
         )
     if report.unexpected_rows:
         remarks.append(
-            f"{format_row_count(report.unexpected_rows)} violated expect=; "
-            f"see {dead_letter_name(source)}"
+            Finding(
+                "failed-expectations",
+                f"{format_row_count(report.unexpected_rows)} violated expect=; "
+                f"see {dead_letter_name(source)}",
+                subject=source.name,
+            )
         )
-    return {
+    result: DerivedTable = {
         "source": report.source,
         "table": report.table,
         "mode": report.mode,
@@ -170,6 +179,9 @@ def _to_result(source: Source, report: DeriveReport) -> DerivedTable:
         "inputs": dict(report.inputs),
         "check": check.status if check else "skipped" if has_run else None,
         "checkSummary": check.summary if check else "leak check SKIPPED" if has_run else "",
-        "remarks": [f"{source.name}: {remark}" for remark in remarks],
+        "remarks": [],
         "toMaterialize": [],
     }
+    return with_findings(
+        result, [remark.about(source.name, f"{source.name}: ") for remark in remarks]
+    )

@@ -17,6 +17,8 @@ from tondo.app.discovery.results import DependentDeployment, FeatureMatches
 from tondo.app.discovery.service.index import FeatureFilters, FeatureIndex
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.library import Library
+from tondo.features.findings import Finding
+from tondo.features.findings.results import with_findings
 from tondo.features.values.naming import did_you_mean
 
 
@@ -99,7 +101,14 @@ def search_index(
     for name, value in filters.chosen().items():
         if name != "deprecated" and value not in (values := index.distinct_values(name)):
             hint = did_you_mean(value, values, f"{name}s")
-            result["remarks"].append(f"No feature has the {name} {value!r}. {hint}")
+            result = with_findings(
+                result,
+                [
+                    Finding(
+                        "unknown-name", f"No feature has the {name} {value!r}", hint, subject=value
+                    )
+                ],
+            )
     return result
 
 

@@ -20,6 +20,7 @@ from tondo.features.definitions.periods import Period, format_period
 from tondo.features.definitions.serial import from_data
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY, Duration
+from tondo.features.findings import Finding
 from tondo.features.labels.coverage import measure_coverage
 from tondo.features.labels.regular_rows import regular_rows
 from tondo.features.labels.schedule import Schedule
@@ -44,7 +45,7 @@ class ActiveEntities:
     rows: pa.Table
     time_column: str
     origin: RowLineage
-    remarks: tuple[str, ...]
+    remarks: tuple[Finding, ...]
 
 
 def select_active_entities(
@@ -98,12 +99,18 @@ def select_active_entities(
     if not rows.num_rows:
         span = f"{format_time(coverage.start)} and {format_time(end)}"
         raise BadInput(f"no entity has {condition}", f"Set --at to a time between {span}.")
-    remarks = [f"Scored each entity with {condition}."]
+    remarks = [Finding("row-selection", f"Scored each entity with {condition}.")]
     if (now if at is None else at) > end:
         effect = "entities may seem less active than they are"
         if at is None:
             effect = "the predictions are for that date. To choose another time, set --at"
-        remarks.append(f"{dated_source.name} ends at {format_time(coverage.until)}, so {effect}.")
+        remarks.append(
+            Finding(
+                "old-data",
+                f"{dated_source.name} ends at {format_time(coverage.until)}, so {effect}.",
+                subject=dated_source.name,
+            )
+        )
     origin = RowLineage(source.table, {key: key for key in keys}, version.family)
     return ActiveEntities(rows, time_column, origin, tuple(remarks))
 

@@ -35,6 +35,8 @@ from tondo.app.models.results import BatchPredictionResult
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.features.batch.bad_value_remarks import bad_value_remarks
 from tondo.features.definitions.sources import Source
+from tondo.features.findings import Finding
+from tondo.features.findings.results import with_findings
 from tondo.features.offline.empty_features import empty_feature_remarks
 from tondo.features.offline.lake import Lake, TableSpec
 from tondo.features.offline.outputs import (
@@ -99,7 +101,16 @@ def predict_rows(
     with audit_attempt(platform, "", version.name, "predict", f"out={table}, run={run}"):
         result = write_predictions(format, part, table, project)
     if table != out:
-        result["remarks"].append(f"In project {project}, {out} is stored as {table}.")
+        result = with_findings(
+            result,
+            [
+                Finding(
+                    "stored-name",
+                    f"In project {project}, {out} is stored as {table}.",
+                    subject=table,
+                )
+            ],
+        )
     return result
 
 
@@ -193,7 +204,7 @@ def _write_predictions(
                 quota.check_tables([predictions])
                 lake.create(TableSpec(destination, predictions.schema.remove_metadata()))
                 lake.append(destination, predictions, digest=run_id, summary=markers)
-    return {
+    result: BatchPredictionResult = {
         "out": destination,
         "rows": count,
         "family": model.family,
@@ -201,8 +212,9 @@ def _write_predictions(
         "digest": model.digest,
         "run": run_id,
         "snapshots": dict(join_report.snapshots),
-        "remarks": [*remarks.messages(), *value_remarks, *conflicts],
+        "remarks": [],
     }
+    return with_findings(result, [*remarks.messages(), *value_remarks, *conflicts])
 
 
 def _check_source_timestamps(catalog: Catalog, table: str, predictions: pa.Table) -> None:

@@ -39,6 +39,8 @@ from tondo.app.models.results import (
 from tondo.app.runs.service.costs import prediction_costs
 from tondo.app.runs.service.run_search import parse_condition
 from tondo.app.times import format_time, parse_time
+from tondo.features.findings import Finding
+from tondo.features.findings.results import read_findings, with_findings
 from tondo.training import gallery as registry
 from tondo.training.gallery import AliasMove, Gallery, ModelVersion
 from tondo.training.metrics import HIGHER_IS_BETTER
@@ -114,7 +116,8 @@ def describe(platform: Platform, gallery: Gallery, version: ModelVersion) -> Mod
     costs = prediction_costs(version, platform.settings.training)
     extras: ModelExtras = {}
     if remarks := _training_remarks(platform, version):
-        extras["trainingRemarks"] = remarks
+        extras["trainingRemarks"] = [*map(str, remarks)]
+        extras["trainingFindings"] = [each.data() for each in remarks]
     if tables := _changed_tables(platform, version):
         extras["changedTables"] = tables
     with suppress(NotFound, DamagedData):
@@ -128,12 +131,12 @@ def describe(platform: Platform, gallery: Gallery, version: ModelVersion) -> Mod
     return {**model_record(gallery, version), "costs": costs, **extras}
 
 
-def _training_remarks(platform: Platform, version: ModelVersion) -> list[str]:
+def _training_remarks(platform: Platform, version: ModelVersion) -> list[Finding]:
     """Returns the warnings from a version's evaluation, such as suspected data leakage."""
     if version.evaluation:
         with suppress(NotFound, DamagedData, OSError, ValueError):
             evaluation = orjson.loads(platform.artifacts().path(version.evaluation).read_bytes())
-            return list(evaluation.get("remarks", ()))
+            return read_findings(evaluation)
     return []
 
 
@@ -218,7 +221,7 @@ def move_alias(
         version = find_version(gallery, reference)
         current_version = registry.aliases_of(gallery.history(version.family)).get(alias)
         should_check_gates = alias == CHAMPION and not force and current_version != version.version
-        block_reason, warning = "", ""
+        block_reason, warning = "", None
         if alias == CHAMPION and current_version is not None:
             warning = replacement_warning(version, gallery.get(version.family, current_version))
         if should_check_gates:
@@ -239,7 +242,8 @@ def move_alias(
     arguments = {**promotion, "expect": current_version, "actor": whoami(), "reason": reason}
     with control(platform, who) as control_service:
         alias_move: ModelPromotion = control_service.ask("move_alias", arguments)
-    return {**alias_move, "remarks": [warning]} if warning else alias_move
+    moved: ModelPromotion = {**alias_move}
+    return with_findings(moved, filter(None, [warning]))
 
 
 def update_labels(

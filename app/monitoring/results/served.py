@@ -4,6 +4,8 @@ from typing import Any, NotRequired
 
 from typing_extensions import TypedDict
 
+from tondo.features.findings.finding import FindingData
+
 
 class ConsistencyGap(TypedDict):
     """Percentiles of online feature lag in µs. Values are null if unknown."""
@@ -50,6 +52,7 @@ class ConsistencyCheck(TypedDict):
     left_out: NotRequired[int]
     unchecked: NotRequired[list[str]]
     remarks: NotRequired[list[str]]
+    findings: NotRequired[list[FindingData]]
 
 
 class RecordedConsistencyCheck(TypedDict):

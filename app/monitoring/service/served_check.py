@@ -29,6 +29,8 @@ from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.durations import duration
 from tondo.features.errors import Unavailable
+from tondo.features.findings import Finding
+from tondo.features.findings.results import with_findings
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.join import columns_by_source, pin_snapshots, resolve_snapshots
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Lake
@@ -85,15 +87,16 @@ def check_consistency(
         result["sampled_from"] = report.rows + omitted_rows
     if report.left_out:
         result["left_out"] = report.left_out.total()
-        result["remarks"] = [
-            f"left out {count:,} of the values: {reason}"
-            for reason, count in report.left_out.most_common()
-        ]
-    if report.causes:
-        result["remarks"] = [*report.causes, *result.get("remarks", ())]
     if report.unchecked:
         result["unchecked"] = list(report.unchecked)
-    return result
+    causes = [
+        Finding("function-not-deterministic", cause, subject=service) for cause in report.causes
+    ]
+    omissions = [
+        Finding("unchecked", f"left out {count:,} of the values: {reason}", subject=service)
+        for reason, count in report.left_out.most_common()
+    ]
+    return with_findings(result, [*causes, *omissions])
 
 
 def _rows_by_plan(

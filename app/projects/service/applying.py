@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -40,6 +40,8 @@ from tondo.app.user_code.service.changes import applying_code, with_code_diffs, 
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
+from tondo.features.findings import Finding
+from tondo.features.findings.results import read_findings, set_findings, with_findings
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,9 +97,9 @@ class PlannedChange:
         # The control plane's response names resources that may be hidden from this caller, and
         # omits the consequences that planning derived from the lake.
         changes = _with_consequences(result["changes"], self.planned["changes"])
-        extra_warnings = () if _has_hidden_projects(self.platform) else result["warnings"]
-        warnings = dict.fromkeys([*self.planned["warnings"], *extra_warnings])
-        return {**result, "changes": changes, "warnings": list(warnings)}
+        extra_warnings = () if _has_hidden_projects(self.platform) else read_findings(result)
+        result["changes"] = changes
+        return set_findings(result, [*read_findings(self.planned), *extra_warnings])
 
     def _replan_on_name_clash(self) -> PlannedChange | None:
         """Returns a new plan if another project has since claimed a resource name, else None.
@@ -166,7 +168,7 @@ def _plan_change(
         check_applied_order(platform, extract_views(resources))
         change_set = _with_local_warnings(platform, resources, commands.ask("plan", arguments))
         if not is_undo:
-            change_set = with_warnings(
+            change_set = with_findings(
                 change_set, leftover_warnings(platform, resources, full_projects)
             )
     return PlannedChange(platform, commands, arguments, resources, change_set)
@@ -195,15 +197,12 @@ def _with_local_warnings(
     ]
     warnings += _inferred_schema_warnings(platform, resources)
     change_set = with_code_notes(platform, resources, change_set)
-    return with_warnings(with_history_notes(platform, resources, change_set), warnings)
+    return with_findings(with_history_notes(platform, resources, change_set), warnings)
 
 
-def with_warnings(change_set: ChangeSet, warnings: Iterable[str]) -> ChangeSet:
-    """Returns a change set with further warnings, leaving out those that it already has."""
-    return {**change_set, "warnings": list(dict.fromkeys([*change_set["warnings"], *warnings]))}
-
-
-def _inferred_schema_warnings(platform: Platform, resources: Sequence[Resource]) -> Iterator[str]:
+def _inferred_schema_warnings(
+    platform: Platform, resources: Sequence[Resource]
+) -> Iterator[Finding]:
     """Yields unit warnings for views whose source schema is inferred from a table."""
     for resource in resources:
         view = resource.definition if resource.kind == "FeatureView" else None
@@ -227,11 +226,12 @@ def diff_resources(
     """Compares ``resources`` with the catalog, field by field."""
     change_set, current_resources = _plan_locally(platform, resources, full_projects)
     changes = diff_planned_changes(change_set["changes"], current_resources, resources)
-    return {
+    result: ProjectDiff = {
         "changes": with_code_diffs(platform, resources, changes),
-        "warnings": change_set["warnings"],
+        "warnings": [],
         "position": change_set["position"],
     }
+    return with_findings(result, read_findings(change_set))
 
 
 def _plan_locally(
@@ -258,7 +258,7 @@ def _plan_locally(
         current_resources = [stored.resource for stored in catalog.list()]
     data: ChangeSet = {**change_set.data(), "position": position}
     if not is_undo:
-        data = with_warnings(data, leftover_warnings(platform, resources, full_projects))
+        data = with_findings(data, leftover_warnings(platform, resources, full_projects))
     return _with_local_warnings(platform, resources, data), current_resources
 
 

@@ -29,6 +29,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.user_code import functions_in
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import DefinitionError
+from tondo.features.findings import Finding
 from tondo.features.language.python_calls import spec_of
 from tondo.features.language.python_examples import generated_columns
 from tondo.features.offline.function_samples import (
@@ -42,7 +43,6 @@ from tondo.features.offline.function_samples import (
 from tondo.features.user_code.capture.originals import find_original
 from tondo.features.user_code.direct_calls import compare_with_original
 from tondo.features.user_code.failures import FunctionUnavailable
-from tondo.features.user_code.findings import Finding
 from tondo.features.user_code.specs import FunctionSpec
 from tondo.features.user_code.trial import TrialReport, try_function
 from tondo.features.user_code.unpinned import missing_pins
@@ -53,7 +53,9 @@ from tondo.serving.errors import Forbidden
 _MARKER_LIFETIME_S = 7 * 86_400
 
 
-def try_resources(platform: Platform, caller: Identity, resources: Sequence[Resource]) -> list[str]:
+def try_resources(
+    platform: Platform, caller: Identity, resources: Sequence[Resource]
+) -> list[Finding]:
     """Returns warnings about functions. Raises DefinitionError if a new function is refused.
 
     One that is already applied only gets a warning, so that it does not block other changes.
@@ -75,7 +77,7 @@ def try_drafts(
     drafts: Sequence[Any],
     spine: pa.Table | None,
     time_column: str,
-) -> list[str]:
+) -> list[Finding]:
     """Like ``try_resources``, for the unapplied views and services of a join."""
     with platform.catalog() as catalog:
         applied_functions = functions_in(extract_definitions(catalog.resources()))
@@ -103,7 +105,7 @@ class _Trials:
         applied_functions: Collection[FunctionSpec],
         spine: TimedRows | None = None,
     ) -> None:
-        self.warnings: list[str] = []
+        self.warnings: list[Finding] = []
         self._platform, self._applied_functions = platform, applied_functions
         self._spine, self._is_readable = spine, cache(partial(_is_readable, platform, caller))
         self._tried_calls: set[Any] = set()
@@ -129,9 +131,8 @@ class _Trials:
                     refusal.hint,
                 )
             for each in (*report.refusals, *report.warnings):
-                text = f"{each.message.rstrip('.')}. {each.hint}"
-                if not any(warning.endswith(text) for warning in self.warnings):
-                    self.warnings.append(f"{site.label}: {text}")
+                if not any(warning.endswith(each) for warning in self.warnings):
+                    self.warnings.append(each.about(spec.name, f"{site.label}: "))
 
     @cached_property
     def _functions_read_in_order(self) -> set[FunctionSpec]:
@@ -144,14 +145,14 @@ class _Trials:
                 f"function {spec.name} cannot be tried until the types of its arguments are known"
             )
             return TrialReport(
-                [Finding("type", message, "Add schema= to the source that it reads.")]
+                [Finding("function-unusable", message, "Add schema= to the source that it reads.")]
             )
         lake = self._platform.lake() if self._platform.has_lake else None
         sources = (s for s in self._sources if can_sample(site, s) and self._is_readable(s))
         try:
             sample = sample_arguments(site, dtypes, sources, lake, self._spine)
         except FunctionUnavailable as error:  # another function computes its arguments
-            return TrialReport([Finding("load", error.what, error.hint)])
+            return TrialReport([Finding("function-unusable", error.what, error.hint)])
         trial_id = _trial_id(spec, dtypes, sample)
         order_matters = spec in self._functions_read_in_order
         report = self._unless_passed(
@@ -189,11 +190,13 @@ def _run_trial(
         report = _for_generated_rows(spec, try_function(spec, dtypes, sample.columns))
     else:
         report = try_function(spec, dtypes, sample.columns, generated_columns(spec, dtypes))
-    report.warnings = [w for w in report.warnings if order_matters or w.kind != "key_order"]
+    report.warnings = [
+        w for w in report.warnings if order_matters or w.code != "function-key-order"
+    ]
     if not report.refusals and (pins := missing_pins(spec.digest, report.pickled_modules)):
         message = f"function {spec.name} uses libraries whose versions are not stored with it"
         report.warnings.append(
-            Finding("unpinned", message, f"Add requirements={json.dumps(pins)}.")
+            Finding("function-unpinned", message, f"Add requirements={json.dumps(pins)}.")
         )
     return report
 
@@ -235,14 +238,8 @@ def _for_generated_rows(spec: FunctionSpec, report: TrialReport) -> TrialReport:
 
     def explain(findings: Iterable[Finding]) -> Iterator[Finding]:
         for each in findings:
-            depends_on_rows = each.kind in (
-                "always_fails",
-                "crash",
-                "exception",
-                "memory",
-                "timeout",
-            )
-            yield replace(each, hint=f"{each.hint} {hint}") if depends_on_rows else each
+            full_hint = f"{each.hint} {hint}" if each.code == "function-fails" else each.hint
+            yield Finding(each.code, each.message, full_hint)
 
     return replace(
         report, refusals=[*explain(report.refusals)], warnings=[*explain(report.warnings)]

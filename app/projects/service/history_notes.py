@@ -20,6 +20,8 @@ from tondo.app.installation.compose import Platform
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import TondoError
+from tondo.features.findings import Finding
+from tondo.features.findings.results import with_findings
 
 
 def with_history_notes(
@@ -48,11 +50,11 @@ def with_history_notes(
         elif change["kind"] == "Source" and change["action"] not in (CREATE, "unchanged"):
             notes += _new_column_notes(platform, sources.get(change["name"]))
         changes.append({**change, "consequences": [*change["consequences"], *notes]})
-    warnings = [*change_set["warnings"], *_replacement_warnings(platform, resources)]
-    return {**change_set, "changes": changes, "warnings": warnings}
+    change_set = {**change_set, "changes": changes}
+    return with_findings(change_set, _replacement_warnings(platform, resources))
 
 
-def _replacement_warnings(platform: Platform, resources: Sequence[Resource]) -> Iterator[str]:
+def _replacement_warnings(platform: Platform, resources: Sequence[Resource]) -> Iterator[Finding]:
     deployments = [each for each in resources if each.kind == "Deployment"]
     if not deployments:
         return
@@ -77,7 +79,7 @@ def _replacement_warnings(platform: Platform, resources: Sequence[Resource]) -> 
                     for spec in (new_spec, old_spec)
                 )
                 if warning := replacement_warning(*versions):
-                    yield f"{deployment.address}: {warning}"
+                    yield warning.about(family, f"{deployment.address}: ")
 
 
 def _new_column_notes(platform: Platform, resource: Resource | None) -> Iterator[str]:

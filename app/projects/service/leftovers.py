@@ -9,11 +9,12 @@ from pathlib import Path
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.installation.compose import Platform
+from tondo.features.findings import Finding
 
 
 def leftover_warnings(
     platform: Platform, resources: Sequence[Resource], exclude: Collection[str]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Yields a warning per file with removed resources, skipping the projects in ``exclude``."""
     files = {_file_id(r): r.origin for r in resources if r.origin and r.project not in exclude}
     if not files:
@@ -30,9 +31,11 @@ def leftover_warnings(
     for file, removed_resources in leftovers.items():
         names = ", ".join(resource.address for resource in removed_resources)
         hint = "Apply the project's folder" if removed_resources[0].project else "Use tondo delete"
-        yield (
-            f"{file} no longer defines {names}, but applying a single file deletes nothing. "
-            f"{hint} to remove resources."
+        yield Finding(
+            "not-applied",
+            f"{file} no longer defines {names}, but applying a single file deletes nothing",
+            f"{hint} to remove resources.",
+            subject=Path(file).name,
         )
 
 

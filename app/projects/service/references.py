@@ -12,11 +12,12 @@ from tondo.app.catalog.version_facts import referenced_metrics
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.projects.service.loading.source_lines import location_prefix
+from tondo.features.findings import Finding
 from tondo.features.values.naming import did_you_mean
 from tondo.training.gallery import Gallery, Search
 
 
-def unknown_reference_warnings(platform: Platform, resources: Sequence[Resource]) -> list[str]:
+def unknown_reference_warnings(platform: Platform, resources: Sequence[Resource]) -> list[Finding]:
     """Returns a warning for each reference to a missing family, view, monitor or metric.
 
     These are not errors: a model can be trained or imported after its deployment is applied.
@@ -39,7 +40,11 @@ def unknown_reference_warnings(platform: Platform, resources: Sequence[Resource]
     ] + metric_warnings
     if len(missing_references) > _MAX_WARNINGS:
         lines.append(
-            f"{len(missing_references) - _MAX_WARNINGS:,} more resources have unresolved references"
+            Finding(
+                "unknown-name",
+                f"{len(missing_references) - _MAX_WARNINGS:,} more resources have unresolved "
+                "references",
+            )
         )
     return lines
 
@@ -65,17 +70,22 @@ def _addresses_in_scope(projects: Mapping[str, str], resource: Resource) -> Iter
 
 def _reference_warning(
     projects: Mapping[str, str], resource: Resource, kind: str, name: str
-) -> str:
+) -> Finding:
     is_scoped = is_glob_pattern(name) and resource.project
     addresses = _addresses_in_scope(projects, resource) if is_scoped else projects
     names = [a.removeprefix(f"{kind}/") for a in addresses if a.startswith(f"{kind}/")]
     prefix = location_prefix(resource, "spec", reference_field(resource)[1])
     scope = f" in {resource.project}" if is_scoped else ""
     message = f"{resource.address} references {kind}/{name}, which does not exist{scope}"
-    return f"{prefix}{message}. {did_you_mean(name, names, 'names')}"
+    return Finding(
+        "unknown-name",
+        f"{prefix}{message}",
+        did_you_mean(name, names, "names"),
+        subject=resource.address,
+    )
 
 
-def _metric_warnings(registry: Gallery, resources: Sequence[Resource]) -> Iterator[str]:
+def _metric_warnings(registry: Gallery, resources: Sequence[Resource]) -> Iterator[Finding]:
     """Warns about metrics in rule conditions that no registered model version has."""
     rules = [each for each in resources if each.kind == "Rule" and each.spec["only_if"]]
     if not rules or not registry.families():
@@ -84,16 +94,18 @@ def _metric_warnings(registry: Gallery, resources: Sequence[Resource]) -> Iterat
         for name in sorted(referenced_metrics(rule.spec["only_if"])):
             if problem := _metric_warning(registry, name):
                 prefix = location_prefix(rule, "spec", "only_if")
-                yield f"{prefix}{rule.address}: {problem}"
+                yield problem.about(rule.address, f"{prefix}{rule.address}: ")
 
 
-def _metric_warning(registry: Gallery, name: str) -> str:
-    """Returns a warning if no model version reports a metric, otherwise an empty string."""
+def _metric_warning(registry: Gallery, name: str) -> Finding | None:
+    """Returns a warning if no model version reports a metric, otherwise None."""
     try:
         versions = registry.search(Search(sort=name, limit=1))
     except BadInput as error:
-        return f"{error.what}. {error.hint}"
+        return Finding("unknown-name", error.what, error.hint)
     if not versions or versions[0].metric(name) is not None:
-        return ""
+        return None
     metrics = {metric.name for metric in versions[0].metrics}
-    return f"{name!r} is not a metric. {did_you_mean(name, metrics, 'metrics')}"
+    return Finding(
+        "unknown-name", f"{name!r} is not a metric", did_you_mean(name, metrics, "metrics")
+    )

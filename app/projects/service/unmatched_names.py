@@ -30,6 +30,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.projects.service.loading.chain_conditions import check_chain
 from tondo.app.projects.service.loading.source_lines import location_prefix
 from tondo.features.definitions.sources import Source
+from tondo.features.findings import Finding
 from tondo.features.values.naming import did_you_mean, short_name
 from tondo.training.gallery import read_reference
 from tondo.training.kinds import OUTPUT_KINDS
@@ -41,7 +42,7 @@ _FRAMEWORKS = ("xgboost", "lightgbm", "torch", "text", "language", "onnx", "pyth
 _STANDARD_METRICS = sorted({metric for kind in OUTPUT_KINDS.values() for metric in kind.metrics})
 
 
-def unmatched_name_warnings(platform: Platform, resources: Sequence[Resource]) -> list[str]:
+def unmatched_name_warnings(platform: Platform, resources: Sequence[Resource]) -> list[Finding]:
     """Returns a warning, with its location, for each name that matches nothing.
 
     These are not errors, since the target may be added later. Raises DefinitionError for impossible
@@ -66,13 +67,13 @@ def unmatched_name_warnings(platform: Platform, resources: Sequence[Resource]) -
         bool(trained_families),
         tables,
     )
-    lines: list[str] = []
+    lines: list[Finding] = []
     for resource in candidates:
         if resource.kind == "Chain":
             lines += check_chain(resource, checker.fields)
         for field, problem in checker.find_problems(resource):
             prefix = location_prefix(resource, "spec", *field)
-            lines.append(f"{prefix}{resource.address}: {problem}")
+            lines.append(problem.about(resource.address, f"{prefix}{resource.address}: "))
     return lines
 
 
@@ -130,7 +131,7 @@ class _NameChecker:
                     fields[model] = {**plan.request_columns, **plan.key_columns}
         return fields
 
-    def find_problems(self, resource: Resource) -> Iterator[tuple[FieldPath, str]]:
+    def find_problems(self, resource: Resource) -> Iterator[tuple[FieldPath, Finding]]:
         """Yields a field path and a warning for each unknown name in a resource."""
         checks = {
             "Deployment": self._check_deployment,
@@ -146,40 +147,51 @@ class _NameChecker:
     def _names_of_kind(self, kind: str) -> list[str]:
         return [each.name for each in self.resources if each.kind == kind]
 
-    def _check_deployment(self, deployment: Resource) -> Iterator[tuple[FieldPath, str]]:
+    def _check_deployment(self, deployment: Resource) -> Iterator[tuple[FieldPath, Finding]]:
         """Warns if a probability model's fallback constant is outside [0, 1]."""
         family, constant = deployment.spec["family"], deployment.spec["fallback"]["constant"]
         specs = (each.spec for each in self.resources if each.address == f"ModelFamily/{family}")
         if any(spec.get("metric") in OUTPUT_KINDS["probability"].metrics for spec in specs):
             yield (
                 ("fallback",),
-                f"{family} predicts probabilities, but its fallback is {constant:g}.",
+                Finding(
+                    "suspicious-value",
+                    f"{family} predicts probabilities, but its fallback is {constant:g}.",
+                ),
             )
 
-    def _check_project(self, project: Resource) -> Iterator[tuple[FieldPath, str]]:
+    def _check_project(self, project: Resource) -> Iterator[tuple[FieldPath, Finding]]:
         members = (each for each in self.resources if each.project == project.name)
         names = {short_name(each.name) for each in members}
         for pattern in project.spec.get("shared", ()):
             if not any(fnmatchcase(name, pattern) for name in names):
                 hint = did_you_mean(pattern, names, "names")
-                yield ("shared",), f"shared pattern {pattern!r} matches no resource. {hint}"
+                yield (
+                    ("shared",),
+                    Finding(
+                        "unknown-name", f"shared pattern {pattern!r} matches no resource", hint
+                    ),
+                )
         if _has_retention(project):
             hint = "Use keep_predictions for prediction logs, and keep= in sources."
-            yield ("retention",), f"retention has no effect. {hint}"
+            yield ("retention",), Finding("ignored-option", "retention has no effect", hint)
 
-    def _check_quota(self, quota: Resource) -> Iterator[tuple[FieldPath, str]]:
+    def _check_quota(self, quota: Resource) -> Iterator[tuple[FieldPath, Finding]]:
         pattern, projects = quota.spec["given"], self._names_of_kind("Project")
         if pattern != "*" and not any(fnmatchcase(name, pattern) for name in projects):
             hint = did_you_mean(pattern, projects, "projects")
-            yield ("given",), f"{pattern!r} matches no project yet. {hint}"
+            yield ("given",), Finding("unknown-name", f"{pattern!r} matches no project yet", hint)
 
-    def _check_schedule(self, schedule: Resource) -> Iterator[tuple[FieldPath, str]]:
+    def _check_schedule(self, schedule: Resource) -> Iterator[tuple[FieldPath, Finding]]:
         for family, _ in map(read_reference, schedule.spec["upstream"]):
             if family not in self.families:
                 hint = did_you_mean(family, self.families, "models")
-                yield ("upstream",), f"upstream model {family!r} not found. {hint}"
+                yield (
+                    ("upstream",),
+                    Finding("unknown-name", f"upstream model {family!r} not found", hint),
+                )
 
-    def _check_rule(self, rule: Resource) -> Iterator[tuple[FieldPath, str]]:
+    def _check_rule(self, rule: Resource) -> Iterator[tuple[FieldPath, Finding]]:
         labels = set(rule.spec["labels"].items())
         scopes = family_scopes(self.resources).values()
         if labels and not any(labels <= scope.labels for scope in scopes):
@@ -188,13 +200,17 @@ class _NameChecker:
             hint = did_you_mean(selector, all_labels, "labels")
             yield (
                 ("labels",),
-                f"no model has the labels {selector}, so the rule never fires. {hint}",
+                Finding(
+                    "unknown-name",
+                    f"no model has the labels {selector}, so the rule never fires",
+                    hint,
+                ),
             )
         if condition := rule.spec["only_if"]:
             yield from ((("only_if",), problem) for problem in self._check_condition(condition))
             yield from ((("only_if",), problem) for problem in self._check_metrics(rule))
 
-    def _check_metrics(self, rule: Resource) -> Iterator[str]:
+    def _check_metrics(self, rule: Resource) -> Iterator[Finding]:
         """Warns about standard metrics that do not apply to any model the rule matches."""
         pattern = rule.spec["given"]
         families = (r for r in self.resources if fnmatchcase(r.address, f"ModelFamily/{pattern}"))
@@ -205,16 +221,19 @@ class _NameChecker:
             else ()
         ):
             if name not in metrics:
-                yield f"model {pattern} is evaluated with {', '.join(metrics)}, not {name}."
+                yield Finding(
+                    "unknown-name",
+                    f"model {pattern} is evaluated with {', '.join(metrics)}, not {name}.",
+                )
 
-    def _check_condition(self, condition: str) -> Iterator[str]:
+    def _check_condition(self, condition: str) -> Iterator[Finding]:
         values = {"family": self.families, "framework": _FRAMEWORKS}
         values["owner"] = {each.owner for each in self.resources}
         choices = values | {f"champion.{name}": options for name, options in values.items()}
         try:
             evaluate(condition, example_variables(), choices)
         except BadInput as error:
-            yield f"{error.what}. {error.hint}"
+            yield Finding("unknown-name", error.what, error.hint)
         yield from threshold_warnings(condition)
         # Once there are versions, their metrics are checked. Models may add metrics of their own.
         for name in (
@@ -225,13 +244,17 @@ class _NameChecker:
             if matches := difflib.get_close_matches(
                 name.lower(), _STANDARD_METRICS, n=1, cutoff=0.65
             ):
-                yield f"no version has the metric {name!r} yet. Did you mean {matches[0]}?"
+                yield Finding(
+                    "unknown-name",
+                    f"no version has the metric {name!r} yet",
+                    f"Did you mean {matches[0]}?",
+                )
 
-    def _check_experiment(self, experiment: Resource) -> Iterator[tuple[FieldPath, str]]:
+    def _check_experiment(self, experiment: Resource) -> Iterator[tuple[FieldPath, Finding]]:
         model, deployments = experiment.spec["model"], deployed_models(self.resources)
         if model not in deployments:
             hint = did_you_mean(model, deployments, "models")
-            yield ("model",), f"no deployment serves {model!r}. {hint}"
+            yield ("model",), Finding("unknown-name", f"no deployment serves {model!r}", hint)
         definitions = (each.definition for each in self.resources if each.kind == "Source")
         sources = [each for each in definitions if isinstance(each, Source)]
         tables = {*(source.table for source in sources), *(self.tables or ())}
@@ -239,11 +262,14 @@ class _NameChecker:
             table = metric["table"]
             if table and table not in tables and self.tables is not None:
                 hint = did_you_mean(table, tables, "tables")
-                yield ("metrics", index, "table"), f"table {table!r} not found. {hint}"
+                yield (
+                    ("metrics", index, "table"),
+                    Finding("unknown-name", f"table {table!r} not found", hint),
+                )
             schemas = [source.schema for source in sources if source.table == table]
             columns = {name for schema in schemas for name in schema or ()}
             for field in ("column", "time") if schemas and all(schemas) else ():
                 if metric[field] and metric[field] not in columns:
                     hint = did_you_mean(metric[field], columns, "columns")
                     message = f"column {metric[field]!r} not found in any source for table {table}"
-                    yield ("metrics", index, field), f"{message}. {hint}"
+                    yield ("metrics", index, field), Finding("unknown-name", message, hint)

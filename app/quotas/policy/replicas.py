@@ -9,6 +9,7 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.errors import QuotaTooSmall
 from tondo.app.quotas.policy.usage import quotas_for_project
+from tondo.features.findings import Finding
 
 _UNITS = {"serving_cpus": "CPUs", "serving_gpus": "GPUs"}
 
@@ -36,16 +37,20 @@ def check_replica_quotas(
             )
 
 
-def replica_quota_warnings(resources: Sequence[Resource]) -> Iterator[str]:
+def replica_quota_warnings(resources: Sequence[Resource]) -> Iterator[Finding]:
     """Yields warnings about deployments that predate a quota, and exceed or escape it."""
     deployments = _dedicated_deployments(resources)
     for project, address, field, limit in _limits(resources):
         amounts = _reservations(deployments, project, field)
         for deployment in (name for name, amount in amounts.items() if amount is None):
-            yield f"{address} does not count {deployment} until it sets cpus and max_replicas"
+            yield Finding(
+                "over-quota",
+                f"{address} does not count {deployment} until it sets cpus and max_replicas",
+                subject=address,
+            )
         if (total := _total(amounts.values())) > limit:
             usage = f"project {project} can reserve {total:g} serving {_UNITS[field]}"
-            yield f"{usage}, more than {address} allows"
+            yield Finding("over-quota", f"{usage}, more than {address} allows", subject=address)
 
 
 def replica_usage(resources: Sequence[Resource], quota: Resource, project: str) -> dict[str, float]:

@@ -10,6 +10,7 @@ from tondo.app.catalog.resources import Resource, is_default_monitor
 from tondo.app.errors import QuotaTooSmall
 from tondo.app.quotas.policy.usage import quotas_for_project
 from tondo.features.definitions.sources import Source
+from tondo.features.findings import Finding
 from tondo.serving.inputs.policy import DEFAULT_TIER
 
 _QUOTA_FIELDS: Mapping[str, str] = {
@@ -70,11 +71,15 @@ def check_tiers(old_resources: Iterable[Resource], new_resources: Sequence[Resou
                 )
 
 
-def over_limit_warnings(resources: Sequence[Resource]) -> Iterator[str]:
+def over_limit_warnings(resources: Sequence[Resource]) -> Iterator[Finding]:
     """Yields a warning for each limit that a project exceeds."""
     for violation in _find_violations(resources):
         usage = f"project {violation.project} has {violation.count:,} {violation.what}"
-        yield f"{usage}, more than {violation.address} allows"
+        yield Finding(
+            "over-quota",
+            f"{usage}, more than {violation.address} allows",
+            subject=violation.address,
+        )
 
 
 def _project_tiers(resources: Iterable[Resource]) -> dict[str, int]:

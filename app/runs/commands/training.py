@@ -13,9 +13,11 @@ import typer
 
 from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.session import current_client, parse_pairs
+from tondo.app.terminal.findings import format_findings, print_findings
 from tondo.app.terminal.output import Output, OutputOption, print_note, prompt_yes_no, show_result
 from tondo.app.terminal.progress import progress
 from tondo.app.terminal.text import format_cell
+from tondo.features.findings.results import read_findings
 from tondo.training.metric_names import parse_top_k
 
 if TYPE_CHECKING:
@@ -105,6 +107,7 @@ def run_training(
 ) -> FinishedRun:
     """Trains a model and shows progress. Ctrl-C cancels the run."""
     current_client()._warn_if_code_differs(model, project)
+    print_findings()
     if is_local is None:
         is_local = current_client()._is_job_driver()
         if not is_local and (reason := current_client()._why_here(model, request, project)):
@@ -147,7 +150,7 @@ def format_training_result(done: TrainingResult | FinishedRun) -> str:
         lines += [f"{done['why']}; no version was registered"]
     lines += [*_format_ranking_metrics(done), *done.get("notes", ())]
     lines += [f"cached steps: {', '.join(done['cached'])}"] if done["cached"] else []
-    lines += done["remarks"]
+    lines += format_findings(read_findings(done))
     lines += [f"left out: {format_omitted_features(done['leftOut'])}"] if done["leftOut"] else []
     lines += [f"{service}: {format_cell(value)}" for service, value in done["baselines"].items()]
     lines += ["promoted to champion"] if done["promoted"] else []

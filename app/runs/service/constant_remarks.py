@@ -10,6 +10,7 @@ import pyarrow as pa
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import TondoError
+from tondo.features.findings import Finding
 from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Call, Expr
 from tondo.features.offline.events import EventTable, open_event_table
@@ -24,7 +25,7 @@ from tondo.training.spine import spine_table
 
 def model_constant_remarks(
     model: CanvasModel, plan: ServicePlan, lake: Lake, folder: Path
-) -> list[str]:
+) -> list[Finding]:
     """Returns warnings about constants that match no rows.
 
     Checks the model's features, columns, labels and filter. ``folder`` contains the training set.

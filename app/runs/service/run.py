@@ -47,6 +47,8 @@ from tondo.app.runs.service.tuning import check_search, tune_model
 from tondo.app.runs.service.user_errors import locate_user_errors
 from tondo.features.batch.bad_value_remarks import bad_value_remarks, without_tracebacks
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.findings import Finding
+from tondo.features.findings.results import read_findings, set_findings
 from tondo.features.offline.column_history import spine_history_remarks
 from tondo.features.offline.column_periods import column_period_remarks
 from tondo.features.offline.join import pin_snapshots
@@ -231,7 +233,7 @@ class Run:
         with pin_snapshots(self.platform.lake(), spine.snapshots):
             result = replace(self, model=model, spine=spine)._train_and_evaluate()
         if "remarks" in result:
-            result["remarks"] = [*dict.fromkeys([*spine.messages, *result["remarks"]])]
+            result = set_findings(result, [*spine.messages, *read_findings(result)])
         return result
 
     def _find_champion(self, gallery: Gallery) -> ModelVersion | None:
@@ -290,18 +292,21 @@ class Run:
             result, self.request.run_id, is_promoted, views_to_materialize, digest
         )
 
-    def _project_remarks(self) -> Iterator[str]:
+    def _project_remarks(self) -> Iterator[Finding]:
         """Warns if the project that was passed defines other features than those that were used."""
         if self.request.project is None or self.recorded_inputs is not None:
             return
         with suppress(TondoError):  # tondo plan reports why a project does not load
             if self._row_source.find_unapplied_plan() is not None:
-                yield (
-                    f"The project changes the features of {self.model.service}, but this version "
-                    "has the applied ones. To use the changes, run tondo apply and train again."
+                yield Finding(
+                    "unapplied-features",
+                    f"The project changes the features of {self.model.service}, but this "
+                    "version has the applied ones",
+                    "To use the changes, run tondo apply and train again.",
+                    subject=self.model.service,
                 )
 
-    def _data_remarks(self, inputs: RunInputs) -> list[str]:
+    def _data_remarks(self, inputs: RunInputs) -> list[Finding]:
         """Returns data quality warnings for the joined features and their source tables."""
         if self.recorded_inputs is not None:
             return []
@@ -328,7 +333,7 @@ class Run:
             *(narrowed_row_remarks(Path(champion_set.folder), folder) if champion_set else ()),
         ]
 
-    def _spine_remarks(self, plan: ServicePlan) -> Iterator[str]:
+    def _spine_remarks(self, plan: ServicePlan) -> Iterator[Finding]:
         """Returns warnings for spine columns that are missing for part of the time range."""
         table, columns = self.model.spine.table, spine_columns(self.model, [plan])
         if isinstance(table, str) or table.at is None:

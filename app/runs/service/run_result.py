@@ -11,6 +11,7 @@ from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.runs.results import TrainingDetails, TrainingResult
 from tondo.features.definitions.serial import to_canonical_json
+from tondo.features.findings.results import with_findings
 from tondo.training.caching.keys import frame_digest, model_for_step, serialize_definition
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.promotion import Hold, Promote
@@ -32,7 +33,7 @@ def registered_result(
         details["popularity"] = dict(result.popularity)
     if result.notes:
         details["notes"] = list(result.notes)
-    return {
+    data: TrainingResult = {
         "run": run_id,
         "family": model.family,
         "version": model.version,
@@ -58,10 +59,11 @@ def registered_result(
         "plot": str(result.plot) if result.plot else "",
         "noPlot": result.no_plot,
         "cached": [step.name for step in result.steps if step.cached],
-        "remarks": list(result.remarks),
+        "remarks": [],
         "toMaterialize": views_to_materialize,
         "inputs": digest,
     }
+    return with_findings(data, result.remarks)
 
 
 def partial_result(model: CanvasModel, stepper: Stepper, sample: str) -> TrainingResult:
@@ -72,13 +74,14 @@ def partial_result(model: CanvasModel, stepper: Stepper, sample: str) -> Trainin
     evaluation = stepper.outputs.get("evaluate")
     metrics = {} if evaluation is None else evaluation.value.numbers()
     train_output = stepper.outputs.get("train")
-    return {
+    result: TrainingResult = {
         **unregistered_result(stepper.context.run_id, model, metrics),
         "why": reason,
         "trainingSeconds": 0.0 if train_output is None else train_output.value.seconds,
         "cached": [step.name for step in stepper.done if step.cached],
-        "remarks": list(stepper.remarks),
+        "remarks": [],
     }
+    return with_findings(result, stepper.remarks)
 
 
 def unregistered_result(

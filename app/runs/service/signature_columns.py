@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from tondo.app.errors import BadInput
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.findings import Finding
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset
 from tondo.training.package import MatrixColumn, matrix_columns
@@ -45,13 +46,14 @@ def with_signature_check(model: CanvasModel, names: Sequence[str]) -> CanvasMode
         }
         if all(column in signature_names for column in input_names):
             return _with_order_remark(fitted_model, names, input_names, dataset)
-        message = (
+        message = Finding(
+            "input-order",
             f"the model's signature lists {join_names(names)}, but the model would receive "
-            f"columns {join_names(input_names)} by position"
+            f"columns {join_names(input_names)} by position",
         )
         if any(column in signature_names for column in input_names):
             raise BadInput(message, "Declare the signature's columns as columns= in model.py.")
-        return replace(fitted_model, remark="; ".join(filter(None, (fitted_model.remark, message))))
+        return fitted_model.with_remarks(message)
 
     return replace(model, train=train_and_check)
 
@@ -70,11 +72,12 @@ def _with_order_remark(
         or sorted(signature_names) != sorted(used_names)
     ):
         return fitted_model
-    remark = (
+    remark = Finding(
+        "input-order",
         f"the model receives {join_names(input_names)} by name, as in training; MLflow "
-        f"passes {join_names(names)} by position, so its predictions will differ"
+        f"passes {join_names(names)} by position, so its predictions will differ",
     )
-    return replace(fitted_model, remark="; ".join(filter(None, (fitted_model.remark, remark))))
+    return fitted_model.with_remarks(remark)
 
 
 def _matching_columns(name: str, columns: Sequence[MatrixColumn]) -> list[MatrixColumn]:

@@ -15,6 +15,7 @@ from tondo.app.runs.service.request import RunRequest
 from tondo.app.times import format_time
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import DamagedData
+from tondo.features.findings import Finding
 from tondo.features.language.expressions import col
 from tondo.training.canvas import CanvasModel
 from tondo.training.gpus import without_train_resources
@@ -142,11 +143,14 @@ def with_unused_column_remark(
         unused_names = unused_columns(names, _readable_columns(family, plan))
         unused_names = [name for name in unused_names if name not in family.left_out]
         remark = (
-            f"the model does not use these columns: {join_names(unused_names)}"
+            Finding(
+                "unused-columns",
+                f"the model does not use these columns: {join_names(unused_names)}",
+            )
             if unused_names
-            else ""
+            else None
         )
-        return replace(fitted_model, remark="; ".join(filter(None, (fitted_model.remark, remark))))
+        return fitted_model.with_remarks(remark)
 
     return replace(model, train=train_and_report)
 

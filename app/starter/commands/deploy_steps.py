@@ -15,10 +15,14 @@ from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.client.local import Store
 from tondo.app.client.remote import Remote
 from tondo.app.data.results.loading import IngestResult
-from tondo.app.data.service.load_remarks import rejection_warnings, skipped_column_warnings
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.resources.service.waiting import wait_for_condition
 from tondo.app.starter.results import ChampionScore, DeployedProject
+from tondo.app.terminal.findings import format_findings
+from tondo.features.findings import Finding
+from tondo.features.findings.reporting import raise_errors
+from tondo.features.findings.results import read_findings, with_findings
+from tondo.features.findings.severities import with_local_severities
 from tondo.features.reading.files import source_paths
 from tondo.features.values.number_text import format_score
 
@@ -32,14 +36,16 @@ class _Transcript:
     """Prints deployment steps and collects their warnings, without duplicates."""
 
     say: Callable[[str], None]
-    remarks: list[str] = field(default_factory=list)
+    project: Path
+    remarks: list[Finding] = field(default_factory=list)
 
-    def read(self, result: Mapping[str, Any], more: Iterable[str] = ()) -> None:
+    def read(self, result: Mapping[str, Any], more: Iterable[Finding] = ()) -> None:
         """Prints the new warnings and remarks in a step's result."""
-        for remark in (*result.get("warnings", ()), *result.get("remarks", ()), *more):
-            if remark not in self.remarks:
-                self.say(f"# {remark}")
-                self.remarks.append(remark)
+        findings = with_local_severities([*read_findings(result), *more], self.project)
+        self.remarks += findings
+        for line in format_findings(findings):
+            self.say(f"# {line}")
+        raise_errors(findings, "the deployment stopped, because")
 
 
 def deploy(
@@ -65,7 +71,7 @@ def deploy(
     changes = apply_result["changes"]
     if any(change["action"] != "unchanged" for change in changes):
         say(f"tondo apply {project} --yes")
-    transcript = _Transcript(say)
+    transcript = _Transcript(say, project)
     transcript.read(apply_result)
     names = {kind: [c["name"] for c in changes if c["kind"] == kind] for kind in _RESOURCE_KINDS}
     ingest_results = [
@@ -88,7 +94,7 @@ def deploy(
     for spec in specs:
         separator = ":" if isinstance(spec.reference, int) else "@"
         version = installation.model(f"{spec.family}{separator}{spec.reference}")
-        transcript.read({}, version.get("trainingRemarks", ()))
+        transcript.read({}, [Finding(**each) for each in version.get("trainingFindings", ())])
         stale_views += installation.offline_views(version["service"])
     for view in dict.fromkeys(stale_views):
         say(f"tondo features materialize {view}")
@@ -99,12 +105,13 @@ def deploy(
     examples = [installation.example(spec.served_name) for spec in specs]
     for example in examples:  # data can be stale even if every step was skipped
         transcript.read(example)
-    return {
+    result: DeployedProject = {
         "project": str(project),
         "models": models,
         "deployments": examples,
-        "warnings": transcript.remarks,
+        "warnings": [],
     }
+    return with_findings(result, transcript.remarks)
 
 
 _RESOURCE_KINDS = ("Source", "ModelFamily", "Deployment")
@@ -123,9 +130,7 @@ def _ingest(
         return result
     option = " --replace all" if result["replacedAll"] else ""
     transcript.say(f"tondo features ingest {source} {shlex.join(map(str, files))}{option}")
-    transcript.read(
-        result, [*skipped_column_warnings(result["leftOut"]), *rejection_warnings(result)]
-    )
+    transcript.read(result)
     return result
 
 
@@ -140,14 +145,16 @@ def _ensure_champion(
     if not any(CHAMPION in version["aliases"] for version in installation.models(family)):
         _train(installation, project, family, transcript)
     champion = installation.model(f"{family}@{CHAMPION}")
-    transcript.read({}, champion.get("trainingRemarks", ()))
+    transcript.read({}, [Finding(**each) for each in champion.get("trainingFindings", ())])
     name, metric = f"{family}:{champion['version']}", champion["primaryMetric"]
     if (value := champion["primary"]) is not None:
         transcript.say(f"# {name}: {metric} {format_score(value)} on the test rows")
     if changed_tables := [table for table in champion.get("changedTables", ()) if table in tables]:
-        remark = (
-            f"{name} was trained before the latest load into {', '.join(changed_tables)}. To "
-            f"retrain it: tondo train {family} --promote"
+        remark = Finding(
+            "stale-champion",
+            f"{name} was trained before the latest load into {', '.join(changed_tables)}",
+            f"To retrain it: tondo train {family} --promote",
+            subject=family,
         )
         transcript.read({}, [remark])
     return {"model": name, "metric": metric, "value": value}
@@ -159,7 +166,9 @@ def _train(
     transcript.say(f"tondo train {family} --promote")
     result = installation.train(family, project=project.resolve(), promote=True)
     unused_column_remarks = (
-        [f"the model does not use {', '.join(result['leftOut'])}"] if result["leftOut"] else []
+        [Finding("unused-columns", f"the model does not use {', '.join(result['leftOut'])}")]
+        if result["leftOut"]
+        else []
     )
     transcript.read(result, unused_column_remarks)
     if not result["promoted"]:

@@ -24,6 +24,8 @@ from tondo.app.streams.service.append_gate import AppendGate
 from tondo.app.streams.service.event_sources import check_no_topic, require_stream
 from tondo.app.streams.service.processors import current_node_id, source_for_stream
 from tondo.features.definitions.sources import Source
+from tondo.features.findings import Finding
+from tondo.features.findings.results import with_findings
 from tondo.features.reading.column import ConversionWarnings
 from tondo.features.stream.intake import partition_log_rows
 from tondo.features.stream.log import EventLog
@@ -103,12 +105,15 @@ class EventIntake:
             "events": len(events) - dropped_count,
             "partitions": partition_appends,
         }
-        if remarks.counts:
-            result["remarks"] = list(remarks.messages())
+        result = with_findings(result, remarks.messages())
         if dropped_count:
-            message = f"events dropped because their entity is being erased: {dropped_count:,}"
+            message = Finding(
+                "rejected-rows",
+                f"events dropped because their entity is being erased: {dropped_count:,}",
+                subject=definition.name,
+            )
             result["dropped"] = dropped_count
-            result.setdefault("remarks", []).append(message)
+            result = with_findings(result, [message])
             _log.warning("%s: %s", source, message)
         return result
 

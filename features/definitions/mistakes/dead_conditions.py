@@ -7,6 +7,7 @@ import operator
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
+from tondo.features.findings import Finding
 from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Call, Expr, Lit
 from tondo.features.language.feature_text import format_feature
@@ -18,7 +19,7 @@ _Constraint = tuple[Expr, bool]
 """A condition and its required truth value."""
 
 
-def dead_condition_warnings(expr: Expr) -> Iterator[str]:
+def dead_condition_warnings(expr: Expr) -> Iterator[Finding]:
     """Yields a warning for each innermost condition that is always true or always false.
 
     The caller prepends the feature name to each warning.
@@ -28,36 +29,41 @@ def dead_condition_warnings(expr: Expr) -> Iterator[str]:
     if nested_warnings := [text for arg in expr.args for text in dead_condition_warnings(arg)]:
         yield from nested_warnings
     elif expr.op == "and" and not is_satisfiable([(expr, True)]):
-        yield (
-            f"has the condition {format_feature(expr)}, which is never true. Conditions combined "
-            "with & or chained where() calls must all hold. To match either condition, use | or "
-            "is_in([…])."
+        yield Finding(
+            "dead-condition",
+            f"has the condition {format_feature(expr)}, which is never true. Conditions "
+            "combined with & or chained where() calls must all hold",
+            "To match either condition, use | or is_in([…]).",
         )
     elif expr.op == "or" and not is_satisfiable([(expr, False)]):
-        yield (
-            f"has the condition {format_feature(expr)}, which is never false. To require "
-            "both conditions, use & instead of |."
+        yield Finding(
+            "dead-condition",
+            f"has the condition {format_feature(expr)}, which is never false",
+            "To require both conditions, use & instead of |.",
         )
     elif expr.op in _ORDERING_OPS and not is_satisfiable([(expr, True)]):
         for values in filter(None, map(value_range, expr.args)):
-            yield (
+            yield Finding(
+                "dead-condition",
                 f"has the condition {format_feature(expr)}, which is never true: the "
-                f"value ranges from {values[0]} to {values[-1]}."
+                f"value ranges from {values[0]} to {values[-1]}.",
             )
     elif expr.op == "if":
         yield from _unreachable_cases(expr)
 
 
-def _unreachable_cases(case_expr: Expr) -> Iterator[str]:
+def _unreachable_cases(case_expr: Expr) -> Iterator[Finding]:
     earlier_cases: list[_Constraint] = []
     while isinstance(case_expr, Call) and case_expr.op == "if":
         condition, _, case_expr = case_expr.args
         if is_satisfiable([(condition, True)]) and not is_satisfiable(
             [*earlier_cases, (condition, True)]
         ):
-            yield (
+            yield Finding(
+                "dead-condition",
                 f"never reaches the case {format_feature(condition)}, because the first "
-                "matching condition wins. Put the narrower condition first."
+                "matching condition wins",
+                "Put the narrower condition first.",
             )
         # With several inputs, the condition may be null rather than false.
         if len(condition.names()) + len(aggregations_in(condition)) == 1:

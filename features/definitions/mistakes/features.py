@@ -13,6 +13,7 @@ from tondo.features.definitions.nested import feature_aggregations
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import Feature, FeatureService, FeatureView, RequestView
 from tondo.features.durations import duration
+from tondo.features.findings import Finding
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
@@ -52,112 +53,137 @@ _PATTERN_SYNTAX = re.compile(
 _EXPRESSION_REPR = re.compile(r"(Col|Ref)\(name=")
 
 
-def definition_warnings(definitions: Sequence[tuple[str, object]]) -> Iterator[str]:
+def definition_warnings(definitions: Sequence[tuple[str, object]]) -> Iterator[Finding]:
     """Yields warnings about likely mistakes, given pairs of an address and a definition."""
     views = {each.name: each for _, each in definitions if isinstance(each, FeatureView)}
     for address, definition in definitions:
         if isinstance(definition, FeatureView | RequestView):
             for name, feature in definition.features.items():
-                yield from (f"{address}: {name} {text}" for text in feature_problems(feature))
+                yield from (
+                    each.about(name, f"{address}: {name} ") for each in feature_problems(feature)
+                )
         if isinstance(definition, FeatureView):
             warnings = (
                 *_boolean_count_warnings(definition),
                 *_quoted_column_warnings(definition),
                 *_lasting_error_warnings(definition),
             )
-            yield from (f"{address}: {text}" for text in dict.fromkeys(warnings))
-        yield from (f"{address}: {text}" for text in _option_problems(definition))
-        yield from (f"{address}: {text}" for text in _key_problems(definition, views))
+            yield from (each.about(address, f"{address}: ") for each in dict.fromkeys(warnings))
+        yield from (each.about(address, f"{address}: ") for each in _option_problems(definition))
+        yield from (
+            each.about(address, f"{address}: ") for each in _key_problems(definition, views)
+        )
 
 
-def _key_problems(definition: object, views: Mapping[str, FeatureView]) -> Iterator[str]:
+def _key_problems(definition: object, views: Mapping[str, FeatureView]) -> Iterator[Finding]:
     for name, expr, view in labeled_keys(definition):
         if isinstance(expr, Call):  # a constant key is intentional
-            yield from (f"{name} {text}" for text in feature_problems(expr))
+            yield from (each.about(view.name, f"{name} ") for each in feature_problems(expr))
             yield from _quoted_columns(name, [expr], view.source)
     if isinstance(definition, FeatureService):
         yield from ambiguous_field_warnings(definition, views)
 
 
-def _boolean_count_warnings(view: FeatureView) -> Iterator[str]:
+def _boolean_count_warnings(view: FeatureView) -> Iterator[Finding]:
     columns = view.source.schema or {}
     for name, feature in feature_aggregations(view):
         flag, is_count = feature.of, feature.kind == "count" and feature.condition is None
         if is_count and isinstance(flag, Col) and columns.get(flag.name) == "bool":
-            yield (
-                f"{name} also counts events where {flag.name} is false. To count only true values, "
-                f"use count().where(col({flag.name!r})). To count true and false values, add "
-                ".is_not_null() to the column."
+            yield Finding(
+                "count-of-condition",
+                f"{name} also counts events where {flag.name} is false",
+                f"To count only true values, use count().where(col({flag.name!r})). To count "
+                "true and false values, add .is_not_null() to the column.",
+                subject=name,
             )
 
 
-def _lasting_error_warnings(view: FeatureView) -> Iterator[str]:
+def _lasting_error_warnings(view: FeatureView) -> Iterator[Finding]:
     for name, feature in feature_aggregations(view):
         if feature.kind not in ("first", "last") or feature.window or feature.event_count:
             continue
         if feature.of is not None and calls_python(feature.of):
             is_newest = feature.kind == "last" and feature.group is None and not feature.is_distinct
             window = f"events({feature.k or 1})" if is_newest else "days(365)"
-            yield (
-                f"{name} has no window, so it stays an error once its function fails for any of "
-                f"an entity's events. Add a window, such as .over({window}), or call the function "
-                f"on the result of {feature.kind}()."
+            yield Finding(
+                "lasting-error",
+                f"{name} has no window, so it stays an error once its function fails for any "
+                "of an entity's events",
+                f"Add a window, such as .over({window}), or call the function on the result "
+                f"of {feature.kind}().",
+                subject=name,
             )
 
 
-def _quoted_column_warnings(view: FeatureView) -> Iterator[str]:
+def _quoted_column_warnings(view: FeatureView) -> Iterator[Finding]:
     for name, feature in feature_aggregations(view):
         yield from _quoted_columns(name, feature.expressions(), view.source)
 
 
-def _quoted_columns(name: str, expressions: Iterable[Expr], source: Source) -> Iterator[str]:
+def _quoted_columns(name: str, expressions: Iterable[Expr], source: Source) -> Iterator[Finding]:
     """Warns if then() or otherwise() gets a column name, which is treated as a string literal."""
     columns = source.schema or {}
     nodes = (node for expr in expressions for node in walk(expr))
     conditionals = (node for node in nodes if isinstance(node, Call) and node.op == "if")
     values = (arg.value for each in conditionals for arg in each.args[1:] if isinstance(arg, Lit))
     for text in dict.fromkeys(v for v in values if columns.get(str(v)) == "str"):
-        yield f"{name} returns the literal {text!r}. To read the column, use col({text!r})."
+        yield Finding(
+            "python-constant",
+            f"{name} returns the literal {text!r}",
+            f"To read the column, use col({text!r}).",
+            subject=name,
+        )
 
 
-def _option_problems(definition: object) -> Iterator[str]:
+def _option_problems(definition: object) -> Iterator[Finding]:
     for option, prerequisite in _ignored_options(definition):
-        yield f"{option} has no effect without {prerequisite}. Set both, or remove {option}."
+        yield Finding(
+            "ignored-option",
+            f"{option} has no effect without {prerequisite}",
+            f"Set both, or remove {option}.",
+        )
     if isinstance(definition, FeatureView) and (column := _forgotten_key(definition)):
-        yield (
-            f"entity {definition.entity.name} has no key, so the features are over all rows. "
-            f"Set key={column!r}, or name the entity 'everyone' if that is intended."
+        yield Finding(
+            "missing-entity-key",
+            f"entity {definition.entity.name} has no key, so the features are over all rows",
+            f"Set key={column!r}, or name the entity 'everyone' if that is intended.",
         )
     if isinstance(definition, FeatureView) and _may_count_requests_twice(definition):
-        yield (
+        yield Finding(
+            "request-counted-twice",
             "including_request() counts an event twice if it is streamed before its request "
-            f"arrives. Set event_id= on source {definition.source.name}, and send that column "
-            "with each request."
+            "arrives",
+            f"Set event_id= on source {definition.source.name}, and send that column with "
+            "each request.",
         )
     if isinstance(definition, FeatureView) and (ttl := definition.ttl) is not None:
         windows = [each.window or 0 for each in definition.aggregations.values()]
         if windows and all(windows) and ttl < max(windows):
-            yield (
-                f"ttl={duration(ttl)} has no effect: it only applies to unwindowed features. "
-                "Shorten the windows, or remove ttl=."
+            yield Finding(
+                "ignored-option",
+                f"ttl={duration(ttl)} has no effect: it only applies to unwindowed features",
+                "Shorten the windows, or remove ttl=.",
             )
     if isinstance(definition, FeatureView) and uses_previous(*definition.aggregations.values()):
         source = definition.source
         is_by_entity = not source.event_id and source.bucket_by in definition.event_key_columns
         if source.stream and source.partitions > 1 and not (is_by_entity or source.topic):
-            yield (
-                "previous() follows the order in which events become known, and the partitions of "
-                f"{source.name} can reorder an entity's events within one push. Push them "
-                "separately, or use one partition."
+            yield Finding(
+                "event-order",
+                "previous() follows the order in which events become known, and the "
+                f"partitions of {source.name} can reorder an entity's events within one push",
+                "Push them separately, or use one partition.",
             )
     if isinstance(definition, Source) and isinstance(expectations := definition.expect, Expect):
         if expectations.keep and expectations.keep != 1:
-            yield (
-                f"Expect(keep={expectations.keep!r}) is read as True, so rows that violate a rule "
-                "are still included. Pass True or False."
+            yield Finding(
+                "suspicious-value",
+                f"Expect(keep={expectations.keep!r}) is read as True, so rows that violate a "
+                "rule are still included",
+                "Pass True or False.",
             )
         for name, rule in expectations.rows.items():
-            yield from (f"the rule {name!r} {text}" for text in feature_problems(rule))
+            yield from (each.about(name, f"the rule {name!r} ") for each in feature_problems(rule))
 
 
 def _forgotten_key(view: FeatureView) -> str | None:
@@ -196,7 +222,7 @@ def _ignored_options(definition: object) -> Iterator[tuple[str, str]]:
             yield "topic=", "stream="
 
 
-def feature_problems(feature: Feature) -> Iterator[str]:
+def feature_problems(feature: Feature) -> Iterator[Finding]:
     """Yields warnings about a feature or expression. The caller prepends the feature name."""
     parts: list[Feature] = [*aggregations_in(feature)]
     if isinstance(feature, Expr):
@@ -204,12 +230,14 @@ def feature_problems(feature: Feature) -> Iterator[str]:
     yield from dict.fromkeys(text for part in parts for text in _direct_problems(part))
 
 
-def _direct_problems(feature: Feature) -> Iterator[str]:
+def _direct_problems(feature: Feature) -> Iterator[Finding]:
     """Yields warnings about a feature, without looking inside nested aggregations."""
     if _is_accidental_constant(feature):
-        yield (
-            "is computed from a constant. Python evaluates `is None` and `isinstance` immediately, "
-            "before any data is read. Use is_null() or is_not_null()."
+        yield Finding(
+            "python-constant",
+            "is computed from a constant. Python evaluates `is None` and `isinstance` "
+            "immediately, before any data is read",
+            "Use is_null() or is_not_null().",
         )
     if isinstance(feature, Aggregation):
         if (
@@ -217,9 +245,10 @@ def _direct_problems(feature: Feature) -> Iterator[str]:
             and isinstance(feature.of, Call)
             and feature.of.op in _BOOLEAN_OPS
         ):
-            yield (
-                "also counts events where the condition is false. To count only matching events, "
-                "use count().where(…)."
+            yield Finding(
+                "count-of-condition",
+                "also counts events where the condition is false",
+                "To count only matching events, use count().where(…).",
             )
         expressions = feature.expressions()
     else:
@@ -252,15 +281,16 @@ def _replaces_with_group(call: Call) -> bool:
     return "(" in pattern and re.search(r"[$\\]\d", value) is not None
 
 
-def _node_problems(node: Expr) -> Iterator[str]:
+def _node_problems(node: Expr) -> Iterator[Finding]:
     if (
         isinstance(node, Lit)
         and isinstance(node.value, str)
         and _EXPRESSION_REPR.search(node.value)
     ):
-        yield (
-            f"contains the literal {node.value!r}: str() and f-strings do not read a column. "
-            "To concatenate columns, use col('a') + '_' + col('b').cast(str)."
+        yield Finding(
+            "python-constant",
+            f"contains the literal {node.value!r}: str() and f-strings do not read a column",
+            "To concatenate columns, use col('a') + '_' + col('b').cast(str).",
         )
     if not isinstance(node, Call):
         return
@@ -268,24 +298,32 @@ def _node_problems(node: Expr) -> Iterator[str]:
     if node.op in _PATTERN_FUNCTIONS and (node.op != "replace" or node.params[2]):
         for text in (*node.params, *constants)[:1]:
             if _PATTERN_SYNTAX.search(str(text)) or _replaces_with_group(node):
-                yield (
-                    f"matches {text!r} literally: {node.op}() does not support patterns. "
-                    f"For a regular expression, use {_PATTERN_FUNCTIONS[node.op]}."
+                yield Finding(
+                    "literal-pattern",
+                    f"matches {text!r} literally: {node.op}() does not support patterns",
+                    f"For a regular expression, use {_PATTERN_FUNCTIONS[node.op]}.",
                 )
     if node.op in _COMPARISON_OPS and any(
         isinstance(c, float) and math.isnan(c) for c in constants
     ):
-        yield (
-            "compares with NaN, which never equals any value. Use is_null() for missing values, "
-            "and is_nan() for NaN."
+        yield Finding(
+            "dead-condition",
+            "compares with NaN, which never equals any value",
+            "Use is_null() for missing values, and is_nan() for NaN.",
         )
     if node.op in _NULL_PROPAGATING_OPS and None in constants:
-        yield "operates on None, so the result is always null. To test for null, use is_null()."
+        yield Finding(
+            "dead-condition",
+            "operates on None, so the result is always null",
+            "To test for null, use is_null().",
+        )
     conditions = {"if": node.args[:1], "and": node.args, "or": node.args}.get(node.op, ())
     for value in (c.value for c in conditions if isinstance(c, Lit) and c.dtype == "bool"):
-        yield (
-            f"has the constant {value} as a condition. Python evaluates `x is None` and "
-            "'a' == 'b' before any data is read. Use x.is_null() or col('a') == 'b' instead."
+        yield Finding(
+            "python-constant",
+            f"has the constant {value} as a condition. Python evaluates `x is None` and 'a' "
+            "== 'b' before any data is read",
+            "Use x.is_null() or col('a') == 'b' instead.",
         )
     operand = node.args[0]
     if (
@@ -294,7 +332,8 @@ def _node_problems(node: Expr) -> Iterator[str]:
         and (values := value_range(operand))
     ):
         for constant in (each for each in constants if each not in values):
-            yield (
+            yield Finding(
+                "dead-condition",
                 f"compares {operand.op}() with {constant!r}, but its values range from "
-                f"{values[0]} to {values[-1]}.{' Monday is 0.' * (operand.op == 'weekday')}"
+                f"{values[0]} to {values[-1]}.{' Monday is 0.' * (operand.op == 'weekday')}",
             )

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from tondo.features.definitions.key_mappings import key_expressions
 from tondo.features.definitions.request_events import own_columns
 from tondo.features.definitions.views import FeatureService, FeatureView, ViewRole
+from tondo.features.findings import Finding
 from tondo.features.language.expressions import Expr
 from tondo.features.values.naming import short_name
 
@@ -24,18 +25,20 @@ def labeled_keys(definition: object) -> Iterator[tuple[str, Expr, FeatureView]]:
 
 def ambiguous_field_warnings(
     service: FeatureService, views: Mapping[str, FeatureView]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Warns if ``including_request()`` would take two different columns from one request field."""
     for role in _roles(service, views):
         view = role.view
         columns = own_columns(*(a for a in view.aggregations.values() if a.includes_request))
         for name in role.key_columns:
             if name in columns and name not in view.event_key_columns:
-                yield (
-                    f"{role.role} reads the request's {name!r} both as its key and as the event's "
-                    "column of that name, but stored events take their key from "
-                    f"{', '.join(view.key_inputs)}. Look the view up in the same way, with "
-                    f"{short_name(view.name)}.as_({role.role!r}, key=…)."
+                yield Finding(
+                    "ambiguous-field",
+                    f"{role.role} reads the request's {name!r} both as its key and as the "
+                    "event's column of that name, but stored events take their key from "
+                    f"{', '.join(view.key_inputs)}",
+                    "Look the view up in the same way, with "
+                    f"{short_name(view.name)}.as_({role.role!r}, key=…).",
                 )
 
 

@@ -20,6 +20,7 @@ from tondo.features.definitions.views import (
 )
 from tondo.features.durations import MILLISECOND, MINUTE, SECOND, duration, is_duration, is_multiple
 from tondo.features.errors import DefinitionError
+from tondo.features.findings import Finding
 from tondo.features.language.derivation import feature_references
 from tondo.features.language.expressions import DurationLit, Expr, Lit
 from tondo.features.language.units import (
@@ -74,7 +75,7 @@ class UnitWarnings:
             != self._new_index.convert_units(new_definition).fingerprint
         )
 
-    def warnings(self, hidden: Collection[str] = ()) -> Iterator[str]:
+    def warnings(self, hidden: Collection[str] = ()) -> Iterator[Finding]:
         """Yields unit warnings for every definition whose address is not in ``hidden``."""
         for address, definition in self._new_index.by_address.items():
             if address in hidden:
@@ -88,21 +89,24 @@ class UnitWarnings:
                     applied_by_name.get(name, Findings()),
                     planned_by_name.get(name, Findings()),
                 )
-                yield from _feature_warnings(f"{address}: {name}", old_findings, new_findings)
+                yield from _feature_warnings(address, name, old_findings, new_findings)
             for name, expr, view in labeled_keys(definition):
                 yield from self.expression_warnings(address, {name: expr}, view.source.schema or {})
             if isinstance(definition, FeatureService):
                 yield from self._default_value_warnings(address, definition)
             for name, duration_us in _durations(definition):
                 if _is_too_short(duration_us):
-                    yield (
-                        f"{address}: {name} is only {duration(duration_us)}, because a bare number "
-                        "means microseconds. Use seconds(), hours() or days()."
+                    yield Finding(
+                        "bare-duration",
+                        f"{address}: {name} is only {duration(duration_us)}, because a bare "
+                        "number means microseconds",
+                        "Use seconds(), hours() or days().",
+                        subject=address,
                     )
 
     def expression_warnings(
         self, address: str, expressions: Mapping[str, Expr], columns: Mapping[str, str]
-    ) -> Iterator[str]:
+    ) -> Iterator[Finding]:
         """Yields unit warnings for expressions over ``columns`` and features."""
         with suppress(DefinitionError):  # invalid expressions are reported where they are used
             feature_refs = {
@@ -117,28 +121,34 @@ class UnitWarnings:
             units = Units(columns, self._new_index.resolve_quantities(feature_refs), quantities)
             units.convert_all(address, expressions, ())
             for name, findings in units.findings.items():
-                yield from _feature_warnings(f"{address}: {name}", Findings(), findings)
+                yield from _feature_warnings(address, name, Findings(), findings)
 
-    def _default_value_warnings(self, address: str, service: FeatureService) -> Iterator[str]:
+    def _default_value_warnings(self, address: str, service: FeatureService) -> Iterator[Finding]:
         for ref, value in service.defaults.items():
             if not isinstance(value, int | float) or has_microsecond_suffix(ref):
                 continue
             unit = self._new_index.feature_unit(ref)
             is_suspect = is_multiple(value, MINUTE / 2) or (unit and _looks_like_micros(value))
             if is_suspect and unit != 1:
-                yield (
+                yield Finding(
+                    "bare-duration",
                     f"{address}: the default of {ref} looks like {duration(round(value))} in "
-                    "microseconds. Specify it in the feature's unit. Timestamp differences are in "
-                    "seconds: days(7) / seconds(1)."
+                    "microseconds",
+                    "Specify it in the feature's unit. Timestamp differences are in seconds: "
+                    "days(7) / seconds(1).",
+                    subject=address,
                 )
             elif unit == 1 and value > 1 and value % SECOND:
-                yield (
+                yield Finding(
+                    "bare-duration",
                     f"{address}: the default of {ref} is {value:,}, but the feature is in "
-                    "microseconds. Specify a duration, such as days(7)."
+                    "microseconds",
+                    "Specify a duration, such as days(7).",
+                    subject=address,
                 )
 
 
-def bare_number_warnings(definition: Any) -> Iterator[str]:
+def bare_number_warnings(definition: Any) -> Iterator[Finding]:
     """Warns about durations written as bare numbers that seem to be in the wrong unit.
 
     Call this before serialization, after which bare numbers and durations look the same.
@@ -153,10 +163,13 @@ def bare_number_warnings(definition: Any) -> Iterator[str]:
             and is_round_in_another_unit(duration_us)
             and not _is_too_short(duration_us)
         ):
-            yield (
+            yield Finding(
+                "bare-duration",
                 f"{type(definition).__name__}/{definition.name}: {name} is only "
-                f"{duration(duration_us)}, because a bare number such as {duration_us} "
-                f"means microseconds. {duration_hint(duration_us)}"
+                f"{duration(duration_us)}, because a bare number such as {duration_us} means "
+                "microseconds",
+                duration_hint(duration_us),
+                subject=f"{type(definition).__name__}/{definition.name}",
             )
 
 
@@ -170,10 +183,11 @@ def _is_too_short(duration_us: int) -> bool:
 
 
 def _feature_warnings(
-    subject: str, old_findings: Findings, new_findings: Findings
-) -> Iterator[str]:
+    address: str, name: str, old_findings: Findings, new_findings: Findings
+) -> Iterator[Finding]:
     """Yields a feature's unit warnings, including at most one warning about constants."""
-    yield from (f"{subject} {warning}" for warning in new_findings.warnings)
+    subject = f"{address}: {name}"
+    yield from (warning.about(name, f"{subject} ") for warning in new_findings.warnings)
     duration_values = {
         each.value for each in new_findings.constants if isinstance(each, DurationLit)
     }
@@ -186,18 +200,22 @@ def _feature_warnings(
         if n / SECOND in duration_values or _looks_like_micros(n)
     ]
     if suspect_values:
-        yield (
+        yield Finding(
+            "unit-mismatch",
             f"{subject} combines seconds with {suspect_values[0]:,.0f}, which looks like "
-            f"{duration(round(suspect_values[0]))} in microseconds. If so, its values are wrong: "
-            "use a duration such as days(7) or days(1) * 1.5, apply the project, and retrain the "
-            "affected models."
+            f"{duration(round(suspect_values[0]))} in microseconds",
+            "If so, its values are wrong: use a duration such as days(7) or days(1) * 1.5, "
+            "apply the project, and retrain the affected models.",
+            subject=name,
         )
     elif corrected_values:
         advice = "Fix the definition, then" if new_findings.warnings else "This change corrects it;"
-        yield (
-            f"{subject}, as applied, combines seconds with {duration(round(corrected_values[0]))} "
-            f"in microseconds, so its values are wrong. {advice} materialize the view and "
-            "retrain the affected models."
+        yield Finding(
+            "unit-mismatch",
+            f"{subject}, as applied, combines seconds with "
+            f"{duration(round(corrected_values[0]))} in microseconds, so its values are wrong",
+            f"{advice} materialize the view and retrain the affected models.",
+            subject=name,
         )
 
 

@@ -16,6 +16,7 @@ from tondo.features.derived.leaks.report import LeakReport
 from tondo.features.derived.leaks.scouts import find_suspects, scout_joined_inputs
 from tondo.features.derived.leaks.withdrawn import check_withdrawn_rows
 from tondo.features.derived.recomputation import History, Recomputation
+from tondo.features.findings import Finding
 
 _SHUFFLED_ROWS = 10_000
 
@@ -52,13 +53,18 @@ def check_derivation(run: Recomputation, history: History | None) -> LeakReport:
     notes = []
     if failures:
         notes.append(
-            f"Skipped {len(failures)} of {len(cuts)} past times, because the code failed on the "
-            f"rows available by then: {failures[-1]}"
+            Finding(
+                "unchecked",
+                f"Skipped {len(failures)} of {len(cuts)} past times, because the code failed on "
+                f"the rows available by then: {failures[-1]}",
+            )
         )
     elif not replay.profile.output.rows:
-        notes.append("The run produced no rows to compare.")
+        notes.append(Finding("unchecked", "The run produced no rows to compare."))
     elif not rows:
-        notes.append("No row claims to be available before the last input row arrived.")
+        notes.append(
+            Finding("unchecked", "No row claims to be available before the last input row arrived.")
+        )
     if rows:
         cut = next(cut for cut, count in compared.items() if count >= min(rows, _SHUFFLED_ROWS))
         notes += replay.check_row_order(Selection(run.ranges, cut))
@@ -74,11 +80,14 @@ def check_derivation(run: Recomputation, history: History | None) -> LeakReport:
             is_conclusive = False
             failures.append(error.what)
             notes.append(
-                "Later input removes or replaces some rows, which could not be examined because "
-                f"the code failed: {error.what}"
+                Finding(
+                    "unchecked",
+                    "Later input removes or replaces some rows, which could not be examined "
+                    f"because the code failed: {error.what}",
+                )
             )
     status: Literal["passed", "inconclusive"] = "passed" if is_conclusive else "inconclusive"
-    notes += [*doubts, *replay.notes]
+    notes += [*(Finding("unchecked", doubt) for doubt in doubts), *replay.notes]
     return LeakReport(status, tuple(compared), rows, tuple(notes), bool(failures), bool(doubts))
 
 

@@ -11,6 +11,7 @@ from tondo.features.derived.leaks.comparison import Difference
 from tondo.features.derived.leaks.report import LeakFound, LookbackTooShort, NotDeterministic
 from tondo.features.derived.leaks.tables import Row
 from tondo.features.durations import HOUR, MINUTE, SECOND, duration
+from tondo.features.findings import Finding
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _SHOWN_COLUMNS = 6
@@ -62,15 +63,18 @@ def superseded_error(source: Source, row: Row, limit: int) -> LeakFound:
     )
 
 
-def superseded_note(source: Source, wait: int) -> str:
+def superseded_note(source: Source, wait: int) -> Finding:
     """Returns the warning for rows that later input replaces within ``wait`` µs."""
     unit = next((unit for unit in (HOUR, MINUTE) if wait >= unit), SECOND)
-    return (
+    return Finding(
+        "derived-leak-risk",
         "A row's presence reveals that nothing followed it in its group, such as its basket, "
         f"session or day, which was not yet known at the time in column {source.available_at!r}. "
         f"Later input replaced sampled rows up to {duration(-(-wait // unit) * unit)} after that "
-        "time, and training sees only the final rows. To fix this, add the longest possible delay "
-        "to that column, or use the time when the group closes, such as the end of the day."
+        "time, and training sees only the final rows",
+        "To fix this, add the longest possible delay to that column, or use the time when the "
+        "group closes, such as the end of the day.",
+        subject=source.name,
     )
 
 
@@ -90,11 +94,13 @@ def nondeterminism_error(
     )
 
 
-def row_order_note(difference: Difference) -> str:
+def row_order_note(difference: Difference) -> Finding:
     """Returns the warning for a table that changes only if its inputs are shuffled."""
-    return (
+    return Finding(
+        "derived-unstable",
         "The result is not deterministic: the order of the input rows changes "
-        f"{_name_change(difference)}, so a later run may be refused. {_ORDER_HINT}"
+        f"{_name_change(difference)}, so a later run may be refused",
+        _ORDER_HINT,
     )
 
 

@@ -18,6 +18,7 @@ from tondo.features.derived.leaks.tolerances import estimate_tolerances, widen_f
 from tondo.features.derived.ranges import widen
 from tondo.features.derived.recomputation import History, Recomputation, RowFiles, TimeRange
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 
 Result = TypeVar("Result")
 
@@ -53,10 +54,10 @@ class Replay:
         passed_through = {key.column for key in self.profile.keys if key.column == key.input_column}
         keys = tuple(sorted(passed_through))
         self._equality = Equality(self.read(estimate_tolerances, run.output), keys=keys)
-        self._notes: dict[str, str] = {}
+        self._notes: dict[str, Finding] = {}
 
     @property
-    def notes(self) -> list[str]:
+    def notes(self) -> list[Finding]:
         """A note for each column that was compared less strictly than usual."""
         return list(self._notes.values())
 
@@ -102,7 +103,7 @@ class Replay:
                     difference = stable
         return difference
 
-    def check_row_order(self, selection: Selection) -> list[str]:
+    def check_row_order(self, selection: Selection) -> list[Finding]:
         """Returns a note if rows that matched did so only because the inputs kept their order."""
         expected = replace(self.run.output, cut=selection.cut, ranges=selection.ranges)
         unstable = self._rerun(selection, 0, expected)
@@ -144,8 +145,12 @@ class Replay:
         for column in sorted(columns.difference(rest.columns)):
             self._notes.setdefault(
                 column,
-                f"Column {column!r} has rounding errors that vary between runs. Differences were "
-                "ignored in rows whose value is a tie between two results.",
+                Finding(
+                    "derived-unstable",
+                    f"Column {column!r} has rounding errors that vary between runs. Differences "
+                    "were ignored in rows whose value is a tie between two results.",
+                    subject=column,
+                ),
             )
         return rest
 
@@ -185,9 +190,12 @@ class Replay:
         ]
         if all(_is_permutation(*pair) for pair in pairs):
             self._equality = replace(equality, unordered=equality.unordered | {column})
-            self._notes[column] = (
+            self._notes[column] = Finding(
+                "derived-unstable",
                 f"The order within the lists in column {column!r} is not deterministic, and was "
-                "not compared. If it matters, sort them, as in list(x ORDER BY x)."
+                "not compared",
+                "If it matters, sort them, as in list(x ORDER BY x).",
+                subject=column,
             )
         elif column in equality.tolerances:
             max_input = max(each.max_float for each in self.profile.inputs.values())
@@ -196,9 +204,11 @@ class Replay:
                 self._equality = replace(
                     equality, tolerances={**equality.tolerances, column: wider}
                 )
-                self._notes[column] = (
+                self._notes[column] = Finding(
+                    "derived-unstable",
                     f"Column {column!r} has rounding errors that vary between runs. Differences "
-                    f"of up to {wider.absolute:.2g} were ignored."
+                    f"of up to {wider.absolute:.2g} were ignored.",
+                    subject=column,
                 )
 
     def _find_stable_difference(

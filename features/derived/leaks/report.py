@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 
 
 class LeakFound(BadInput):
@@ -36,7 +37,7 @@ class LeakReport:
     status: Literal["passed", "inconclusive"]
     cuts: tuple[int, ...] = ()
     rows_compared: int = 0
-    notes: tuple[str, ...] = ()
+    notes: tuple[Finding, ...] = ()
     has_failures: bool = False
     has_unverified_lookback: bool = False
 

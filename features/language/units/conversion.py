@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TypeVar, cast
 
+from tondo.features.findings import Finding
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import flatten, is_internal, public_name, unflatten
 from tondo.features.language.derivation import error_context, feature_references
@@ -107,8 +108,11 @@ class Units:
                 result, quantity = self._convert_feature(features[name])
             if quantity.kind is Kind.POWER and _multiplies_by_duration(features[name], quantity):
                 self._current_findings.warn(
-                    "multiplies a time interval by a duration. To convert to days, divide by "
-                    "days(1)."
+                    Finding(
+                        "unit-mismatch",
+                        "multiplies a time interval by a duration",
+                        "To convert to days, divide by days(1).",
+                    )
                 )
             epoch_check.check(name, features[name], self._current_findings)
             if quantity.kind in (Kind.UNKNOWN, Kind.CONSTANT):
@@ -145,7 +149,9 @@ class Units:
         if self._is_legacy:
             check_legacy_powers(expr, self._convert_term)
         elif term.quantity.needs_unit and term.quantity.power < 0:
-            self._current_findings.warn(f"is a rate per microsecond. {RATE_HINT}")
+            self._current_findings.warn(
+                Finding("unit-mismatch", "is a rate per microsecond", RATE_HINT)
+            )
         check_dates(term.expr, self._origins, self._current_findings)
         check_positions(term.expr, self._origins, self._current_findings)
         return term
@@ -226,8 +232,12 @@ class Units:
     def _leaf_quantity(self, expr: Expr) -> Quantity:
         if is_rate_constant(expr):
             self._current_findings.warn(
-                "divides a constant by a duration, or multiplies two durations. Its "
-                f"values are wrong unless the other operands are in microseconds. {RATE_HINT}"
+                Finding(
+                    "unit-mismatch",
+                    "divides a constant by a duration, or multiplies two durations. Its values "
+                    "are wrong unless the other operands are in microseconds",
+                    RATE_HINT,
+                )
             )
             return UNKNOWN
         if isinstance(expr, DurationLit):

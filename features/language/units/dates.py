@@ -6,6 +6,7 @@ from ast import literal_eval
 
 from tondo.features.durations import DAY
 from tondo.features.errors import DefinitionError
+from tondo.features.findings import Finding
 from tondo.features.language.expressions import Call, Expr, Lit, walk
 from tondo.features.language.functions.registry import FUNCTIONS, Unit, unit_of
 from tondo.features.language.units.findings import Findings
@@ -22,8 +23,11 @@ def check_dates(expr: Expr, origins: Origins, findings: Findings) -> None:
         has_zone = call.op in FUNCTIONS and FUNCTIONS[call.op].zone_argument and call.args[1:]
         if has_zone and origins.trace(call.args[0]).is_date:
             findings.warn(
-                "applies in_zone() to a date, which is midnight UTC, so the day can change. Use "
-                "in_zone() only before date()."
+                Finding(
+                    "mixed-time-zones",
+                    "applies in_zone() to a date, which is midnight UTC, so the day can change",
+                    "Use in_zone() only before date().",
+                )
             )
         if call.op in ("sub", *_KEYED_OPS) or unit_of(call.op) in (Unit.COMPARE, Unit.SEARCH):
             _check_operands(call, origins, findings)
@@ -50,12 +54,22 @@ def _check_operands(call: Call, origins: Origins, findings: Findings) -> None:
     hint = f"Use in_zone({zones[0]}).date() for calendar dates."
     if call.op == "sub" and len(zones) == 2:
         findings.warn(
-            f"subtracts local midnights, which are not whole days apart when clocks change. {hint}"
+            Finding(
+                "mixed-time-zones",
+                "subtracts local midnights, which are not whole days apart when clocks change",
+                hint,
+            )
         )
     elif any(map(_is_utc_midnight, operands)) or any(
         _is_midnight_only_in_utc(constant, zones[0]) for constant in constants
     ):
-        findings.warn(f"compares a local midnight with midnight UTC, which is another time. {hint}")
+        findings.warn(
+            Finding(
+                "mixed-time-zones",
+                "compares a local midnight with midnight UTC, which is another time",
+                hint,
+            )
+        )
 
 
 def _check_calendar_parts(operands: list[Origin], findings: Findings) -> None:
@@ -63,8 +77,11 @@ def _check_calendar_parts(operands: list[Origin], findings: Findings) -> None:
     for each in operands:
         if each.part in utc_parts and each.part_zone not in ("", UTC_NAME):
             findings.warn(
-                f"compares a local {each.part}() with one in UTC. Put in_zone({each.part_zone}) "
-                "before both, or in_zone('UTC') to confirm."
+                Finding(
+                    "mixed-time-zones",
+                    f"compares a local {each.part}() with one in UTC",
+                    f"Put in_zone({each.part_zone}) before both, or in_zone('UTC') to confirm.",
+                )
             )
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from enum import Enum, auto
 
 from tondo.features.durations import MINUTE
+from tondo.features.findings import Finding
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
 from tondo.features.language.functions.casts import CAST_OPS, scalar_target
@@ -81,8 +82,12 @@ class EpochCheck:
             is_rounded = feature.kind in ("median", "quantile") and feature.event_count is None
             if is_rounded and (is_year or value.type is _ValueType.EPOCH):
                 findings.warn(
-                    f"takes the {feature.kind} of dates. With more than 100 values, it rounds them "
-                    "by up to 0.8 %: months or years. For an exact value, use over(events(1000))."
+                    Finding(
+                        "rounded-quantile",
+                        f"takes the {feature.kind} of dates. With more than 100 values, it rounds "
+                        "them by up to 0.8 %: months or years",
+                        "For an exact value, use over(events(1000)).",
+                    )
                 )
             value = (
                 value
@@ -159,24 +164,29 @@ class EpochCheck:
             for unit, factor in _MICROS_PER_UNIT.items():
                 if PLAUSIBLE_TIME_RANGE[0] <= number * factor <= PLAUSIBLE_TIME_RANGE[1]:
                     self._findings.warn(
-                        f"uses {number:.0f} as microseconds, but it looks like {unit} since 1970. "
-                        f"{_CAST_EXPLANATION}: write {number:.0f} * {factor:_}."
+                        Finding(
+                            "unit-mismatch",
+                            f"uses {number:.0f} as microseconds, but it looks like {unit} since "
+                            "1970",
+                            f"{_CAST_EXPLANATION}: write {number:.0f} * {factor:_}.",
+                        )
                     )
 
 
-def _column_warning(name: str, dtype: DType) -> str:
+def _column_warning(name: str, dtype: DType) -> Finding:
     column = f'col("{name}")' + (".cast(int)" if dtype == "str" else "")
     for unit, suffixes in _SUFFIXES_BY_UNIT.items():
         if name.lower().endswith(suffixes):
-            return (
-                f"uses {name!r} as microseconds, but its name suggests {unit}. "
-                f"{_CAST_EXPLANATION}: write "
-                f"({column} * {_MICROS_PER_UNIT[unit]:_})."
+            return Finding(
+                "unit-mismatch",
+                f"uses {name!r} as microseconds, but its name suggests {unit}",
+                f"{_CAST_EXPLANATION}: write ({column} * {_MICROS_PER_UNIT[unit]:_}).",
             )
-    return (
-        f"uses {name!r} as microseconds, but its unit is not known. {_CAST_EXPLANATION}: write "
-        f"({column} * 1_000_000) if it is in seconds, * 1_000 for milliseconds, or * 1 to confirm "
-        "microseconds."
+    return Finding(
+        "unit-mismatch",
+        f"uses {name!r} as microseconds, but its unit is not known",
+        f"{_CAST_EXPLANATION}: write ({column} * 1_000_000) if it is in seconds, * 1_000 for "
+        "milliseconds, or * 1 to confirm microseconds.",
     )
 
 

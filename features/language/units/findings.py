@@ -16,6 +16,7 @@ from tondo.features.durations import (
     is_multiple,
 )
 from tondo.features.errors import DefinitionError
+from tondo.features.findings import Finding
 from tondo.features.language.composition import describe_name
 from tondo.features.language.expressions import Col, DurationLit, Expr, Lit
 from tondo.features.language.units.names import format_unit_call, unit_in_name
@@ -41,13 +42,13 @@ class Findings:
     """
 
     constants: list[Lit] = field(default_factory=list)
-    warnings: list[str] = field(default_factory=list)
+    warnings: list[Finding] = field(default_factory=list)
 
     def add_constants(self, values: Sequence[Expr]) -> None:
         """Appends the numeric literals in ``values`` to ``constants``."""
         self.constants += [v for v in values if isinstance(v, Lit) and v.dtype in ("int", "float")]
 
-    def warn(self, warning: str) -> None:
+    def warn(self, warning: Finding) -> None:
         """Records a warning, ignoring duplicates."""
         if warning not in self.warnings:
             self.warnings.append(warning)
@@ -56,13 +57,21 @@ class Findings:
         """Records that a duration is used as a plain number of microseconds."""
         if any(term.kind is Kind.RATIO for term in terms):
             self.warn(
-                "combines a duration with a time interval that was already divided by its unit, "
-                "so its values are wrong. Use age < days(7), or age / days(1) < 7."
+                Finding(
+                    "unit-mismatch",
+                    "combines a duration with a time interval that was already divided by its "
+                    "unit, so its values are wrong",
+                    "Use age < days(7), or age / days(1) < 7.",
+                )
             )
             return
         self.warn(
-            f"combines a duration with {_other_operand(terms)} whose unit is unknown. Its values "
-            f"are wrong unless that number is in microseconds. {_unit_hint(terms)}"
+            Finding(
+                "unit-mismatch",
+                f"combines a duration with {_other_operand(terms)} whose unit is unknown. Its "
+                "values are wrong unless that number is in microseconds",
+                _unit_hint(terms),
+            )
         )
 
     def check_duration(self, constant: DurationLit) -> None:
@@ -72,17 +81,23 @@ class Findings:
         duration_us = abs(constant.value * constant.unit)
         if duration_us > CALENDAR_SPAN and is_multiple(duration_us, MINUTE * SECOND):
             self.warn(
-                "has a duration of over 10,000 years. If you passed days() to timedelta(), use "
-                "only one of them."
+                Finding(
+                    "unit-mismatch",
+                    "has a duration of over 10,000 years",
+                    "If you passed days() to timedelta(), use only one of them.",
+                )
             )
         minutes = round(duration_us / MINUTE)
         offset = round(abs(duration_us - minutes * MINUTE), 1)
         # One microsecond makes a bound exclusive, and tenths of a second are intentional.
         if minutes and 1 < offset < 3 * SECOND and not offset % 1 and offset % (SECOND // 10):
             self.warn(
-                f"has a duration that is {offset:,.0f} microseconds away from "
-                f"{duration(minutes * MINUTE)}. If you added a plain number, give it a unit, as "
-                f"in seconds({offset:.0f})."
+                Finding(
+                    "unit-mismatch",
+                    f"has a duration that is {offset:,.0f} microseconds away from "
+                    f"{duration(minutes * MINUTE)}",
+                    f"If you added a plain number, give it a unit, as in seconds({offset:.0f}).",
+                )
             )
 
     def check_plain_argument(self, op: str, argument: Term) -> None:
@@ -90,8 +105,11 @@ class Findings:
         if _is_unlabeled_duration(argument):
             action = "takes the logarithm of" if op.startswith("log") else f"applies {op}() to"
             self.warn(
-                f"{action} {_duration_name(argument)}, which is in microseconds. "
-                "Divide it by a unit first, such as seconds(1) or days(1)."
+                Finding(
+                    "unit-mismatch",
+                    f"{action} {_duration_name(argument)}, which is in microseconds",
+                    "Divide it by a unit first, such as seconds(1) or days(1).",
+                )
             )
 
     def check_plain_numbers(self, terms: Sequence[Term]) -> None:
@@ -105,17 +123,25 @@ class Findings:
             # 0 has no unit, -1 stands for "none", and int(days(7)) is in microseconds.
             if number and number != -1 and math.isfinite(number) and number % SECOND:
                 self.warn(
-                    f"combines {_duration_name(durations[0])}, which is in microseconds, with the "
-                    f"plain number {number:,}. Use a duration instead, such as days(7)."
+                    Finding(
+                        "unit-mismatch",
+                        f"combines {_duration_name(durations[0])}, which is in microseconds, with "
+                        f"the plain number {number:,}",
+                        "Use a duration instead, such as days(7).",
+                    )
                 )
 
     def check_divisor(self, term: Term, divisor: float) -> None:
         """Warns if a duration is divided by a plain number that is not a unit conversion."""
         if _is_unlabeled_duration(term) and abs(divisor) != 1:
             self.warn(
-                f"divides {_duration_name(term)}, which is in microseconds, by the plain number "
-                f"{divisor:,.12g}. To convert to days, divide by days(1). For a fraction of the "
-                "duration, multiply, as in * 0.5."
+                Finding(
+                    "unit-mismatch",
+                    f"divides {_duration_name(term)}, which is in microseconds, by the plain "
+                    f"number {divisor:,.12g}",
+                    "To convert to days, divide by days(1). For a fraction of the duration, "
+                    "multiply, as in * 0.5.",
+                )
             )
 
 

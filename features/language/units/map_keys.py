@@ -12,6 +12,7 @@ from datetime import datetime
 
 from tondo.features.durations import SECOND
 from tondo.features.errors import DefinitionError
+from tondo.features.findings import Finding
 from tondo.features.language.expressions import Call, Expr, Lit, QueryTime, walk, when
 from tondo.features.language.functions.casts import CAST_OPS, scalar_target
 from tondo.features.language.units.findings import Findings, unit_mismatch_error
@@ -64,8 +65,11 @@ def convert_lookup(call: Call, terms: list[Term], origins: Origins, findings: Fi
     if is_other_zone or (expected.zone and isinstance(key, QueryTime)):
         method = "date()" if expected.is_date else f"in_zone({expected.zone}).truncate(…)"
         findings.warn(
-            "looks up a time that is not truncated like the map's keys, so it may find nothing. "
-            f"Use {method} for both."
+            Finding(
+                "map-keys",
+                "looks up a time that is not truncated like the map's keys, so it may find nothing",
+                f"Use {method} for both.",
+            )
         )
     if terms[1:] and converted_key is not None:
         terms[1] = Term(converted_key, keys[0])
@@ -82,9 +86,13 @@ def check_positions(expr: Expr, origins: Origins, findings: Findings) -> None:
         is_positional = call.op in ("get", "slice", "arg_max", "arg_min")
         if is_positional and origins.trace(call.args[0]).is_in_text_order:
             findings.warn(
-                "uses positions in a map whose numeric keys are sorted as strings, so 10 comes "
-                "before 9. Use get(key), gather(['9', '10']), keys().cast(list[int]).sort(), or a "
-                "key such as strftime('%F')."
+                Finding(
+                    "map-keys",
+                    "uses positions in a map whose numeric keys are sorted as strings, so 10 "
+                    "comes before 9",
+                    "Use get(key), gather(['9', '10']), keys().cast(list[int]).sort(), or a key "
+                    "such as strftime('%F').",
+                )
             )
 
 
@@ -93,8 +101,12 @@ def _check_key_order(call: Call, origins: Origins, findings: Findings) -> None:
         dtype = origins.trace(arg).formatted_from
         if dtype in ("int", "float") and origins.dtype(arg) in ("str", "list<str>"):
             findings.warn(
-                "orders a map's numeric keys as strings, so 10 comes before 9. Cast them first, "
-                f"as in keys().cast(list[{dtype}]).max() or arg_max().cast({dtype})."
+                Finding(
+                    "map-keys",
+                    "orders a map's numeric keys as strings, so 10 comes before 9",
+                    f"Cast them first, as in keys().cast(list[{dtype}]).max() or "
+                    f"arg_max().cast({dtype}).",
+                )
             )
             return
 
@@ -103,15 +115,21 @@ def _check_pairing(call: Call, origins: Origins, findings: Findings) -> None:
     a, b = map(origins.trace, call.args)
     if a.is_map_values and b.is_map_values and len({*map(structural_key, call.args)}) > 1:
         findings.warn(
-            "pairs the values of two maps by position, although their keys can differ. Remove "
-            f"values(): {call.op}(a, b) aligns two maps by key."
+            Finding(
+                "map-keys",
+                "pairs the values of two maps by position, although their keys can differ",
+                f"Remove values(): {call.op}(a, b) aligns two maps by key.",
+            )
         )
     keys = [each.keys[0].origin for each in (a, b) if each.keys]
     dtypes = sorted({key.dtype for key in keys if not key.is_guess} - {"", "str"})
     if len(dtypes) > 1:
         findings.warn(
-            f"pairs maps with {' and '.join(dtypes)} keys, which do not match. Group both by the "
-            "same type."
+            Finding(
+                "map-keys",
+                f"pairs maps with {' and '.join(dtypes)} keys, which do not match",
+                "Group both by the same type.",
+            )
         )
 
 

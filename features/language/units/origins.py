@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 
 from tondo.features.durations import DAY, is_multiple
 from tondo.features.errors import DefinitionError
+from tondo.features.findings import Finding
 from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregation_types import output_dtype
 from tondo.features.language.aggregations import Aggregation
@@ -130,13 +131,21 @@ class Origins:
                 continue
             if not shift:
                 findings.warn(
-                    f"applies {call.op}() in UTC to a time that was truncated in another zone. Put "
-                    f"in_zone({origin.zone}) before {call.op}(), or in_zone('UTC') to confirm."
+                    Finding(
+                        "mixed-time-zones",
+                        f"applies {call.op}() in UTC to a time that was truncated in another zone",
+                        f"Put in_zone({origin.zone}) before {call.op}(), or in_zone('UTC') to "
+                        "confirm.",
+                    )
                 )
             elif origin.is_midnight and any(map(_is_whole_days, walk(shift[1]))):
                 findings.warn(
-                    "shifts a local midnight by a multiple of 24 hours, which misses midnight when "
-                    f"clocks change. Use calendar days: in_zone({origin.zone}).offset_by('-1d')."
+                    Finding(
+                        "mixed-time-zones",
+                        "shifts a local midnight by a multiple of 24 hours, which misses midnight "
+                        "when clocks change",
+                        f"Use calendar days: in_zone({origin.zone}).offset_by('-1d').",
+                    )
                 )
 
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from tondo.features.durations import MILLISECOND, MINUTE, SECOND, is_multiple
 from tondo.features.errors import DefinitionError
+from tondo.features.findings import Finding
 from tondo.features.language.expressions import Call, DurationLit, Expr, Lit, walk
 from tondo.features.language.units.findings import Findings
 from tondo.features.language.units.quantities import (
@@ -29,9 +30,11 @@ _FACTOR_HINT = (
     "Remove the factor; units are converted automatically. If it has another purpose, apply "
     "it to one operand, as in col('bytes') / 1e6 / elapsed * hours(1)."
 )
-_MANUAL_CONVERSION_WARNING = (
+_MANUAL_CONVERSION_WARNING = Finding(
+    "unit-mismatch",
     "has a factor that seems to convert between seconds and microseconds, so its durations are "
-    f"taken as microseconds. {_FACTOR_HINT} Or divide by plain seconds: elapsed / 86_400 * 1e6."
+    "taken as microseconds",
+    f"{_FACTOR_HINT} Or divide by plain seconds: elapsed / 86_400 * 1e6.",
 )
 
 
@@ -108,8 +111,11 @@ class ProductConverter:
         divisors = [t for t in powers if powers[t] < 0 and isinstance(t.expr, DurationLit)]
         if power < 0 and len(divisors) > 1:
             self.findings.warn(
-                "divides by two durations, so it converts its unit twice. Divide only by the unit "
-                "that you want, as in age / days(1)."
+                Finding(
+                    "unit-mismatch",
+                    "divides by two durations, so it converts its unit twice",
+                    "Divide only by the unit that you want, as in age / days(1).",
+                )
             )
         if not power:
             correction = float(SECOND) ** -sum(powers[term] for term in converted_terms)
@@ -173,9 +179,12 @@ class ProductConverter:
                     self.findings.add_constants([constant])
                 elif sign * time_quantity.power == 1 and 0 < size < 1e-9 and math.log10(size) % 1:
                     self.findings.warn(
-                        f"scales seconds by {size:.3g}, which looks like a float divided by a "
-                        "duration. That drops the unit: write x / days(7) * 0.7, not "
-                        "x * (0.7 / days(7))."
+                        Finding(
+                            "unit-mismatch",
+                            f"scales seconds by {size:.3g}, which looks like a float divided by a "
+                            "duration. That drops the unit: write x / days(7) * 0.7, not "
+                            "x * (0.7 / days(7)).",
+                        )
                     )
 
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND, is_multiple
+from tondo.features.findings import Finding
 from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import describe_name, is_internal
@@ -46,7 +47,7 @@ class ScaleCheck:
 
     def __init__(self, get_quantity: Callable[[Expr], Quantity]) -> None:
         self._get_quantity = get_quantity
-        self.warnings: list[str] = []
+        self.warnings: list[Finding] = []
 
     def check(self, feature: Aggregation | Expr) -> Scale | None:
         """Collects a feature's unit warnings and returns its scale, or None if unknown."""
@@ -63,8 +64,11 @@ class ScaleCheck:
         is_spelled_out = unit >= MILLISECOND and unit_name(unit) in name.lower()
         if is_spelled_out and _units_differ(unit, scale.unit):
             self.warnings.append(
-                f"is in {_describe_scale(scale)}, despite its name. "
-                f"Divide the time difference by {format_unit_call(unit)}."
+                Finding(
+                    "unit-mismatch",
+                    f"is in {_describe_scale(scale)}, despite its name",
+                    f"Divide the time difference by {format_unit_call(unit)}.",
+                )
             )
 
     def _visit(self, expr: Expr, is_factor: bool = False) -> Scale | None:
@@ -99,9 +103,12 @@ class ScaleCheck:
         if target == "time":
             if scale and unit_name(scale.unit) not in ("", "microseconds"):
                 self.warnings.append(
-                    f"casts {_describe_scale(scale)} to a time, but the cast expects "
-                    "microseconds since "
-                    f"1970. Add {_format_factor(scale.unit).replace('/', '//')} before the cast."
+                    Finding(
+                        "unit-mismatch",
+                        f"casts {_describe_scale(scale)} to a time, but the cast expects "
+                        "microseconds since 1970",
+                        f"Add {_format_factor(scale.unit).replace('/', '//')} before the cast.",
+                    )
                 )
             return _TIMESTAMP_SCALE
         if target not in ("int", "float"):
@@ -124,8 +131,11 @@ class ScaleCheck:
             scale = _without_multiplier(scale)
             if scale.column and _units_differ(scale.unit, unit):
                 self.warnings.append(
-                    f"uses {_describe_scale(scale)} as a number of {unit_name(unit)}. "
-                    "Multiply the value by a duration that matches its unit."
+                    Finding(
+                        "unit-mismatch",
+                        f"uses {_describe_scale(scale)} as a number of {unit_name(unit)}",
+                        "Multiply the value by a duration that matches its unit.",
+                    )
                 )
         number = abs(constant_value(factor) or 1)
         if number == 1:  # not a constant, or the `* 1` that confirms a unit
@@ -139,14 +149,20 @@ class ScaleCheck:
         is_converted = scale.base == SECOND and scale.unit >= HOUR
         if is_converted and factor > 0 and is_multiple(1 / factor, 3_600):
             self.warnings.append(
-                f"divides by {1 / factor:,.0f} after the seconds were already converted. Remove "
-                "one of the two divisions."
+                Finding(
+                    "unit-mismatch",
+                    f"divides by {1 / factor:,.0f} after the seconds were already converted",
+                    "Remove one of the two divisions.",
+                )
             )
         is_seconds = scale.unit == SECOND and not scale.is_epoch
         if is_seconds and 0 < factor < 1e-10:
             self.warnings.append(
-                f"scales seconds by {factor:.3g}, which looks like a rate per microsecond. Divide "
-                "by the duration itself, as in x / days(7) * 0.7."
+                Finding(
+                    "unit-mismatch",
+                    f"scales seconds by {factor:.3g}, which looks like a rate per microsecond",
+                    "Divide by the duration itself, as in x / days(7) * 0.7.",
+                )
             )
 
     def _check_divisor(self, scale: Scale) -> None:
@@ -161,9 +177,12 @@ class ScaleCheck:
                 is_short = scale.base * 1.5 < scale.unit and scale.base < SECOND < unit
                 if math.isclose(scale.unit, unit * error) and (error > 1 or is_short):
                     self.warnings.append(
-                        f"divides {_describe_scale(replace(scale, unit=scale.base))} by "
-                        f"{scale.unit / scale.base:,.0f}. For {name}, divide by "
-                        f"{unit / scale.base:_.0f}."
+                        Finding(
+                            "unit-mismatch",
+                            f"divides {_describe_scale(replace(scale, unit=scale.base))} by "
+                            f"{scale.unit / scale.base:,.0f}",
+                            f"For {name}, divide by {unit / scale.base:_.0f}.",
+                        )
                     )
 
     def _combine_scales(
@@ -191,22 +210,33 @@ class ScaleCheck:
             first, second = _without_multiplier(first), _without_multiplier(second)
         if _units_differ(first.unit, second.unit):
             self.warnings.append(
-                f"combines {_describe_scale(first)} with {_describe_scale(second)}. "
-                f"Convert the second value with {_format_factor(second.unit / first.unit)} "
-                "(in parentheses), or add * 1 to confirm that the units are correct."
+                Finding(
+                    "unit-mismatch",
+                    f"combines {_describe_scale(first)} with {_describe_scale(second)}",
+                    f"Convert the second value with {_format_factor(second.unit / first.unit)} "
+                    "(in parentheses), or add * 1 to confirm that the units are correct.",
+                )
             )
 
     def _check_operand(self, op: str, scale: Scale, operand: Expr) -> None:
         number = constant_value(operand)
         if number is not None and (unit := _guess_unit(abs(number), scale, op)):
             self.warnings.append(
-                f"combines {_describe_scale(scale)} with {number:,}, which looks like "
-                f"{unit_name(unit)}. If so, write {number:_} {_format_factor(unit / scale.unit)}."
+                Finding(
+                    "unit-mismatch",
+                    f"combines {_describe_scale(scale)} with {number:,}, which looks like "
+                    f"{unit_name(unit)}",
+                    f"If so, write {number:_} {_format_factor(unit / scale.unit)}.",
+                )
             )
         elif scale in _UNKNOWN_UNIT_HINTS and (name := self._name_without_unit(operand)):
             self.warnings.append(
-                f"combines {_describe_scale(scale)} with {name}, whose unit is unknown. Add "
-                f"{_UNKNOWN_UNIT_HINTS[scale]}, or * 1 to confirm {_describe_scale(scale)}."
+                Finding(
+                    "unit-mismatch",
+                    f"combines {_describe_scale(scale)} with {name}, whose unit is unknown",
+                    f"Add {_UNKNOWN_UNIT_HINTS[scale]}, or * 1 to confirm "
+                    f"{_describe_scale(scale)}.",
+                )
             )
 
     def _name_without_unit(self, expr: Expr) -> str | None:

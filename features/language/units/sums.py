@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from tondo.features.durations import CALENDAR_SPAN, MILLISECOND, SECOND
 from tondo.features.errors import DefinitionError
+from tondo.features.findings import Finding
 from tondo.features.language.expressions import Call, DurationLit, Expr, Lit
 from tondo.features.language.units.findings import RATE_HINT, Findings, unit_mismatch_error
 from tondo.features.language.units.quantities import (
@@ -82,8 +83,11 @@ def needs_conversion(terms: Sequence[Term], findings: Findings) -> bool:
         return True
     # A name alone does not justify converting a value: sales_us may mean US sales.
     findings.warn(
-        "combines seconds with a value that seems to be in microseconds. If so, the results are "
-        "wrong: divide that value by 1e6."
+        Finding(
+            "unit-mismatch",
+            "combines seconds with a value that seems to be in microseconds",
+            "If so, the results are wrong: divide that value by 1e6.",
+        )
     )
     return False
 

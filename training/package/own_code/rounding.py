@@ -9,6 +9,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 import numpy as np
 
+from tondo.features.findings import Finding
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.columns import MatrixColumn
 from tondo.training.package.file_columns import join_names
@@ -42,13 +43,14 @@ def lossy_matrix_columns(matrix: Matrix, numbers: Floats, kinds: Mapping[str, st
     }
 
 
-def rounding_warning(names: Collection[str]) -> str:
-    """Returns a precision-loss warning for the columns, or "" if there are none."""
-    warning = (
+def rounding_warning(names: Collection[str]) -> Finding | None:
+    """Returns a precision-loss warning for the columns, or None if there are none."""
+    warning = Finding(
+        "precision-loss",
         f"integers beyond 2**53 in {join_names(names)} lose precision because the model receives "
-        "float64; to preserve exact values such as IDs, apply cast(str) in columns= in model.py"
+        "float64; to preserve exact values such as IDs, apply cast(str) in columns= in model.py",
     )
-    return warning if names else ""
+    return warning if names else None
 
 
 def _loses_precision(value: object) -> bool:

@@ -11,6 +11,7 @@ from typing import Any
 import numpy as np
 
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 from tondo.training.package import lightgbm_files, xgboost_files
 from tondo.training.package.columns import NUMERIC_DTYPES, STRING_DTYPE, MatrixColumn
 from tondo.training.package.fitted_types import (
@@ -34,7 +35,7 @@ class InputForms:
 
     columns: tuple[MatrixColumn, ...]
     by_name: Mapping[str, InputForm]
-    remarks: Sequence[str] = ()
+    remarks: Sequence[Finding] = ()
 
 
 def infer_input_forms(
@@ -52,7 +53,7 @@ def infer_input_forms(
         encoder_categories(steps),
         [],
         {},
-        list[str](),
+        list[Finding | None](),
     )
     pandas_categories = dict(
         pair for step in steps for pair in _pandas_categories(step, columns_by_name, rows)
@@ -77,8 +78,11 @@ def infer_input_forms(
                 remarks.append(unknown_categories_warning(column, categories, rows))
             if len({value is None for value in categories_by_name[name] if _is_missing(value)}) > 1:
                 remarks.append(
-                    f"the model distinguishes None from NaN in {name}; missing values are passed "
-                    "as NaN"
+                    Finding(
+                        "input-values",
+                        f"the model distinguishes None from NaN in {name}; missing values are "
+                        "passed as NaN",
+                    )
                 )
         else:
             if signature.get(name) in ("integer", "long", "float", "double"):

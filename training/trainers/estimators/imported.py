@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 from tondo.training.package import lightgbm_files
 from tondo.training.package.class_matching import confirm_match, match_classes
 from tondo.training.package.columns import MatrixColumn, compile_table
@@ -87,7 +88,7 @@ def import_estimator(estimator: Any, dataset: Dataset, options: ImportOptions) -
         bool(names), class_match.indexes if class_match else None, input_steps, dtype=dtype
     )
     to_native = partial(_to_native_model, estimator, library, dataset, options, classes)
-    remarks: list[str] = []
+    remarks: list[Finding | None] = []
     if names:
         forms = infer_input_forms(
             input_steps, dataset.inputs, family_rows(dataset), options.logged.types
@@ -114,13 +115,18 @@ def import_estimator(estimator: Any, dataset: Dataset, options: ImportOptions) -
         confirm_match(class_match, dataset.answer, fitted_model.expected, dataset.validate.label)
     )
     if not options.logged.outputs:  # signature outputs are matched later
-        remarks.append(describe_served_outputs((), dataset.answer))
+        remarks.extend(describe_served_outputs((), dataset.answer))
     if not levels:
         remarks.append(levels_warning(options.logged.outputs, dataset.answer))
     if options.fill not in ("", MEDIAN):
-        remarks.append(f"--fill {options.fill} has no effect: it applies only to ONNX files")
-    remarks = [remark for remark in remarks if remark not in fitted_model.remark]
-    return replace(fitted_model, remark="; ".join(filter(None, [fitted_model.remark, *remarks])))
+        remarks.append(
+            Finding(
+                "ignored-option",
+                f"--fill {options.fill} has no effect: it applies only to ONNX files",
+                subject="--fill",
+            )
+        )
+    return fitted_model.with_remarks(*remarks)
 
 
 def _check_method(method: str, dataset: Dataset) -> None:

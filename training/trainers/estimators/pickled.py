@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 import orjson
 
 from tondo.features.errors import BadInput, DamagedData, TondoError, Unfinished
+from tondo.features.findings import Finding
 from tondo.features.system.child_failure import ChildFailure
 from tondo.training.caching.values import ValueWriter, read_value
 from tondo.training.package.child import MAX_CHILD_BYTES, StepTimedOut, run_in_subprocess
@@ -130,10 +131,15 @@ def import_pickle_in_process(
         getattr(warning.message, "original_sklearn_version", "") for warning in caught_warnings
     } - {""}
     remarks = [
-        f"the model was saved by scikit-learn {version} and may predict differently in this version"
+        Finding(
+            "library-version",
+            f"the model was saved by scikit-learn {version} and may predict differently in this "
+            "version",
+            subject="scikit-learn",
+        )
         for version in sorted(versions)
     ]
-    return replace(fitted_model, remark="; ".join(filter(None, [fitted_model.remark, *remarks])))
+    return fitted_model.with_remarks(*remarks)
 
 
 def _load_estimator(file: Path, timeout_s: int) -> Any:

@@ -15,6 +15,7 @@ import yaml
 
 from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 from tondo.training.package.columns import MatrixColumn
 from tondo.training.package.file_columns import tensor_columns
 from tondo.training.package.fitted_types import FamilyRows, as_strings, as_type
@@ -51,10 +52,14 @@ def import_mlflow_archive(archive: Path, dataset: Dataset, select: InputSelector
             zip_file.extractall(folder)
         mlmodel = yaml.safe_load((folder / "MLmodel").read_text())
         if _TRANSFORMERS_FLAVOR in mlmodel["flavors"]:
-            class_name, model_dataset, remark = "Labels", _select_text_column(dataset), ""
+            class_name, model_dataset, remarks = (
+                "Labels",
+                _select_text_column(dataset),
+                list[Finding | None](),
+            )
         else:
             class_name = "Saved"
-            model_dataset, remark = _apply_signature(mlmodel, dataset, select)
+            model_dataset, remarks = _apply_signature(mlmodel, dataset, select)
         requirements = (folder / "requirements.txt").read_text().splitlines()
         spec = {
             "class": f"saved:{class_name}",
@@ -65,8 +70,8 @@ def import_mlflow_archive(archive: Path, dataset: Dataset, select: InputSelector
             "why": f"only MLflow can load {' and '.join(mlmodel['flavors'])}",
         }
         code_files = {"saved.py": Path(served.__file__)}
-        return replace(
-            pack_code(spec, model_dataset, code_files, files_by_name(folder)), remark=remark
+        return pack_code(spec, model_dataset, code_files, files_by_name(folder)).with_remarks(
+            *remarks
         )
 
 
@@ -94,7 +99,7 @@ def _select_text_column(dataset: Dataset) -> Dataset:
 
 def _apply_signature(
     mlmodel: Mapping[str, Any], dataset: Dataset, select: InputSelector
-) -> tuple[Dataset, str]:
+) -> tuple[Dataset, list[Finding | None]]:
     """Selects and casts inputs to match the MLflow signature. Returns the dataset and a warning."""
     specs = _input_specs(mlmodel)
     names, count = [str(spec["name"]) for spec in specs if "name" in spec], len(specs) or None
@@ -105,15 +110,15 @@ def _apply_signature(
         width = max(shape[-1], 0) if len(shape) > 1 else 1
         names, count = tensor_columns(tensor_name, width, dataset.inputs), width or None
     dataset, rows = select(dataset, names, count), family_rows(dataset)
-    remark = "" if names else position_warning(dataset.plan, dataset.inputs, tensor_name)
+    remark = None if names else position_warning(dataset.plan, dataset.inputs, tensor_name)
     if not specs:
         rounding_remark = rounding_warning(lossy_sample_columns(dataset.inputs, rows))
-        return dataset, "; ".join(filter(None, (remark, rounding_remark)))
+        return dataset, [remark, rounding_remark]
     pairs = zip(
         dataset.inputs, specs * len(dataset.inputs) if is_one_tensor else specs, strict=True
     )
     inputs = tuple(_convert_column(column, spec, rows) for column, spec in pairs)
-    return replace(dataset, inputs=inputs), remark
+    return replace(dataset, inputs=inputs), [remark]
 
 
 def _convert_column(

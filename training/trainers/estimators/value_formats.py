@@ -19,6 +19,7 @@ import pandas as pd
 import pyarrow as pa
 
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 from tondo.features.language.expressions import Col, Expr, when
 from tondo.features.values.dtypes import DType
 from tondo.training.package.arrays import Floats
@@ -91,7 +92,7 @@ def input_format_remarks(
     dataset: Dataset,
     served_columns: Sequence[MatrixColumn],
     encoded_columns: Container[str],
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Yields warnings about inputs that have no effect on the estimator's predictions.
 
     ``served_columns`` holds the inputs after imputation. Columns in ``encoded_columns`` are skipped
@@ -127,12 +128,16 @@ def input_format_remarks(
             _columns_hint(dataset.inputs, fixes),
         )
     if ignored_names:
-        yield (
+        yield Finding(
+            "input-values",
             f"the model reads {join_names(ignored_names)}, but no tested value changed its "
-            "predictions; check that the values are formatted as in its training data"
+            "predictions; check that the values are formatted as in its training data",
         )
     if skipped_names:
-        yield f"timed out before checking whether the model responds to {join_names(skipped_names)}"
+        yield Finding(
+            "input-values",
+            f"timed out before checking whether the model responds to {join_names(skipped_names)}",
+        )
 
 
 def _sample_values(values: pa.Array) -> list[Any]:

@@ -7,7 +7,9 @@ from typing import Literal
 
 from tondo.app.reports.numbers import MISSING, format_interval, format_number, format_times
 from tondo.app.reports.text import Block, Table, to_markdown, to_terminal
+from tondo.app.terminal.findings import format_findings
 from tondo.app.terminal.text import format_count
+from tondo.features.findings.results import read_findings
 from tondo.training.backtest.results import BacktestEstimate, BacktestPeriod, BacktestResult
 from tondo.training.evaluation_page.drawing import describe_metric
 
@@ -24,7 +26,7 @@ def format_report(result: BacktestResult) -> str:
             _period_table(result, result["periods"]),
             _period_notes(result),
             *_summary(result),
-            [f"Warning: {warning}" for warning in result["warnings"]],
+            format_findings(read_findings(result)),
             result["conclusion"],
         ]
     )

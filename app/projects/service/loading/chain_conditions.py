@@ -8,11 +8,12 @@ from typing import Any
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import DefinitionError
 from tondo.app.projects.service.loading.source_lines import resource_locations
+from tondo.features.findings import Finding
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.models.chain import BOOLEAN_WORDS, is_range
 
 
-def check_chain(chain: Resource, fields: Mapping[str, Mapping[str, str]]) -> Iterator[str]:
+def check_chain(chain: Resource, fields: Mapping[str, Mapping[str, str]]) -> Iterator[Finding]:
     """Yields warnings for unknown names. Raises DefinitionError for unsatisfiable conditions.
 
     ``fields`` maps each model to the types of its keys and request fields, where known.
@@ -41,20 +42,23 @@ def check_chain(chain: Resource, fields: Mapping[str, Mapping[str, str]]) -> Ite
                     )
                     raise DefinitionError(message, problem[1])
                 if name not in available_fields:
-                    yield (
+                    yield Finding(
+                        "unknown-name",
                         f"{_format_location(chain, path)}: {condition} does not refer to an "
                         "earlier part, an entity key or a request field, so it only matches "
-                        f"requests with an extra field {name!r}. "
-                        f"{did_you_mean(name, available_fields, 'names')}"
+                        f"requests with an extra field {name!r}",
+                        did_you_mean(name, available_fields, "names"),
+                        subject=chain.address,
                     )
         model_fields = fields.get(part["model"])
         for name in part["reads"]:
             if model_fields is not None and name not in model_fields:
-                yield (
+                yield Finding(
+                    "unknown-name",
                     f"{_format_location(chain, ('spec', 'parts', index, 'reads', name))}: "
-                    f"{part['model']} "
-                    f"has no request field {name!r} to receive a prediction. "
-                    f"{did_you_mean(name, model_fields, 'fields')}"
+                    f"{part['model']} has no request field {name!r} to receive a prediction",
+                    did_you_mean(name, model_fields, "fields"),
+                    subject=chain.address,
                 )
 
 

@@ -18,6 +18,7 @@ from tondo.app.projects.service.loading.unapplied import (
 from tondo.features.definitions.creations import Creation
 from tondo.features.definitions.fingerprint import strip_metadata
 from tondo.features.definitions.serial import to_data
+from tondo.features.findings import Finding
 from tondo.features.system.project_folders import DEFINITIONS_FILE, is_project
 
 _ASSIGN_HINT = "Assign the definition to its own variable, or append it to a flat list"
@@ -64,7 +65,7 @@ def unapplied_candidates(
 
 def override_warnings(
     creations: Sequence[Creation], resources: Sequence[Resource]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Yields a warning for each definition overridden by another with the same name."""
     applied_specs = {
         r.address: strip_metadata(r.spec["definition"]) for r in resources if r.kind in DEFINITIONS
@@ -84,10 +85,14 @@ def override_warnings(
         elif not creation.is_internal and id(definition) not in copied_ids:
             overridden_creations.setdefault(address, creation)
     for address, overridden_creation in overridden_creations.items():
-        yield (
-            f"{overridden_creation.file}:{overridden_creation.line}: {address} is defined again "
+        yield Finding(
+            "defined-twice",
+            f"{overridden_creation.file}:{overridden_creation.line}: {address} is defined "
+            "again "
             f"{_describe_location(effective_creations.get(address), overridden_creation)}; "
-            "only the latter is applied. Remove or rename one of them."
+            "only the latter is applied",
+            "Remove or rename one of them.",
+            subject=address,
         )
 
 
@@ -101,13 +106,16 @@ def _describe_location(effective_creation: Creation | None, overridden_creation:
     )
 
 
-def unused_generator_warnings(file: Path, module: ModuleType) -> Iterator[str]:
+def unused_generator_warnings(file: Path, module: ModuleType) -> Iterator[Finding]:
     """Yields a warning for each unconsumed iterator, whose definitions were never created."""
     for name, value in vars(module).items():
         if _is_unconsumed(value):
-            yield (
-                f"{file}: {name} is an iterator that is never consumed, so its definitions are not "
-                "applied. Wrap it in list()."
+            yield Finding(
+                "not-applied",
+                f"{file}: {name} is an iterator that is never consumed, so its definitions "
+                "are not applied",
+                "Wrap it in list().",
+                subject=file.name,
             )
 
 

@@ -11,11 +11,14 @@ from pathlib import Path
 from typing import Any
 
 from tondo.features.durations import Duration
+from tondo.features.findings import Finding
 
 _DURATION_FUNCTIONS = frozenset({"milliseconds", "seconds", "minutes", "hours", "days"})
 
 
-def lost_unit_warnings(file: Path, node: ast.AST, variables: Mapping[str, Any]) -> Iterator[str]:
+def lost_unit_warnings(
+    file: Path, node: ast.AST, variables: Mapping[str, Any]
+) -> Iterator[Finding]:
     """Yields a warning for each expression that drops a duration's unit.
 
     ``variables`` contains the module's globals after execution.
@@ -34,9 +37,12 @@ def lost_unit_warnings(file: Path, node: ast.AST, variables: Mapping[str, Any]) 
             hint = f"Put the duration first: ({duration}) * ({number})."
             if not isinstance(operator, ast.Mult):
                 hint = f"Apply the duration to the expression instead, as in x / ({duration})."
-            yield (
+            yield Finding(
+                "bare-duration",
                 f"{file}:{node.lineno}: {ast.unparse(node)} is a plain number computed from "
-                f"microseconds: a duration loses its unit if the left operand is a float. {hint}"
+                "microseconds: a duration loses its unit if the left operand is a float",
+                hint,
+                subject=file.name,
             )
     for child in ast.iter_child_nodes(node):
         yield from lost_unit_warnings(file, child, variables)

@@ -15,6 +15,7 @@ from tondo.app.projects.service.training_settings import parse_training_settings
 from tondo.features.definitions.mistakes.features import feature_problems
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND, duration, is_duration
+from tondo.features.findings import Finding
 from tondo.features.language.units.quantities import PLAUSIBLE_TIME_RANGE
 from tondo.features.values.checks import duration_hint, is_round_in_another_unit
 
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
     from tondo.training.canvas import CanvasModel
 
 
-def check_schedule(schedule: Resource, model: CanvasModel | None) -> list[str]:
+def check_schedule(schedule: Resource, model: CanvasModel | None) -> list[Finding]:
     """Validates a schedule's training settings against its model. Raises BadInput if invalid.
 
     Returns a warning instead if ``model`` is None.
@@ -40,12 +41,18 @@ def check_schedule(schedule: Resource, model: CanvasModel | None) -> list[str]:
     except (BadInput, DefinitionError) as error:
         raise BadInput(f"{prefix}: spec.settings: {error.what}", error.hint) from None
     return [
-        f"{prefix}: settings cannot be validated until run time, because the code for model "
-        f"{schedule.spec['family']} is not in this project."
+        Finding(
+            "unchecked",
+            f"{prefix}: settings cannot be validated until run time, because the code for model "
+            f"{schedule.spec['family']} is not in this project.",
+            subject=schedule.address,
+        )
     ]
 
 
-def model_warnings(models: Sequence[CanvasModel], resources: Sequence[Resource]) -> Iterator[str]:
+def model_warnings(
+    models: Sequence[CanvasModel], resources: Sequence[Resource]
+) -> Iterator[Finding]:
     """Yields warnings about the models' labels, row filters, columns and options."""
     if not models:
         return
@@ -63,23 +70,31 @@ def model_warnings(models: Sequence[CanvasModel], resources: Sequence[Resource])
         yield from unit_checker.expression_warnings(address, expressions, schema or {})
         yield from unit_checker.expression_warnings(address, model.columns or {}, {})
         for name, expr in (*expressions.items(), *(model.columns or {}).items()):
-            yield from (f"{address}: {name} {text}" for text in feature_problems(expr))
+            yield from (
+                each.about(address, f"{address}: {name} ") for each in feature_problems(expr)
+            )
         for name, label in spine.window_labels().items():
             subject = f"the label {name}".rstrip()
-            yield from (f"{address}: {subject} {text}" for text in feature_problems(label.outcome))
-        yield from (f"{address}: {text}" for text in split_warnings(model))
+            yield from (
+                each.about(address, f"{address}: {subject} ")
+                for each in feature_problems(label.outcome)
+            )
+        yield from (each.about(address, f"{address}: ") for each in split_warnings(model))
         yield from _bare_number_warnings(address, model)
-        yield from (f"{address}: {text}" for text in _option_problems(model))
+        yield from (each.about(address, f"{address}: ") for each in _option_problems(model))
 
 
-def _option_problems(model: CanvasModel) -> Iterator[str]:
+def _option_problems(model: CanvasModel) -> Iterator[Finding]:
     """Reports options that are out of range or ignored for the model's output kind."""
     kind, gates = model.answer_kind, model.gates
     default_levels = model.__dataclass_fields__["quantiles"].default
     if kind != "quantiles" and tuple(model.quantiles) != default_levels:
-        yield 'quantiles= has no effect without answer="quantiles".'
+        yield Finding("ignored-option", 'quantiles= has no effect without answer="quantiles".')
     if kind != "probability" and gates.max_calibration_error is not None:
-        yield f"max_calibration_error= requires probabilities, but the model predicts {kind}."
+        yield Finding(
+            "ignored-option",
+            f"max_calibration_error= requires probabilities, but the model predicts {kind}.",
+        )
     bounds = (
         bound
         for name in ("train", "validate", "test")
@@ -88,13 +103,21 @@ def _option_problems(model: CanvasModel) -> Iterator[str]:
     earliest, latest = PLAUSIBLE_TIME_RANGE
     for bound in dict.fromkeys(bound for bound in bounds if type(bound) is int):
         if bound % SECOND and earliest < bound * SECOND < latest:
-            yield f"split bound {bound} is read as microseconds (a date in 1970). Use a datetime."
+            yield Finding(
+                "bare-duration",
+                f"split bound {bound} is read as microseconds (a date in 1970)",
+                "Use a datetime.",
+            )
     limits = {"max_calibration_error": gates.max_calibration_error}
     if model.metric in FRACTION_METRICS:
         limits |= {"min_primary": gates.min_primary, "max_loss": gates.max_loss}
     for name, limit in limits.items():
         if limit is not None and 1 < limit <= 100:
-            yield f"{name}= must be a fraction. For {limit:g}%, use {limit / 100:g}."
+            yield Finding(
+                "suspicious-value",
+                f"{name}= must be a fraction",
+                f"For {limit:g}%, use {limit / 100:g}.",
+            )
 
 
 def _period_bounds(split: object, name: str) -> Sequence[object]:
@@ -102,7 +125,7 @@ def _period_bounds(split: object, name: str) -> Sequence[object]:
     return period if isinstance(period, tuple | list) else ()
 
 
-def _bare_number_warnings(address: str, model: CanvasModel) -> Iterator[str]:
+def _bare_number_warnings(address: str, model: CanvasModel) -> Iterator[Finding]:
     durations = {name: getattr(model.split, name, None) for name in ("train", "validate", "test")}
     durations |= {"half_life": model.half_life, "expires_after": model.expires_after}
     durations |= {n: getattr(model.spine, n) for n in ("every", "active_within", "label_delay")}
@@ -113,7 +136,10 @@ def _bare_number_warnings(address: str, model: CanvasModel) -> Iterator[str]:
             continue
         micros = int(value)
         if 0 < micros < SECOND or is_round_in_another_unit(micros):
-            yield (
+            yield Finding(
+                "bare-duration",
                 f"{address}: {name} is only {duration(micros)}, because a bare number such as "
-                f"{micros} means microseconds. {duration_hint(micros)}"
+                f"{micros} means microseconds",
+                duration_hint(micros),
+                subject=address,
             )

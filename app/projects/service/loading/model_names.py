@@ -14,6 +14,7 @@ from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
+from tondo.features.findings import Finding
 from tondo.features.values.naming import did_you_mean
 
 if TYPE_CHECKING:
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
 
 def model_name_warnings(
     models: Sequence[CanvasModel], resources: Sequence[Resource]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     """Yields warnings for unknown names, skipping models whose features cannot be resolved."""
     if not models:
         return
@@ -39,19 +40,22 @@ def model_name_warnings(
                 yield from _column_warnings(model, model_monitors, library)
 
 
-def _baseline_warnings(model: CanvasModel, services: Sequence[str]) -> Iterator[str]:
+def _baseline_warnings(model: CanvasModel, services: Sequence[str]) -> Iterator[Finding]:
     # Other names are lists of features, or belong to another project.
     for name in filter(str.isidentifier, model.baselines if model.service in services else ()):
         if name not in services:
-            yield (
+            yield Finding(
+                "unknown-name",
                 f"ModelFamily/{model.family}: baseline {name!r} is not a feature service in "
-                f"this project. {did_you_mean(name, services, 'services')}"
+                "this project",
+                did_you_mean(name, services, "services"),
+                subject=f"ModelFamily/{model.family}",
             )
 
 
 def _column_warnings(
     model: CanvasModel, monitors: Sequence[Resource], library: Library
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     plan, address = resolve(library, model.service), f"ModelFamily/{model.family}"
     outputs = [output.column for output in plan.outputs]
     yield from _unmatched_warnings(
@@ -73,17 +77,20 @@ def _column_warnings(
             )
 
 
-def _delay_warnings(model: CanvasModel, plan: ServicePlan, library: Library) -> Iterator[str]:
+def _delay_warnings(model: CanvasModel, plan: ServicePlan, library: Library) -> Iterator[Finding]:
     from tondo.training.spine_checks import check_spine_inputs, row_source, spine_warnings
 
     try:
         check_spine_inputs(model, [plan], row_source(model.spine, library.sources()))
     except DefinitionError as error:
-        yield f"ModelFamily/{error.what}. {error.hint}"
-    yield from (f"ModelFamily/{model.family}: {text}" for text in spine_warnings(model, [plan]))
+        yield Finding("unknown-name", f"ModelFamily/{error.what}", error.hint, subject=model.family)
+    yield from (
+        each.about(model.family, f"ModelFamily/{model.family}: ")
+        for each in spine_warnings(model, [plan])
+    )
 
 
-def _spine_warnings(address: str, spine: Spine, columns: Sequence[str]) -> Iterator[str]:
+def _spine_warnings(address: str, spine: Spine, columns: Sequence[str]) -> Iterator[Finding]:
     fields = {
         "label": [
             *(name for label in spine.column_labels().values() for name in label.names()),
@@ -111,10 +118,15 @@ def _spine_columns(model: CanvasModel, library: Library, plan: ServicePlan) -> l
 
 def _unmatched_warnings(
     field: str, patterns: Sequence[str], columns: Sequence[str]
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     for pattern in patterns:
         if not any(fnmatchcase(column, pattern.replace(":", "__")) for column in columns):
             hint = did_you_mean(
                 pattern, [name.replace("__", ":", 1) for name in columns], "columns"
             )
-            yield f"{field} references {pattern!r}, which matches no declared column. {hint}"
+            yield Finding(
+                "unknown-name",
+                f"{field} references {pattern!r}, which matches no declared column",
+                hint,
+                subject=pattern,
+            )

@@ -41,6 +41,7 @@ from tondo.features.definitions.mistakes.units import bare_number_warnings
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import FeatureService, FeatureView, RequestView
 from tondo.features.durations import Duration
+from tondo.features.findings import Finding
 from tondo.features.system.project_folders import (
     DEFINITIONS_FILE,
     PROJECT_FILE,
@@ -67,13 +68,13 @@ class LoadedPath:
     resources: tuple[Resource, ...]
     whole: bool
     others: tuple[UnappliedResource, ...] = ()
-    warnings: tuple[str, ...] = ()
+    warnings: tuple[Finding, ...] = ()
     models: tuple[CanvasModel, ...] = ()
 
 
 def load_paths(
     paths: Sequence[Path], previous_views: Sequence[FeatureView] = ()
-) -> tuple[list[Resource], list[str], list[str]]:
+) -> tuple[list[Resource], list[str], list[Finding]]:
     """Loads paths and returns their resources, the fully loaded projects, and warnings.
 
     Every check that needs the files belongs here, because a remote platform gets only data.
@@ -96,9 +97,20 @@ def load_paths(
             " ".join(warnings)
             or "Pass the project's directory. Applying a directory also deletes removed resources.",
         )
-    warnings += [f"{path} has no definition, model or resource to apply" for path in empty_paths]
+    warnings += [
+        Finding(
+            "not-applied", f"{path} has no definition, model or resource to apply", subject=path
+        )
+        for path in empty_paths
+    ]
     if not paths:
-        warnings.append("no path was given, so nothing is applied. Pass the project's directory.")
+        warnings.append(
+            Finding(
+                "not-applied",
+                "no path was given, so nothing is applied",
+                "Pass the project's directory.",
+            )
+        )
     warnings += [line for loaded_path in loaded_paths for line in loaded_path.warnings]
     models = [model for loaded_path in loaded_paths for model in loaded_path.models]
     warnings += field_warnings(resources)
@@ -255,7 +267,7 @@ def _load_python(file: Path, previous_views: Sequence[FeatureView]) -> LoadedPat
 
 def _code_warnings(
     modules: Mapping[Path, ModuleType], creations: Sequence[Creation], resources: Sequence[Resource]
-) -> tuple[str, ...]:
+) -> tuple[Finding, ...]:
     """Returns warnings about overwritten definitions, ineffective code and missing units."""
     warnings = list(dropped.override_warnings(creations, resources))
     for file, module in modules.items():

@@ -6,13 +6,15 @@ import ast
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+from tondo.features.findings import Finding
+
 _DictEntry = tuple[ast.Constant, ast.expr]
 
 
-def repeated_key_warnings(file: Path, tree: ast.Module) -> list[str]:
+def repeated_key_warnings(file: Path, tree: ast.Module) -> list[Finding]:
     """Returns a warning for each duplicate dict key that can be detected statically."""
     variables: dict[str, list[_DictEntry]] = {}
-    warnings: list[str] = []
+    warnings: list[Finding] = []
     for statement in tree.body:
         for node in ast.walk(statement):
             if isinstance(node, ast.Dict):
@@ -53,18 +55,21 @@ def _dict_entries(node: ast.expr, variables: Mapping[str, list[_DictEntry]]) -> 
     return entries
 
 
-def _collision_warnings(file: Path, entries: list[_DictEntry]) -> Iterator[str]:
+def _collision_warnings(file: Path, entries: list[_DictEntry]) -> Iterator[Finding]:
     values_by_key: dict[object, ast.expr] = {}
     for key, value in entries:
         previous_value, values_by_key[key.value] = values_by_key.get(key.value, value), value
         if ast.dump(previous_value) != ast.dump(value):
-            yield (
-                f"{file}:{previous_value.lineno}: the key {key.value!r} is defined again in line "
-                f"{key.lineno}; only the latter is used. Remove or rename one of them."
+            yield Finding(
+                "defined-twice",
+                f"{file}:{previous_value.lineno}: the key {key.value!r} is defined again in "
+                f"line {key.lineno}; only the latter is used",
+                "Remove or rename one of them.",
+                subject=file.name,
             )
 
 
-def _comprehension_warnings(file: Path, node: ast.DictComp) -> Iterator[str]:
+def _comprehension_warnings(file: Path, node: ast.DictComp) -> Iterator[Finding]:
     """Warns about loops that vary the value but not the key, as with a missing f-string prefix."""
     key_variables = _variable_names(node.key)
     for loop in reversed(node.generators):
@@ -75,7 +80,7 @@ def _comprehension_warnings(file: Path, node: ast.DictComp) -> Iterator[str]:
             yield _same_key_warning(file, node.key, min(value_variables))
 
 
-def _loop_warnings(file: Path, loop: ast.For) -> Iterator[str]:
+def _loop_warnings(file: Path, loop: ast.For) -> Iterator[Finding]:
     """Warns about a ``for`` loop that assigns different values to the same dict key."""
     loop_variables = _variable_names(loop.target)
     for statement in _loop_body(loop):
@@ -115,10 +120,13 @@ def _is_read_in_loop(name: str, loop: ast.For) -> bool:
     )
 
 
-def _same_key_warning(file: Path, key: ast.expr, variable: str) -> str:
-    return (
+def _same_key_warning(file: Path, key: ast.expr, variable: str) -> Finding:
+    return Finding(
+        "defined-twice",
         f"{file}:{key.lineno}: the key {ast.unparse(key)} does not depend on {variable}, so only "
-        f"the last value is used. Include {variable} in the key."
+        "the last value is used",
+        f"Include {variable} in the key.",
+        subject=file.name,
     )
 
 

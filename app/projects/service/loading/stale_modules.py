@@ -8,6 +8,8 @@ from collections.abc import Collection, Iterator
 from contextlib import suppress
 from importlib.machinery import ModuleSpec
 
+from tondo.features.findings import Finding
+
 _initial_module_states: dict[str, tuple[ModuleSpec, int]] = {}
 """Each module's spec and file modification time at first use. A reload replaces the spec."""
 
@@ -20,7 +22,7 @@ def imported_modules(packages: Collection[str]) -> list[str]:
     return names
 
 
-def stale_module_warnings(packages: Collection[str]) -> Iterator[str]:
+def stale_module_warnings(packages: Collection[str]) -> Iterator[Finding]:
     """Yields a warning for each module in ``packages`` that changed on disk since first use."""
     external_packages = {*packages} - {"tondo", *sys.stdlib_module_names}
     for name in imported_modules(external_packages):
@@ -32,7 +34,9 @@ def stale_module_warnings(packages: Collection[str]) -> Iterator[str]:
             if name not in _initial_module_states or _initial_module_states[name][0] is not spec:
                 _initial_module_states[name] = spec, mtime_ns
             elif _initial_module_states[name][1] != mtime_ns:
-                yield (
-                    f"{spec.origin} has changed, but this process still uses the old version. "
-                    "Restart Python, or run `tondo apply`."
+                yield Finding(
+                    "stale-project",
+                    f"{spec.origin} has changed, but this process still uses the old version",
+                    "Restart Python, or run `tondo apply`.",
+                    subject=name,
                 )

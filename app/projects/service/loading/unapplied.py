@@ -22,6 +22,7 @@ from tondo.app.errors import BadInput
 from tondo.app.projects.service.loading.repeated_keys import repeated_key_warnings
 from tondo.app.projects.service.loading.source_lines import YAML_SUFFIXES
 from tondo.app.projects.service.loading.unused_statements import unused_statement_warnings
+from tondo.features.findings import Finding
 from tondo.features.system.project_folders import DEFINITIONS_FILE, is_project
 from tondo.features.values.naming import short_name
 
@@ -44,7 +45,6 @@ _IGNORED_SUFFIXES = (
 """File suffixes of documents, data and backups."""
 _MAX_FILE_BYTES = 2_000_000
 """The size above which a file is assumed to be data and is not scanned."""
-_MAX_WARNINGS = 10
 _MAX_LINKED_FILES = 1_000
 """The maximum number of files to search under a symlink, which may point to a data lake."""
 
@@ -62,7 +62,7 @@ class UnappliedResource:
 
 def format_warnings(
     candidates: Iterable[UnappliedResource], applied_addresses: Collection[str]
-) -> list[str]:
+) -> list[Finding]:
     """Returns a warning for each file with candidates that are not in ``applied_addresses``."""
     groups: dict[tuple[Path, str], dict[str, int]] = {}
     for candidate in candidates:
@@ -75,12 +75,14 @@ def format_warnings(
         line = next(iter(names.values()))
         location = f"{file}:{line}" if line else str(file)
         verb = "is" if len(names) == 1 else "are"
-        lines.append(f"{location}: {', '.join(names)} {verb} not applied. {hint}")
-    if len(lines) > _MAX_WARNINGS:
-        return [
-            *lines[:_MAX_WARNINGS],
-            f"{len(lines) - _MAX_WARNINGS:,} more files are not applied",
-        ]
+        lines.append(
+            Finding(
+                "not-applied",
+                f"{location}: {', '.join(names)} {verb} not applied",
+                hint,
+                subject=file.name,
+            )
+        )
     return lines
 
 
@@ -131,7 +133,7 @@ def scan_file(file: Path) -> Iterator[UnappliedResource]:
             yield UnappliedResource(file, call.lineno, kind, name, hint)
 
 
-def ineffective_code_warnings(file: Path) -> Iterator[str]:
+def ineffective_code_warnings(file: Path) -> Iterator[Finding]:
     """Yields warnings for no-op statements, redefined models and duplicate dict keys."""
     tree = syntax_tree(file)
     yield from repeated_key_warnings(file, tree)
@@ -147,13 +149,16 @@ def ineffective_code_warnings(file: Path) -> Iterator[str]:
             previous_call = seen_calls.get((variable, kind, name), call)
             seen_calls[variable, kind, name] = call
             if ast.dump(previous_call) != ast.dump(call):
-                yield (
+                yield Finding(
+                    "defined-twice",
                     f"{file}:{previous_call.lineno}: {kind}/{name} is defined again in line "
-                    f"{call.lineno}; only the latter is applied. Remove or rename one of them."
+                    f"{call.lineno}; only the latter is applied",
+                    "Remove or rename one of them.",
+                    subject=file.name,
                 )
 
 
-def unused_variant_warnings(file: Path, variables: Mapping[str, object]) -> Iterator[str]:
+def unused_variant_warnings(file: Path, variables: Mapping[str, object]) -> Iterator[Finding]:
     """Yields a warning for each unused model variable in the same family as ``MODEL``."""
     model = variables.get("MODEL")
     if not (family := getattr(model, "family", None)):
@@ -164,7 +169,11 @@ def unused_variant_warnings(file: Path, variables: Mapping[str, object]) -> Iter
         candidate = variables.get(name.id)
         is_variant = candidate is not model and type(candidate) is type(model)
         if name.id not in used_names and is_variant and getattr(candidate, "family", "") == family:
-            yield f"{file}:{name.lineno}: {name.id} is not used. Only MODEL is applied and trained."
+            yield Finding(
+                "not-applied",
+                f"{file}:{name.lineno}: {name.id} is not used. Only MODEL is applied and trained.",
+                subject=file.name,
+            )
 
 
 def _import_hint(file: Path, directory: Path) -> str:

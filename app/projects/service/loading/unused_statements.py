@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tondo.app.catalog.resources import DEFINITIONS
+from tondo.features.findings import Finding
 
 _MODIFIER_METHODS = frozenset({"over", "where", "by", "fill_null", "cast", "clip", "otherwise"})
 _MUTATING_METHODS = frozenset(
@@ -15,21 +16,26 @@ _MUTATING_METHODS = frozenset(
 _CONSTRUCTORS = frozenset({*DEFINITIONS, "Expect", "is_in"})
 
 
-def unused_statement_warnings(file: Path, tree: ast.Module) -> Iterator[str]:
+def unused_statement_warnings(file: Path, tree: ast.Module) -> Iterator[Finding]:
     """Yields warnings for discarded results and for arguments mutated after their last use."""
     for node in ast.walk(tree):
         match node:
             case ast.Expr(ast.Call(ast.Attribute(attr=name), keywords=[])) if (
                 name in _MODIFIER_METHODS
             ):
-                yield (
-                    f"{file}:{node.lineno}: {name}() returns a modified copy that is discarded. "
-                    "Assign the result."
+                yield Finding(
+                    "not-applied",
+                    f"{file}:{node.lineno}: {name}() returns a modified copy that is discarded",
+                    "Assign the result.",
+                    subject=file.name,
                 )
     for name, line in _find_late_mutations(tree).items():
-        yield (
+        yield Finding(
+            "not-applied",
             f"{file}:{line}: {name} is changed after a definition has copied it, so that "
-            "definition is not affected. Move this line above the definition."
+            "definition is not affected",
+            "Move this line above the definition.",
+            subject=file.name,
         )
 
 

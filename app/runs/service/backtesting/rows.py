@@ -23,6 +23,7 @@ from tondo.features.batch.bad_value_remarks import bad_value_remarks, without_tr
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import to_data
 from tondo.features.errors import DamagedData
+from tondo.features.findings import Finding
 from tondo.features.offline.join import Join, columns_by_source, resolve_snapshots
 from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.spine import spine_parts
@@ -65,7 +66,12 @@ class BacktestRowSource:
             *check_label_timing(model, rows, row_source(model.spine, sources)),
         ]
         if count := len(spine.rows) - len(rows):
-            remarks.append(f"Omitted {count:,} row(s) whose time is null or in the future.")
+            remarks.append(
+                Finding(
+                    "row-selection",
+                    f"Omitted {count:,} row(s) whose time is null or in the future.",
+                )
+            )
         if model.spine.served:
             rows = self._with_logged_features(rows)
         return replace(spine, rows=rows, remarks=tuple(remarks))
@@ -83,7 +89,9 @@ class BacktestRowSource:
         known_at = pc.max_element_wise(rows[KNOWN_AT], rows[SERVED_AT_COLUMN])
         return rows.drop_columns(KNOWN_AT).append_column(KNOWN_AT, known_at)
 
-    def add_features(self, rows: pa.Table, cache: StepCache | None) -> tuple[pa.Table, list[str]]:
+    def add_features(
+        self, rows: pa.Table, cache: StepCache | None
+    ) -> tuple[pa.Table, list[Finding]]:
         """Returns the rows with their features, in the same order, and warnings about them.
 
         The result is cached instead of becoming a training set, which would be kept for good.

@@ -24,6 +24,8 @@ from tondo.app.runs.service.trainers import create_trainer
 from tondo.app.user_code.service.storing import store_plan_functions
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import duration
+from tondo.features.findings import Finding
+from tondo.features.findings.results import with_findings
 from tondo.features.language.zones import utc_time
 from tondo.training.backtest.dates import Calendar
 from tondo.training.backtest.engine import run_backtest
@@ -89,24 +91,42 @@ class BacktestRun(Run):
         if options.label_delay:
             result["training_rows"] += f" Labels are known after {duration(options.label_delay)}."
         source_warnings = self._source_warnings(service, plan.folds[0].start)
-        result["warnings"] += [*service_warnings, *spine.remarks, *source_warnings, *remarks]
+        result = with_findings(
+            result, [*service_warnings, *spine.remarks, *source_warnings, *remarks]
+        )
         result["on_ray"] = self.cluster is not None
         return result
 
-    def _choose_service(self) -> tuple[ServicePlan, list[str]]:
+    def _choose_service(self) -> tuple[ServicePlan, list[Finding]]:
         """Returns the features to test, and a warning if the applied ones differ from the files."""
         applied = self._row_source.resolve_plans()[self.model.service]
         try:
             unapplied = self._row_source.find_unapplied_plan()
         except TondoError as error:
-            return applied, [f"The applied features were used, not the project's: {error.what}."]
+            return applied, [
+                Finding(
+                    "unapplied-features",
+                    f"The applied features were used, not the project's: {error.what}.",
+                    subject=self.model.service,
+                )
+            ]
         if unapplied is None:
             return applied, []
         if self.request.project is not None:
-            return unapplied, ["The features are the project's, which differ from those applied."]
+            return unapplied, [
+                Finding(
+                    "unapplied-features",
+                    "The features are the project's, which differ from those applied.",
+                    subject=self.model.service,
+                )
+            ]
         return applied, [
-            "The project's features have changed, but the applied ones were used. To test the "
-            "change, pass the project's folder with --project."
+            Finding(
+                "unapplied-features",
+                "The project's features have changed, but the applied ones were used",
+                "To test the change, pass the project's folder with --project.",
+                subject=self.model.service,
+            )
         ]
 
     def _create_context(self, service: ServicePlan, folder: Path) -> RunContext:
@@ -131,7 +151,7 @@ class BacktestRun(Run):
 
         return stack.enter_context(ray_workers(self.model, self.file))
 
-    def _source_warnings(self, service: ServicePlan, first_date: int) -> list[str]:
+    def _source_warnings(self, service: ServicePlan, first_date: int) -> list[Finding]:
         spine = self.model.spine
         sources = [] if spine.served else [each.view.source for each in service.views]
         sources += spine.sources()

@@ -30,6 +30,8 @@ from tondo.app.runs.service.model_files import find_project_dir
 from tondo.app.runs.service.run import Run
 from tondo.app.runs.service.trainers import create_trainer
 from tondo.features.batch.bad_value_remarks import without_tracebacks
+from tondo.features.findings import Finding
+from tondo.features.findings.results import with_findings
 from tondo.features.system.extras import is_module_missing, module_install_hint
 from tondo.features.values.number_text import format_score
 from tondo.genai_gateway.guardrails.personal import create_pii_detector
@@ -58,9 +60,10 @@ _MAX_VALIDATION_ROWS = 500
 """They are scored at every checkpoint, and need only rank the checkpoints."""
 _FEW_TEST_ROWS = 100
 
-_DATE_REMARK = (
+_DATE_REMARK = Finding(
+    "input-values",
     "the base model's chat template adds today's date to each prompt, so a server's prompts will "
-    "differ from those of the training"
+    "differ from those of the training",
 )
 
 
@@ -118,7 +121,7 @@ class LanguageRun(Run):
             config = adapter_config(settings.rank, settings.alpha, _adapted_modules(fitted.model))
             write_adapter(package, manifest, fitted.model, config)
             result = self._evaluate_and_register(package, frame, splits["test"], fitted, gallery)
-        result["remarks"] = [
+        remarks = [
             *_step_remarks(len(examples["train"]), settings.batch_size, job.rounds, fitted),
             *_data_remarks(examples),
             *_personal_data_remarks(render_prompts(model.family, prompt, splits["test"])),
@@ -126,6 +129,7 @@ class LanguageRun(Run):
             *map(without_tracebacks, self._data_remarks(inputs)),
             *self._project_remarks(),
         ]
+        result = with_findings(result, remarks)
         result["toMaterialize"] = unmaterialized_views(self.platform.online(), frame.plan)
         result["inputs"] = digest
         return result
@@ -332,42 +336,51 @@ def _adapted_modules(weights: bytes) -> list[str]:
     return [*{name.split(".")[-3] for name in header if ".lora_" in name}]
 
 
-def _personal_data_remarks(prompts: Iterable[Messages]) -> Iterator[str]:
+def _personal_data_remarks(prompts: Iterable[Messages]) -> Iterator[Finding]:
     detector = create_pii_detector()
     if count := sum(any([*detector.find(m["content"])] for m in each) for each in prompts):
-        yield (
+        yield Finding(
+            "personal-data",
             f"{count:,} test rows have personal data in their prompts. The policy standard "
-            "replaces that, so a route would prompt the model differently. To keep the prompts as "
-            "they are, give the Adapter a policy whose pii step only flags it."
+            "replaces that, so a route would prompt the model differently",
+            "To keep the prompts as they are, give the Adapter a policy whose pii step only "
+            "flags it.",
         )
 
 
 def _step_remarks(
     row_count: int, batch_size: int, planned_steps: int, fitted: FittedModel
-) -> Iterator[str]:
+) -> Iterator[Finding]:
     learned_count = min(fitted.best_round * batch_size, row_count)
     if fitted.best_round < planned_steps:
-        yield (
-            f"The best checkpoint was at step {fitted.best_round:,} of {planned_steps:,}, and had "
-            f"seen {learned_count:,} of {row_count:,} rows. Later steps did not improve on it."
+        yield Finding(
+            "partial-training",
+            f"The best checkpoint was at step {fitted.best_round:,} of {planned_steps:,}, and "
+            f"had seen {learned_count:,} of {row_count:,} rows. Later steps did not improve "
+            "on it.",
         )
     elif learned_count < row_count:
-        yield (
-            f"The training saw only {learned_count:,} of {row_count:,} rows. "
-            "To use all of them, add --set epochs=1."
+        yield Finding(
+            "partial-training",
+            f"The training saw only {learned_count:,} of {row_count:,} rows",
+            "To use all of them, add --set epochs=1.",
         )
 
 
-def _data_remarks(examples: Mapping[str, Sequence[Example]]) -> Iterator[str]:
+def _data_remarks(examples: Mapping[str, Sequence[Example]]) -> Iterator[Finding]:
     def key(example: Example) -> bytes:
         return hashlib.sha256(orjson.dumps([*example])).digest()
 
     train, test = examples["train"], examples["test"]
     if len(test) < _FEW_TEST_ROWS:
-        yield f"There are only {len(test):,} test rows, so all metrics are rough estimates."
+        yield Finding(
+            "few-test-rows",
+            f"There are only {len(test):,} test rows, so all metrics are rough estimates.",
+        )
     learned = {*map(key, train)}
     if repeated := sum(key(example) in learned for example in test):
-        yield (
+        yield Finding(
+            "test-overlap",
             f"{repeated:,} of {len(test):,} test rows have the same prompt and answer as a "
-            "training row, so the metrics may overstate how well it answers new prompts."
+            "training row, so the metrics may overstate how well it answers new prompts.",
         )

@@ -1,0 +1,81 @@
+"""The one type for what a check has found."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Literal, Self, TypeVar
+
+from typing_extensions import TypedDict
+
+from tondo.features.findings.codes import NOTES
+
+Severity = Literal["error", "warning", "note", "acknowledged"]
+Context = TypeVar("Context")
+
+
+class FindingData(TypedDict):
+    """A warning or note. ``code`` is stable, but the wording of ``message`` and ``hint`` is not."""
+
+    code: str
+    severity: Severity
+    subject: str
+    message: str
+    hint: str
+
+
+class Finding(str):
+    """A warning or note. It is also its own text, because released functions return strings.
+
+    Attributes:
+        code: Its kind, from ``codes.py``.
+        hint: What to do about it, or "".
+        subject: The name of the column, feature, source or resource that it is about, or "".
+        severity: That of its code, unless the project has changed it.
+    """
+
+    code: str
+    message: str
+    hint: str
+    subject: str
+    severity: Severity
+
+    def __new__(
+        cls,
+        code: str,
+        message: str,
+        hint: str = "",
+        subject: str = "",
+        severity: Severity | None = None,
+    ) -> Self:
+        self = super().__new__(cls, f"{message.rstrip('.')}. {hint}" if hint else message)
+        self.code, self.message, self.hint, self.subject = code, message, hint, subject
+        self.severity = severity or ("note" if code in NOTES else "warning")
+        return self
+
+    def __reduce__(self) -> tuple[type[Self], tuple[str, ...]]:
+        return type(self), (self.code, self.message, self.hint, self.subject, self.severity)
+
+    def about(self, subject: str, prefix: str = "") -> Finding:
+        """Puts ``prefix`` before the message, and sets the subject unless it has one already."""
+        return Finding(self.code, prefix + self.message, self.hint, self.subject or subject)
+
+    def reworded(self, edit: Callable[[str], str]) -> Finding:
+        """Applies ``edit`` to the message and to the hint."""
+        return Finding(self.code, edit(self.message), edit(self.hint), self.subject, self.severity)
+
+    def data(self) -> FindingData:
+        """Returns it as JSON data. ``Finding(**data)`` is the inverse."""
+        return {
+            "code": self.code,
+            "severity": self.severity,
+            "subject": self.subject,
+            "message": self.message,
+            "hint": self.hint,
+        }
+
+
+def run_checks(
+    checks: Iterable[Callable[[Context], Iterable[Finding]]], context: Context
+) -> list[Finding]:
+    """Returns the distinct findings of a list of checks."""
+    return list(dict.fromkeys(finding for check in checks for finding in check(context)))
