@@ -13,7 +13,7 @@ _PARSER = re.compile(r"pandas\.(Timestamp|to_datetime)|numpy\.datetime64")
 _OUTPUT = re.compile(r"print|.+\.(debug|info|warning|error|exception)")
 
 
-def imported_names(tree: ast.AST) -> dict[str, str]:
+def _imported_names(tree: ast.AST) -> dict[str, str]:
     """Returns the dotted path that each imported name stands for."""
     return {
         alias.asname or alias.name: f"{getattr(node, 'module', '')}.{alias.name}".lstrip(".")
@@ -23,16 +23,16 @@ def imported_names(tree: ast.AST) -> dict[str, str]:
     }
 
 
-def dotted_name(node: ast.AST, imports: Mapping[str, str]) -> str:
+def _dotted_name(node: ast.AST, imports: Mapping[str, str]) -> str:
     """Returns the path of a name or its attribute, or "" for other expressions."""
     if isinstance(node, ast.Attribute):
-        return (owner := dotted_name(node.value, imports)) and f"{owner}.{node.attr}"
+        return (owner := _dotted_name(node.value, imports)) and f"{owner}.{node.attr}"
     return imports.get(node.id, node.id) if isinstance(node, ast.Name) else ""
 
 
-def reads_clock(call: ast.Call, imports: Mapping[str, str]) -> bool:
+def _reads_clock(call: ast.Call, imports: Mapping[str, str]) -> bool:
     """Whether a call returns the current date or time."""
-    path = dotted_name(call.func, imports)
+    path = _dotted_name(call.func, imports)
     if _PARSER.fullmatch(path) and call.args:
         return getattr(call.args[0], "value", "") in ("now", "today")
     if path == "time.strftime":
@@ -49,9 +49,9 @@ def clock_calls(folder: Path, entry: str) -> Iterator[str]:
             case ast.Name(name) | ast.Attribute(_, name) | ast.alias(name):
                 used_names.add(name)
     for tree in trees.values():
-        imports = imported_names(tree)
+        imports = _imported_names(tree)
         for call in _relevant_calls(tree, used_names):
-            if reads_clock(call, imports):
+            if _reads_clock(call, imports):
                 yield ast.unparse(call)
 
 
@@ -64,7 +64,7 @@ def _relevant_calls(tree: ast.AST, used_names: Collection[str]) -> Iterator[ast.
                 continue
             case ast.Raise() | ast.If(ast.Compare(ast.Name("__name__"))):
                 continue
-            case ast.Call(function) if _OUTPUT.fullmatch(dotted_name(function, {})):
+            case ast.Call(function) if _OUTPUT.fullmatch(_dotted_name(function, {})):
                 continue
             case ast.Call():
                 yield node

@@ -1,5 +1,6 @@
 """Ways in which a stored function could differ from plain Python are refused or reported."""
 
+import decimal
 import importlib
 import pickle
 import sys
@@ -96,29 +97,34 @@ def test_project_code_in_a_pickle_gets_a_hint_that_works(plan, folder):
     assert not plan(PICKLED("import shop_dates"))
 
 
-@pytest.mark.parametrize(
-    ("setup", "value", "name"),
-    [
-        ("NOW = datetime.now()", "NOW", "NOW"),
-        ("NOW = datetime.utcnow()\nYEAR: int = NOW.year - 1", "YEAR", "YEAR"),
-        ("from time import time as clock\nA, B = 1, clock()", "A, B", "B"),
-        ("def day(): return date.today()\nDAYS = []\nDAYS.append(day())", "DAYS", "DAYS"),
-        ("def age(day=date.today()): return day", "age()", "default of day"),
-        ("class Config: day = date.today().day", "Config.day", "Config.day"),
-        ("def make():\n day = date.today()\n return lambda: day\nh = make()", "h()", "day"),
-        ("from shop_dates import DAY as D", "D", "D"),
-        ("import shop_dates", "shop_dates.DAY", "DAY"),
-    ],
-)
-def test_a_frozen_clock_is_refused(plan, setup, value, name):
-    with pytest.raises(TondoError, match=rf"{name} comes from `.+` at \S+\.py:\d"):
-        plan(f"{setup}\n" + RETURNING("str", f"str([{value}])"))
+@pytest.mark.parametrize("clock", ["datetime.now()", "getattr(datetime, 'now')()"])
+def test_a_constant_from_the_clock_is_named_in_the_next_plan(plan, store, folder, clock):
+    plan(f"NOW = {clock}\n" + RETURNING("str", "str(NOW)"))
+    store.apply(folder)
+    (change,) = (each for each in store.plan(folder)["changes"] if each["name"] == "v")
+    assert any("the value of NOW changed" in line for line in change["consequences"])
+
+
+def test_a_setting_is_refused_only_if_it_changes_a_result(plan):
+    setup = "import decimal\ndecimal.getcontext().prec = 3\n"
+    with decimal.localcontext():
+        assert not plan(setup + RETURNING("str", "str(decimal.Decimal(1) / 4)"))
+        with pytest.raises(TondoError, match=r"gave '0.333' when called directly"):
+            plan(setup + RETURNING("str", "str(decimal.Decimal(1) / 3)"))
+
+
+def test_a_change_to_a_module_that_is_stored_whole_is_refused(plan, folder):
+    (folder / "shop_rates.py").write_text("RATE = 1")
+    code = "@f.function\ndef g(x: bool) -> int:\n import shop_rates\n return shop_rates.RATE"
+    assert not plan(code)
+    with pytest.raises(TondoError, match="gave 2 when called directly, but 1"):
+        plan(f"import shop_rates\nshop_rates.RATE = 2\n{code}")
 
 
 @pytest.mark.parametrize(
     "setup",
     [
-        "N = datetime.now()\nN = 1",
+        "N = dict(at=datetime.now(), year=1)['year']",
         "n = datetime.now()\nN = sum(n for n in [1])",
         "def one():\n start = datetime.now()\n return 1\nN = one()",
         "N = 1\nsys.path.insert(0, 'lib')\nos.sys.path.append('lib')",

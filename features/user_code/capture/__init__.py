@@ -5,7 +5,6 @@ Only what the function can reach is included, so other edits to its file keep it
 
 from __future__ import annotations
 
-import hashlib
 import inspect
 import os
 import sys
@@ -15,7 +14,7 @@ from typing import Any
 
 from tondo.features.errors import DefinitionError
 from tondo.features.user_code.bundles import MAX_CODE_BYTES, Bundle, build_manifest
-from tondo.features.user_code.capture.lost_state import reject_lost_state, scan_project
+from tondo.features.user_code.capture.imports import project_modules
 from tondo.features.user_code.capture.module_writer import ModuleWriter
 from tondo.features.user_code.capture.originals import Original, remember_original
 from tondo.features.user_code.capture.resources import check_requirements, collect_files
@@ -38,18 +37,15 @@ def capture(
 
     ``constants`` are fixed arguments by name. The entry point takes the others by position.
     """
-    build, writer = partial(_build, function, load, files, requirements, constants), ModuleWriter()
-    bundle, project = build(writer), scan_project(writer.source_files)
-    entries = [writer.reference(each) for each in (function, load) if each is not None]
-    reject_lost_state(project, bundle.code, entries, str(getattr(function, "__annotations__", "")))
+    build = partial(_build, function, load, files, requirements, constants)
+    bundle = build()
     original = Original(
         function,
         load,
         constants or {},
-        capture_again=lambda: build(ModuleWriter()),
+        capture_again=build,
         import_path=[*map(os.path.abspath, sys.path)],
-        modules={name: sys.modules[name] for name in project.modules if name in sys.modules},
-        project_digest=hashlib.sha256(ascii(project.texts).encode()).hexdigest(),
+        modules=project_modules(),
     )
     remember_bundle(bundle)
     remember_original(bundle.digest, original)
@@ -62,8 +58,8 @@ def _build(
     files: Files,
     requirements: Sequence[str],
     constants: Mapping[str, Any] | None,
-    writer: ModuleWriter,
 ) -> Bundle:
+    writer = ModuleWriter()
     entry = writer.reference(function)
     parameters = inspect.signature(function).parameters.values()
     if constants is not None and (constants or any(p.kind is p.KEYWORD_ONLY for p in parameters)):

@@ -6,9 +6,11 @@ import ast
 import sys
 import sysconfig
 import tokenize
+from functools import cache
 from importlib.machinery import ModuleSpec, PathFinder
 from importlib.util import find_spec, resolve_name
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 from tondo.features.errors import DefinitionError
@@ -29,17 +31,16 @@ def is_library(module_name: str) -> bool:
     return location is None or is_installed(location)
 
 
-def project_file(module_name: str) -> str | None:
-    """Returns the source file of a project module, without importing it."""
-    if module_name in sys.modules:
-        module = None if is_library(module_name) else sys.modules[module_name]
-        file = getattr(module, "__file__", None)
-    else:
-        spec = None if "." in module_name else _find_project_module(module_name)
-        file = spec.origin if spec else None
-    return file if file and file.endswith(".py") else None
+def project_modules() -> dict[str, ModuleType]:
+    """Returns the imported modules that are the user's own code."""
+    return {
+        name: module
+        for name, module in sys.modules.copy().items()
+        if type(module) is ModuleType and not is_library(name)
+    }
 
 
+@cache
 def is_installed(location: str) -> bool:
     """Whether a path belongs to Python or to an installed package."""
     path = Path(location)

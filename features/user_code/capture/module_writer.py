@@ -19,7 +19,6 @@ from typing import Any
 from tondo.features.errors import DefinitionError
 from tondo.features.user_code.capture import source, syntax
 from tondo.features.user_code.capture.class_members import class_constants, take_method_defaults
-from tondo.features.user_code.capture.frozen_clock import ClockTracer
 from tondo.features.user_code.capture.imports import (
     Imports,
     is_library,
@@ -44,9 +43,7 @@ class ModuleWriter:
     def __init__(self) -> None:
         self.imports = Imports()
         self.requirements: list[str] = []
-        self.source_files: dict[tuple[str, str], None] = {}  # with the name of each module
         self._values = ValueWriter(self.reference)
-        self._clock = ClockTracer()
         self._statements: list[str] = []
         self._used_names: set[str] = set()
         self._last_suffixes: dict[str, int] = {}
@@ -136,16 +133,13 @@ class ModuleWriter:
         variable, value = scope.lookup(name)
         if value is globals:
             raise DefinitionError("its code uses globals()", "Refer to each variable by name.")
-        owner, attribute = None if name in scope.cells else scope.variables, name
         while attributes and isinstance(value, ModuleType) and not is_library(value.__name__):
-            owner, attribute = vars(value), attributes.pop(0)
+            attribute = attributes.pop(0)
             name, variable = f"{name}__{attribute}", (id(vars(value)), attribute)
             value = getattr(value, attribute, MISSING)
         self._import_submodules(value, attributes)
         earlier_names = set(self._pending)
         if variable not in self._variable_names:
-            if owner is not None and not isinstance(value, ModuleType | type):
-                self._clock.check_variable(owner, attribute)
             self._variable_names[variable] = self._add_variable(scope, name, value)
         if value is MISSING and not is_immediate:  # else it is in an annotation
             self._undefined[variable] = name
@@ -228,7 +222,6 @@ class ModuleWriter:
 
     def _relocate(self, statement: ast.stmt, scope: Scope) -> Any:
         """Returns a copy of a statement that uses this module's names for its variables."""
-        self.source_files[scope.variables.get("__name__", ""), scope.filename] = None
         reject_reflection(statement)
         syntax.simplify(statement, scope.cells)
         self.imports.follow(statement, scope.variables.get("__package__") or "")
@@ -261,7 +254,6 @@ class ModuleWriter:
 
     def _write_defaults(self, arguments: ast.arguments, function: FunctionType) -> None:
         """Writes the values that the defaults had when the function was defined, as in a loop."""
-        self._clock.check_function(function)
         write = self._values.write
         keywords = {key: write(value) for key, value in (function.__kwdefaults__ or {}).items()}
         syntax.set_defaults(arguments, [*map(write, function.__defaults__ or ())], keywords)
@@ -307,8 +299,6 @@ class ModuleWriter:
             Scope.of(methods) if methods else Scope(variables, {}, variables.get("__file__", ""))
         )
         constants = class_constants(cls, node)
-        for key in constants:
-            self._clock.check_variable(scope.variables, f"{cls.__name__}.{key}")
         methods_by_position = take_method_defaults(node, methods)
         for key, statement in syntax.class_assignments(node):
             if key in constants:

@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from types import ModuleType
 from typing import Any
 
 from tondo.features.user_code.bundles import Bundle
+from tondo.features.user_code.capture.source import notebook_cells, read_source
 
 _MAX_ORIGINALS = 1_000
 
 
 @dataclass(frozen=True, slots=True)
 class Original:
-    """A function with the import path and project modules that it had when it was captured.
-
-    Attributes:
-        project_digest: Changes with any edit to those modules.
-    """
+    """A function with the import path and project modules that it had when it was captured."""
 
     function: Callable[..., Any]
     load: Callable[..., Any] | None
@@ -26,7 +24,13 @@ class Original:
     capture_again: Callable[[], Bundle]
     import_path: Sequence[str]
     modules: Mapping[str, ModuleType]
-    project_digest: str
+
+    @property
+    def project_digest(self) -> str:
+        """A digest that changes with any edit to those modules, and with each notebook cell."""
+        files = {vars(module).get("__file__") or "" for module in self.modules.values()}
+        names = [*sorted(name for name in files if name.endswith(".py")), *notebook_cells()]
+        return hashlib.sha256(ascii([*map(read_source, names)]).encode()).hexdigest()
 
 
 _originals: dict[str, Original] = {}
