@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
 import json
 import re
 import secrets
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Sequence
+from contextlib import AbstractContextManager, suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from tondo.app.access.roles import ALL_PROJECTS, KEY_PREFIX, ROLES, Identity, Role
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.features.system.clock import Clock
+from tondo.features.system.file_locks import file_lock
 from tondo.features.system.files import atomic_write, unique_temp_path
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.web.access import FOLLOW_KIND, SCOPE_KINDS
@@ -161,13 +161,10 @@ def ensure_operator_key(key_file: KeyFile, path: Path) -> bool:
     return True
 
 
-@contextmanager
-def exclusive_file_lock(file: Path) -> Iterator[None]:
+def exclusive_file_lock(file: Path) -> AbstractContextManager[object]:
     """Holds an inter-process lock on ``file``, creating its folder with mode 0700 if needed."""
     file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-    with file.open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        yield
+    return file_lock(file)
 
 
 def write_private_file(path: Path, text: str, *, overwrite: bool = True) -> None:

@@ -97,7 +97,7 @@ class FollowerRegistry:
                 "Choose another --name. If that follower is gone, an operator can remove it.",
             ) from None
 
-    def log_lock(self) -> AbstractContextManager[None]:
+    def log_lock(self) -> AbstractContextManager[object]:
         """Keeps erasures from beginning, and followers from adding to the prediction log."""
         return exclusive_file_lock(self._lock_file)
 

@@ -6,10 +6,9 @@ stay valid.
 
 from __future__ import annotations
 
-import fcntl
 import os
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import BinaryIO
 
@@ -18,6 +17,7 @@ from tondo.features.stream import segment
 from tondo.features.stream.log import MIN_TIMESTAMP, AppendHold
 from tondo.features.stream.rows import PackedRow
 from tondo.features.stream.segment import HEADER_BYTES, SegmentPosition
+from tondo.features.system.file_locks import file_lock, open_locked
 from tondo.features.system.files import storage, sync_folder, write_file
 
 
@@ -110,26 +110,20 @@ def lock_partition(folder: Path) -> Iterator[list[Path]]:
             yield segment.segment_paths(folder)
 
 
-@contextmanager
-def _repair_lock(folder: Path) -> Iterator[None]:
+def _repair_lock(folder: Path) -> AbstractContextManager[object]:
     """Holds a lock that serializes partition repair with writer startup.
 
     Without it, a starting writer could mistake a repair for another writer and raise Conflict.
     """
     folder.mkdir(parents=True, exist_ok=True)
-    with (folder / "gate").open("ab") as file:
-        fcntl.flock(file, fcntl.LOCK_EX)
-        yield
+    return file_lock(folder / "gate")
 
 
 def _acquire_lock(folder: Path) -> BinaryIO:
-    file = (folder / "appender").open("a+b", buffering=0)
     try:
-        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        file = os.fdopen(open_locked(folder / "appender", wait=False), "r+b", buffering=0)
     except BlockingIOError:
-        file.seek(0)
-        holder = file.read().decode(errors="replace") or "another process"
-        file.close()
+        holder = (folder / "appender").read_text(errors="replace") or "another process"
         raise Conflict(
             f"{holder} is already appending to {folder}",
             "Send the events to that process, or stop it. A partition allows only one writer.",

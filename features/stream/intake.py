@@ -6,7 +6,7 @@ A retry uses these tags to resume where the interrupted attempt stopped.
 
 from __future__ import annotations
 
-import fcntl
+import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
@@ -27,6 +27,7 @@ from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.table import TypedRows
 from tondo.features.stream.log import EventLog
 from tondo.features.stream.rows import to_log_rows
+from tondo.features.system.file_locks import open_locked
 from tondo.features.system.files import storage, write_file
 from tondo.features.system.progress import ProgressCallback
 
@@ -230,14 +231,11 @@ def _attempt_path(folder: Path, digest: str) -> Path:
 @contextmanager
 def _lock_folder(folder: Path) -> Iterator[None]:
     """Holds an exclusive lock on the folder. Raises Conflict if it is already locked."""
+    busy = Conflict(
+        f"another process is appending files to log {folder.parent.name}",
+        "Wait for that process to finish, then try again.",
+    )
     with storage(folder):
-        file = (folder / "lock").open("ab")
-    with file:
-        try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise Conflict(
-                f"another process is appending files to log {folder.parent.name}",
-                "Wait for that process to finish, then try again.",
-            ) from None
+        descriptor = open_locked(folder / "lock", busy=busy)
+    with os.fdopen(descriptor):
         yield

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shutil
 import tempfile
-import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -14,6 +12,7 @@ from pathlib import Path
 
 import orjson
 
+from tondo.features.system.file_locks import PinnedPaths, file_lock
 from tondo.features.system.files import cache_folder, storage
 from tondo.features.user_code.bundles import CODE, FILES, MANIFEST
 from tondo.features.user_code.listings import BundleListing, FileOpener
@@ -21,10 +20,7 @@ from tondo.features.user_code.listings import BundleListing, FileOpener
 _SEALED_AT = 946_684_800
 """The modification time of every verified file. Any other time means that it was written to."""
 _UNUSED_S = 14 * 86_400
-_MAX_PINS = 128
-_pins: dict[Path, int] = {}
-"""The folders that this process used last, locked so that no other process evicts them."""
-_pins_lock = threading.Lock()
+_pins = PinnedPaths(128)
 
 
 def cached_folder(digest: str, unpack: Callable[[Path], None]) -> Path:
@@ -32,12 +28,11 @@ def cached_folder(digest: str, unpack: Callable[[Path], None]) -> Path:
     root = cache_folder("code").absolute()
     with storage(root, "code cache"):
         folder = _writable_root(root) / digest
-        with folder.with_suffix(".lock").open("w") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)  # the processes of a node share one download
+        with file_lock(folder.with_suffix(".lock")):  # the processes of a node share one download
             if not _is_intact(folder):
                 unpack(folder)
                 _evict_unused(folder.parent)
-            _pin(folder)
+            _pins.pin(folder)
     return folder
 
 
@@ -104,18 +99,6 @@ def _is_intact(folder: Path) -> bool:
     return False
 
 
-def _pin(folder: Path) -> None:
-    os.utime(folder)
-    descriptor = os.open(folder, os.O_RDONLY)
-    fcntl.flock(descriptor, fcntl.LOCK_SH)
-    with _pins_lock:
-        if folder in _pins:
-            os.close(_pins.pop(folder))
-        _pins[folder] = descriptor
-        if len(_pins) > _MAX_PINS:
-            os.close(_pins.pop(next(iter(_pins))))
-
-
 def _evict_unused(root: Path) -> None:
     for folder in root.glob("*/"):
         with suppress(OSError):  # in use, or removed by another process
@@ -128,11 +111,8 @@ def _evict_unused(root: Path) -> None:
 
 
 def _evict(folder: Path) -> None:
-    with folder.with_suffix(".lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        descriptor = os.open(folder, os.O_RDONLY)
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            shutil.rmtree(folder)
-        finally:
-            os.close(descriptor)
+    with (
+        file_lock(folder.with_suffix(".lock"), wait=False),
+        file_lock(folder, wait=False, create=False),
+    ):
+        shutil.rmtree(folder)

@@ -8,11 +8,10 @@ are quarantined.
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
 import logging
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
@@ -22,6 +21,7 @@ import orjson
 import pyarrow as pa
 
 from tondo.features.durations import MINUTE
+from tondo.features.system.file_locks import file_lock
 from tondo.features.system.files import atomic_write, sync_folder
 from tondo.features.system.idle_work import IdleWorker
 from tondo.serving.prediction_logs.records import read_batch
@@ -204,9 +204,6 @@ def _write_manifest(path: Path, names: list[str]) -> None:
     sync_folder(path.parent)
 
 
-@contextmanager
-def lock_spool(directory: Path) -> Iterator[None]:
+def lock_spool(directory: Path) -> AbstractContextManager[object]:
     """Locks a spool against committers. Replicas can still write to it."""
-    with (directory / ".lock").open("w") as file:
-        fcntl.flock(file, fcntl.LOCK_EX)
-        yield
+    return file_lock(directory / ".lock")

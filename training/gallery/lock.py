@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 from pathlib import Path
-from typing import IO
 
 from tondo.features.errors import Conflict
+from tondo.features.system.file_locks import open_locked
 
 
 class WriterLock:
@@ -18,19 +17,16 @@ class WriterLock:
 
     def __init__(self, path: Path, holder: str) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
-        self._file: IO[str] = path.open("a+")
         try:
-            fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except OSError:
+            self._file = os.fdopen(open_locked(path, wait=False), "r+")
+        except BlockingIOError:
             raise self._conflict_error(path) from None
         self._file.truncate(0)
         self._file.write(f"{holder} (process {os.getpid()})")
         self._file.flush()
 
     def _conflict_error(self, path: Path) -> Conflict:
-        self._file.seek(0)
-        holder = self._file.read().strip() or "another process"
-        self._file.close()
+        holder = path.read_text().strip() or "another process"
         return Conflict(
             f"{path.parent} is in use by {holder}",
             "Wait for that process to exit. To run commands concurrently, first run tondo up.",

@@ -2,25 +2,19 @@
 
 from __future__ import annotations
 
-import fcntl
-import os
 import shutil
 import tempfile
-import threading
 import time
-from collections import OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
 from tondo.features.errors import DamagedData
+from tondo.features.system.file_locks import PinnedPaths, file_lock
 from tondo.training.artifacts import LocalArtifacts
 
-_MAX_PINNED_COPIES = 256
 _ABANDONED_SECONDS = 86_400
-_pinned_copies: OrderedDict[Path, int] = OrderedDict()
-"""This process's most recently used copies, held open and locked to prevent eviction."""
-_pinned_copies_lock = threading.Lock()
+_pinned_copies = PinnedPaths(256)
 
 
 class LocalCopyCache:
@@ -48,7 +42,7 @@ class LocalCopyCache:
 
     def _lock_and_verify(self, digest: str) -> Path | None:
         path = self._copies.place(digest)
-        if not _pin(path):
+        if not _pinned_copies.pin(path):
             return None
         try:
             return self._copies.path(digest)
@@ -69,16 +63,11 @@ class LocalCopyCache:
 
     def _remove_if_unused(self, path: Path) -> bool:
         """Evicts a cached copy. Returns False if a process has locked it."""
-        with suppress(FileNotFoundError):
-            # NFS gives exclusive locks only on files that are open for writing.
-            descriptor = os.open(path, os.O_RDONLY if path.is_dir() else os.O_RDWR)
-            try:
-                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        try:
+            with suppress(FileNotFoundError), file_lock(path, wait=False, create=False):
                 self._remove(path)
-            except BlockingIOError:
-                return False
-            finally:
-                os.close(descriptor)
+        except BlockingIOError:
+            return False
         return True
 
     def _remove(self, path: Path) -> None:
@@ -88,26 +77,6 @@ class LocalCopyCache:
             suppress(FileNotFoundError),  # another process already removed it
         ):
             path.rename(Path(folder) / path.name)
-
-
-def _pin(path: Path) -> bool:
-    """Locks a cached copy to prevent its eviction. Returns False if the copy is missing.
-
-    The lock is released when the process exits, even after a crash.
-    """
-    with _pinned_copies_lock, suppress(FileNotFoundError):
-        descriptor = os.open(path, os.O_RDONLY)
-        if path in _pinned_copies:
-            os.close(_pinned_copies.pop(path))
-        _pinned_copies[path] = descriptor
-        if len(_pinned_copies) > _MAX_PINNED_COPIES:
-            os.close(_pinned_copies.popitem(last=False)[1])
-        fcntl.flock(descriptor, fcntl.LOCK_SH)
-        # The previous lock holder may have removed it.
-        if os.path.samestat(os.fstat(descriptor), path.stat()):
-            os.utime(path)
-            return True
-    return False
 
 
 def _last_used_at(path: Path) -> float:

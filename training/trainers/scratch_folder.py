@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import fcntl
-import os
 import shutil
 import tempfile
 import time
 from contextlib import suppress
 from pathlib import Path
+
+from tondo.features.system.file_locks import file_lock, open_locked
 
 _FOLDER_PREFIX = "tondo-own-"
 _GRACE_PERIOD_S = 60
@@ -26,7 +26,7 @@ def scratch_folder() -> Path:
             _remove_if_abandoned(old_folder)
         _folder.append(Path(tempfile.mkdtemp(prefix=_FOLDER_PREFIX)))
         # The OS releases this lock when the process exits, even after a crash.
-        fcntl.flock(os.open(_folder[0], os.O_RDONLY), fcntl.LOCK_SH)
+        open_locked(_folder[0], shared=True, create=False)
     return _folder[0]
 
 
@@ -35,9 +35,5 @@ def _remove_if_abandoned(folder: Path) -> None:
     with suppress(OSError):  # still in use, already removed, or owned by another user
         if folder.stat().st_mtime > time.time() - _GRACE_PERIOD_S:
             return
-        descriptor = os.open(folder, os.O_RDONLY)
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        with file_lock(folder, wait=False, create=False):
             shutil.rmtree(folder)
-        finally:
-            os.close(descriptor)

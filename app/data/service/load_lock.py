@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import fcntl
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 
 from tondo.app.installation.compose import Platform
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.features.definitions.sources import Source
+from tondo.features.system.file_locks import file_lock
 
 
 @contextmanager
@@ -29,10 +29,7 @@ def table_ingest_lock(platform: Platform, source: Source) -> Iterator[None]:
         yield
 
 
-@contextmanager
-def _file_lock(platform: Platform, name: str) -> Iterator[None]:
+def _file_lock(platform: Platform, name: str) -> AbstractContextManager[object]:
     folder = platform.home.run / "loads"
     folder.mkdir(parents=True, exist_ok=True)
-    with (folder / f"{name}.lock").open("a") as file:
-        fcntl.flock(file, fcntl.LOCK_EX)
-        yield
+    return file_lock(folder / f"{name}.lock")

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import fcntl
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
+from tondo.features.system.file_locks import is_locked
 from tondo.features.values.naming import did_you_mean
 
 if TYPE_CHECKING:
@@ -50,12 +50,7 @@ def guard_move(platform: Platform, store: PlacedStore, view: str) -> Iterator[No
 
 
 def _is_restarting(platform: Platform) -> bool:
-    with (platform.home.run / "up.lock").open("a") as file:
-        try:
-            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-        except BlockingIOError:
-            return True
-    return False
+    return is_locked(platform.home.run / "up.lock")
 
 
 def unknown_placed_views(platform: Platform) -> Iterator[PlacementProblem]:

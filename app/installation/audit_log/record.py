@@ -9,7 +9,6 @@ the OS releases the lock, and the next process to use the log records the attemp
 
 from __future__ import annotations
 
-import fcntl
 import logging
 import os
 from collections.abc import Iterable, Iterator, Mapping
@@ -40,6 +39,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.work import OperationStore
+from tondo.features.system.file_locks import file_lock, is_locked
 from tondo.features.system.files import atomic_write
 from tondo.genai_gateway.records.chain import encode_chained_line, last_line
 from tondo.serving.refusals import RejectedRequest
@@ -273,16 +273,15 @@ class _AuditWriter:
         """
         self.append_abandoned_attempts()
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
-        stack.callback(os.close, descriptor)
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        descriptor = stack.enter_context(file_lock(path, mode=0o600))
+        os.lseek(descriptor, 0, os.SEEK_END)
         _write_state(descriptor, change)
         return descriptor
 
     def append_abandoned_attempts(self) -> None:
         """Moves abandoned attempts, whose files are no longer locked, into the log."""
-        for path, change, is_locked in _scan_attempt_files(self._platform.home):
-            if not is_locked:
+        for path, change, is_running in _scan_attempt_files(self._platform.home):
+            if not is_running:
                 self.append([change] if change else [])
                 path.unlink()
 
@@ -291,12 +290,8 @@ class _AuditWriter:
 def _lock_log(platform: Platform) -> Iterator[_AuditWriter]:
     platform.home.make()
     platform.home.changes.parent.mkdir(exist_ok=True)
-    descriptor = os.open(platform.home.changes, os.O_RDWR | os.O_CREAT, 0o600)
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
+    with file_lock(platform.home.changes, mode=0o600) as descriptor:
         yield _AuditWriter(platform, descriptor)
-    finally:
-        os.close(descriptor)
 
 
 @contextmanager
@@ -347,23 +342,17 @@ def _pending_entries(home: Home) -> list[AuditChange]:
 
 
 def _scan_attempt_files(home: Home) -> Iterator[tuple[Path, AuditChange | None, bool]]:
-    """Yields (path, entry, is_locked) per attempt file. The entry is None if it is incomplete."""
+    """Yields (path, entry, is_running) per attempt file. The entry is None if it is incomplete."""
     for path in sorted(_attempts_dir(home).glob("*")):
-        with path.open("rb") as file:
-            try:
-                fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-                is_locked = False
-            except BlockingIOError:
-                is_locked = True
-            states = file.read().split(b"\n")[:-1]
+        is_running, states = is_locked(path), path.read_bytes().split(b"\n")[:-1]
         change = AuditChange(**orjson.loads(states[-1])) if states else None
-        if change and change.outcome == RUNNING and not is_locked:
+        if change and change.outcome == RUNNING and not is_running:
             operation_id = path.name.partition(".")[2]
             if operation_id and OperationStore(home.work).was_cancelled(operation_id):
                 change = replace(change, outcome=CANCELLED)
             else:
                 change = replace(change, outcome=INTERRUPTED, reason=_KILLED_REASON)
-        yield path, change, is_locked
+        yield path, change, is_running
 
 
 def _write_state(descriptor: int, change: AuditChange) -> None:

@@ -5,16 +5,16 @@ This also works while the platform is down, when a local run holds the catalog e
 
 from __future__ import annotations
 
-import fcntl
 import signal
 import threading
 import traceback
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 from tondo.app.errors import Cancelled
+from tondo.features.system.file_locks import file_lock, is_locked
 from tondo.features.system.files import atomic_write, unique_temp_path
 
 SERVED_FEATURES_FILE = "served.parquet"
@@ -23,24 +23,14 @@ _LOCK_FILE, _OUTCOME_FILE = "lock", "end"
 _POLL_INTERVAL_S = 0.25
 
 
-@contextmanager
-def hold_run_lock(folder: Path) -> Iterator[None]:
+def hold_run_lock(folder: Path) -> AbstractContextManager[object]:
     """Marks the run as active until the block or the process exits."""
-    with (folder / _LOCK_FILE).open("w") as file:
-        fcntl.flock(file, fcntl.LOCK_EX)
-        yield
+    return file_lock(folder / _LOCK_FILE)
 
 
 def is_run_active(folder: Path) -> bool:
     """Whether the run's process is alive."""
-    try:
-        with (folder / _LOCK_FILE).open() as file:
-            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return True
-    except (FileNotFoundError, NotADirectoryError):
-        return False
-    return False
+    return is_locked(folder / _LOCK_FILE)
 
 
 def has_exited(folder: Path) -> bool:

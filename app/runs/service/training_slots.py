@@ -5,7 +5,6 @@ A slot is a locked file, so it is released no matter how the process exits.
 
 from __future__ import annotations
 
-import fcntl
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import NamedTuple
@@ -15,6 +14,7 @@ import orjson
 
 from tondo.app.access.keys import exclusive_file_lock
 from tondo.app.installation.home import Home
+from tondo.features.system.file_locks import file_lock, is_locked
 
 _SLOTS_DIR = "training-slots"
 
@@ -27,7 +27,7 @@ class TrainingSlot(NamedTuple):
     job: str
 
 
-def admission_lock(home: Home) -> AbstractContextManager[None]:
+def admission_lock(home: Home) -> AbstractContextManager[object]:
     """Returns the lock that makes checking a quota and claiming a slot atomic."""
     return exclusive_file_lock(home.run / "training-slots.lock")
 
@@ -38,13 +38,11 @@ def hold_slot(home: Home, slot: TrainingSlot) -> Iterator[None]:
     folder = home.run / _SLOTS_DIR
     folder.mkdir(parents=True, exist_ok=True)
     for slot_path in folder.glob("*.json"):
-        with suppress(FileNotFoundError, BlockingIOError), slot_path.open("rb") as stale_file:
-            fcntl.flock(stale_file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-            slot_path.unlink()
+        if not is_locked(slot_path):
+            slot_path.unlink(missing_ok=True)
     path = folder / f"{uuid4().hex}.json"
-    with path.open("wb", buffering=0) as file:
-        file.write(orjson.dumps(tuple(slot)))
-        fcntl.flock(file, fcntl.LOCK_EX)  # last, because readers trust a locked file
+    path.write_bytes(orjson.dumps(tuple(slot)))
+    with file_lock(path):  # last, because readers trust a locked file
         try:
             yield
         finally:
@@ -54,8 +52,6 @@ def hold_slot(home: Home, slot: TrainingSlot) -> Iterator[None]:
 def held_slots(home: Home) -> Iterator[TrainingSlot]:
     """Yields the slots held by live processes."""
     for path in (home.run / _SLOTS_DIR).glob("*.json"):
-        with suppress(FileNotFoundError), path.open("rb") as file:
-            try:
-                fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-            except BlockingIOError:
-                yield TrainingSlot(*orjson.loads(file.read()))
+        with suppress(FileNotFoundError):
+            if is_locked(path):
+                yield TrainingSlot(*orjson.loads(path.read_bytes()))

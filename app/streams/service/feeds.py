@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import fcntl
+import os
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
@@ -14,6 +14,7 @@ from tondo.app.installation.settings import StreamSettings
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND
 from tondo.features.stream.topics.place import parse_topic_url
+from tondo.features.system.file_locks import open_locked
 
 if TYPE_CHECKING:
     from tondo.features.stream.topics.decoding import Registry
@@ -51,13 +52,8 @@ def open_exclusive_feed(home: str, partition: int, source: Source) -> TopicFeed:
 @cache
 def _lock_until_exit(path: Path) -> BinaryIO:
     path.parent.mkdir(parents=True, exist_ok=True)
-    file = path.open("ab")
-    try:
-        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        file.close()
-        raise Unavailable("the topic's previous consumer is still running", "Try again.") from None
-    return file
+    busy = Unavailable("the topic's previous consumer is still running", "Try again.")
+    return os.fdopen(open_locked(path, busy=busy), "ab")
 
 
 def _open_schema_registry(settings: StreamSettings) -> Registry | None:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 _STAGED_RETENTION_S = 2 * 86_400
 
 
-def lock_code_store(platform: Platform) -> AbstractContextManager[None]:
+def lock_code_store(platform: Platform) -> AbstractContextManager[object]:
     """Excludes other writers, so that a cleanup cannot remove a file that a new bundle reuses."""
     platform.home.make()
     return exclusive_file_lock(platform.home.run / "code.lock")

@@ -10,8 +10,6 @@ when the process exits.
 
 from __future__ import annotations
 
-import fcntl
-import os
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
@@ -22,6 +20,7 @@ from sqlalchemy import Connection, NullPool, create_engine, func, select, text
 from sqlalchemy.exc import DBAPIError
 
 from tondo.features.errors import Conflict
+from tondo.features.system.file_locks import file_lock
 
 _SESSION_SETTINGS = """
 SET LOCAL idle_in_transaction_session_timeout = 0;
@@ -100,16 +99,9 @@ class FileLocks(TableLocks):
     @contextmanager
     def _acquire(self, name: str, *, exclusive: bool, conflict: str = "") -> Iterator[None]:
         self._folder.mkdir(exist_ok=True)
-        kind = fcntl.LOCK_EX if exclusive else fcntl.LOCK_SH
-        descriptor = os.open(self._folder / name, os.O_RDWR | os.O_CREAT, 0o644)
-        try:
-            try:
-                fcntl.flock(descriptor, kind | (fcntl.LOCK_NB if conflict else 0))
-            except BlockingIOError:
-                raise _conflict_error(conflict) from None
+        busy = _conflict_error(conflict) if conflict else None
+        with file_lock(self._folder / name, shared=not exclusive, mode=0o644, busy=busy):
             yield
-        finally:
-            os.close(descriptor)
 
     def _find_unlocked(self, names: Collection[str]) -> set[str]:
         files = {path.name for path in self._folder.iterdir()} & set(names)
@@ -117,9 +109,7 @@ class FileLocks(TableLocks):
 
     def _try_remove(self, name: str) -> bool:
         """Deletes a lock file if it is unlocked. Returns True on success."""
-        # NFS gives exclusive locks only on files that are open for writing.
-        with (self._folder / name).open("r+") as file, suppress(BlockingIOError):
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        with suppress(BlockingIOError), file_lock(self._folder / name, wait=False, create=False):
             (self._folder / name).unlink()
             return True
         return False

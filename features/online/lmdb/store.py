@@ -12,7 +12,6 @@ A removed file stays readable in processes that have it open, until their next r
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import functools
 import os
 import secrets
@@ -50,6 +49,7 @@ from tondo.features.online.store import (
     view_file_prefix,
 )
 from tondo.features.online.tail_layers import TailUpdate
+from tondo.features.system.file_locks import is_locked, open_locked
 from tondo.features.system.files import sync_folder
 
 HEAD_MAP_SIZE = 16 << 30
@@ -414,8 +414,8 @@ class LmdbStore(OnlineStore, ScannableStore):
         with self._catalog.begin(write=True) as txn:
             self._delete_orphaned_files(txn)
             path = self._root / _file_name(version, "tail")
-            descriptor = os.open(path, os.O_CREAT | os.O_EXCL | os.O_RDWR, 0o644)
-            fcntl.flock(descriptor, fcntl.LOCK_EX)
+            path.touch(0o644, exist_ok=False)
+            descriptor = open_locked(path)
         try:
             yield path
         finally:
@@ -453,7 +453,7 @@ class LmdbStore(OnlineStore, ScannableStore):
             return
         names = {name.removesuffix("-lock") for name in os.listdir(self._root)}
         for name in names - referenced_files:
-            if name.endswith((".tail", ".head")) and not files.is_locked(self._root / name):
+            if name.endswith((".tail", ".head")) and not is_locked(self._root / name):
                 files.remove_with_lock_file(self._root / name)
 
 

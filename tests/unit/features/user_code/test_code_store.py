@@ -94,7 +94,7 @@ def test_old_copies_are_evicted_unless_in_use(cache: Path, tmp_path: Path) -> No
         return bundle_folder(bundle.digest)
 
     used, unused = unpack(b"1"), unpack(b"2")
-    os.close(unpacking._pins.pop(unused))
+    os.close(unpacking._pins._descriptors.pop(unused))
     for folder in (used, unused):
         os.utime(folder, (1, 1))
     unpack(b"3")
