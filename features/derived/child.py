@@ -4,13 +4,9 @@ from __future__ import annotations
 
 import json
 import os
-import select
-import signal
 import socket
-import subprocess
 import sys
 import tempfile
-import threading
 import time
 import traceback
 from collections.abc import Callable, Mapping
@@ -18,7 +14,7 @@ from contextlib import suppress
 from typing import Any
 
 from tondo.features.errors import BadInput, DefinitionError, TondoError, Unavailable
-from tondo.features.system.child_process import with_tondo_on_path
+from tondo.features.system.child_process import ChildProcess, with_tondo_on_path
 from tondo.features.system.telemetry import NO_TELEMETRY_ENV
 
 _DEFAULT_TIMEOUT_S = 6 * 3600
@@ -44,14 +40,12 @@ class Child:
         self._log = tempfile.TemporaryFile()  # noqa: SIM115
         self._socket, child_socket = socket.socketpair()
         with child_socket:
-            self._process = subprocess.Popen(
+            self._process = ChildProcess(
                 [sys.executable, "-P", "-m", module, str(child_socket.fileno())],
-                env=with_tondo_on_path({**NO_TELEMETRY_ENV, **environment, "TZ": "UTC"}),
-                pass_fds=[child_socket.fileno()],
-                stdin=subprocess.PIPE,
+                with_tondo_on_path({**NO_TELEMETRY_ENV, **environment, "TZ": "UTC"}),
+                [child_socket.fileno()],
                 stdout=self._log,
                 stderr=self._log,
-                start_new_session=True,
             )
 
     def call(self, request: Mapping[str, Any], time_limit: int | None) -> Any:
@@ -101,8 +95,6 @@ class Child:
                     self._socket.settimeout(_EXIT_TIMEOUT_S)
                     self._socket.shutdown(socket.SHUT_WR)
                     self._socket.recv(1)
-            with suppress(ProcessLookupError, PermissionError):
-                os.killpg(self._process.pid, signal.SIGKILL)
 
     def _log_tail(self) -> str:
         start = max(0, os.fstat(self._log.fileno()).st_size - _LOG_TAIL_BYTES)
@@ -112,7 +104,6 @@ class Child:
 
 def serve(handle: Callable[[Any], Any], clean_up: Callable[[], None] = lambda: None) -> None:
     """Answers the parent's requests until it closes the connection or dies."""
-    threading.Thread(target=_exit_with_parent, daemon=True).start()
     with socket.socket(fileno=int(sys.argv[1])) as channel, channel.makefile("rb") as requests:
         channel.set_inheritable(False)
         for line in requests:
@@ -129,8 +120,3 @@ def serve(handle: Callable[[Any], Any], clean_up: Callable[[], None] = lambda: N
 def send_status(status: str) -> None:
     """Tells the parent why the current request is waiting. "" means that it no longer is."""
     os.write(int(sys.argv[1]), json.dumps({"status": status}).encode() + b"\n")
-
-
-def _exit_with_parent() -> None:
-    select.select([0], [], [])  # the parent never writes to this pipe
-    os.killpg(0, signal.SIGKILL)

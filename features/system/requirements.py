@@ -15,8 +15,8 @@ from importlib.metadata import distributions
 from pathlib import Path
 
 from tondo.features.errors import BadInput
+from tondo.features.system.child_process import child_environment
 from tondo.features.system.files import cache_folder
-from tondo.features.system.supervised_process import child_environment
 
 
 def install_requirements(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import signal
 import struct
@@ -12,15 +11,15 @@ import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from socket import SO_RCVTIMEO, SO_SNDBUF, SO_SNDTIMEO, SOL_SOCKET, socketpair
+from socket import SO_RCVTIMEO, SO_SNDBUF, SO_SNDTIMEO, SOL_SOCKET, socket, socketpair
 from typing import Any
 from weakref import WeakSet
 
 import psutil
 
 from tondo.features.errors import Transient
-from tondo.features.system.process_tree import kill_tree, tree_resident_bytes
-from tondo.features.system.telemetry import NO_TELEMETRY_ENV
+from tondo.features.system.child_process import ChildProcess
+from tondo.features.system.process_tree import tree_resident_bytes
 
 _MESSAGE_SIZES = struct.Struct("<QQ")
 """The start of a message: the sizes of its header and its payload."""
@@ -29,18 +28,7 @@ _TREE_CHECK_INTERVAL_S = 0.5
 """Finding a process's children scans all processes, so it is not done at every poll."""
 _SOCKET_TIMEOUT = struct.pack("@ll", 0, round(_POLL_INTERVAL_S * 1e6))
 _READ_SIZE = 65_536
-_INHERITED_VARIABLES = (
-    "CUDA_VISIBLE_DEVICES",
-    "HOME",
-    "LANG",
-    "LD_LIBRARY_PATH",
-    "PATH",
-    "TMPDIR",
-    "TZ",
-)
-"""The environment variables passed to user code. Others may contain platform secrets."""
-_SINGLE_THREAD_ENV = dict.fromkeys(("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS"), "1")
-_running: WeakSet[SupervisedProcess] = WeakSet()
+_channels: WeakSet[socket] = WeakSet()
 
 
 class ProcessEnded(Exception):
@@ -78,27 +66,16 @@ class SupervisedProcess:
         self._label, self._memory_limit = label, memory_limit
         self._deadline = self._next_tree_check = 0.0
         self.channel, child_end = socketpair()
-        read_end, write_end = os.pipe()
-        self._lifeline = os.fdopen(write_end, "wb", buffering=0)
-        _running.add(self)
-        try:
+        _channels.add(self.channel)
+        with child_end:
             for endpoint in (self.channel, child_end):  # fewer context switches for large batches
                 endpoint.setsockopt(SOL_SOCKET, SO_SNDBUF, 1 << 20)
-            self._process = subprocess.Popen(
+            self._process = ChildProcess(
                 [sys.executable, "-P", *program, str(child_end.fileno()), str(folder)],
-                pass_fds=[child_end.fileno(), read_end, *shared_descriptors],
-                stdin=subprocess.DEVNULL,
-                env=environment,
+                environment,
+                [child_end.fileno(), *shared_descriptors],
                 cwd=folder,
-                start_new_session=True,
             )
-            self._watchdog = _kill_group_on_close(read_end, self._process.pid)
-        except BaseException:
-            self._release()
-            raise
-        finally:
-            child_end.close()
-            os.close(read_end)
         self.pid = self._process.pid
         self._stats = psutil.Process(self.pid)
         for option in (SO_RCVTIMEO, SO_SNDTIMEO):  # Python's own timeout is another system call
@@ -129,20 +106,8 @@ class SupervisedProcess:
 
     def end(self) -> None:
         """Kills the process and all of its children. Does nothing the second time."""
-        if self._lifeline.closed:
-            return
-        if not self.has_exited():
-            kill_tree(self._stats)  # including children that have left the process group
-        with suppress(ProcessLookupError, PermissionError):  # macOS refuses to signal zombies
-            os.killpg(self.pid, signal.SIGKILL)
-        self._release()
-        if self._watchdog is not None:
-            self._watchdog.wait()
-        self._process.wait()
-
-    def _release(self) -> None:
+        self._process.end()
         self.channel.close()
-        self._lifeline.close()
 
     def _send(self, data: memoryview) -> None:
         while data:
@@ -207,35 +172,10 @@ class SupervisedProcess:
         return kind(f"{self._label} exited ({cause})")
 
 
-def child_environment(packages_folder: Path | None) -> dict[str, str]:
-    """Returns the environment for user code, with its installed requirements on the import path."""
-    variables = {name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ}
-    return {
-        **_SINGLE_THREAD_ENV,
-        **NO_TELEMETRY_ENV,
-        **variables,
-        **({"PYTHONPATH": str(packages_folder)} if packages_folder else {}),
-    }
+def _close_channels_after_fork() -> None:
+    """Keeps a forked copy of this process from talking to the subprocesses."""
+    for channel in _channels:
+        channel.close()
 
 
-def _kill_group_on_close(read_end: int, group: int) -> subprocess.Popen[bytes] | None:
-    """Has a process group killed when a pipe closes. Returns the watchdog, if one is needed.
-
-    Unlike ``PR_SET_PDEATHSIG``, this outlasts the calling thread and reaches grandchildren.
-    """
-    if not hasattr(fcntl, "F_SETSIG"):  # only Linux can send the signal itself
-        command = ["/bin/sh", "-c", f"read _; kill -9 -{group} 2>/dev/null"]
-        return subprocess.Popen(command, stdin=read_end, start_new_session=True)
-    fcntl.fcntl(read_end, fcntl.F_SETOWN, -group)
-    fcntl.fcntl(read_end, fcntl.F_SETSIG, signal.SIGKILL)
-    fcntl.fcntl(read_end, fcntl.F_SETFL, os.O_ASYNC)
-    return None
-
-
-def _disown_after_fork() -> None:
-    """Keeps a forked copy of this process from using, killing or prolonging the subprocesses."""
-    for process in _running:
-        process._release()
-
-
-os.register_at_fork(after_in_child=_disown_after_fork)
+os.register_at_fork(after_in_child=_close_channels_after_fork)

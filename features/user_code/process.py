@@ -16,6 +16,7 @@ import pyarrow as pa
 
 from tondo.features.durations import SECOND
 from tondo.features.errors import TondoError
+from tondo.features.system.child_process import child_environment
 from tondo.features.system.operating_system import anonymous_file, cpu_delay_s
 from tondo.features.system.requirements import install_requirements
 from tondo.features.system.supervised_process import (
@@ -23,7 +24,6 @@ from tondo.features.system.supervised_process import (
     ProcessEnded,
     ProcessTimedOut,
     SupervisedProcess,
-    child_environment,
 )
 from tondo.features.user_code import locations, messages
 from tondo.features.user_code.bundles import CODE, FILES, MANIFEST

@@ -20,7 +20,7 @@ onnxruntime.InferenceSession(onnxruntime.datasets.get_example("sigmoid.onnx"))
 """
 AS_USER_CODE = f"""
 import subprocess, sys
-from tondo.features.system.supervised_process import child_environment
+from tondo.features.system.child_process import child_environment
 subprocess.run([sys.executable, "-c", {ONNX_SESSION!r}], env=child_environment(None), check=True)
 """
 PRIVATE_RAY = """

@@ -15,7 +15,6 @@ import sys
 import tempfile
 import threading
 from collections.abc import Iterator
-from types import SimpleNamespace
 
 import pytest
 
@@ -23,6 +22,7 @@ from tests.support.paths import ROOT
 from tondo.training.package import child
 
 _CHECKS = (":_compare", ":_in_child", "xgboost:try_parameters")
+_run_new_process = child._run
 
 
 class _ForkServer:
@@ -31,14 +31,14 @@ class _ForkServer:
         self._lock = threading.Lock()
         self._owner = self._identity()
 
-    def run(self, command, **options):
-        """Stands in for ``subprocess.run``."""
+    def run(self, command, environment, timeout):
+        """Stands in for ``child._run``."""
         is_check = any(word.endswith(_CHECKS) for word in command)
-        is_usual = options["timeout"] == child.CHILD_TIMEOUT_S and self._identity() == self._owner
+        is_usual = timeout == child.CHILD_TIMEOUT_S and self._identity() == self._owner
         if not (is_check and is_usual and self._lock.acquire(blocking=False)):
-            return subprocess.run(command, **options)
+            return _run_new_process(command, environment, timeout)
         try:
-            return self._fork(command, options["env"])
+            return self._fork(command, environment)
         except BaseException:
             self.stop()  # or the late reply would answer the next request
             raise
@@ -79,8 +79,6 @@ def _forked_checks() -> Iterator[None]:
     server = _ForkServer()
     with pytest.MonkeyPatch.context() as patch:
         if sys.platform == "linux":  # macOS's own libraries do not survive a fork
-            patch.setattr(
-                child, "subprocess", SimpleNamespace(**vars(subprocess) | {"run": server.run})
-            )
+            patch.setattr(child, "_run", server.run)
         yield
     server.stop()

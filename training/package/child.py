@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -13,7 +14,7 @@ from typing import TypeVar
 
 from tondo.features.errors import DamagedData, Unfinished
 from tondo.features.system.child_failure import ChildFailure
-from tondo.features.system.child_process import with_tondo_on_path
+from tondo.features.system.child_process import ChildProcess, child_environment, with_tondo_on_path
 from tondo.features.system.extras import install_hint
 from tondo.features.system.fast_imports import collect_garbage_rarely
 from tondo.training.package.operating_system import limit_resources
@@ -22,12 +23,10 @@ from tondo.training.package.reasons import summarize_error
 CHILD_TIMEOUT_S = 120.0
 MAX_CHILD_BYTES = 4 << 30
 """The limit on a child's writable memory. The libraries alone take 0.8 GB."""
-_SINGLE_THREAD_ENV = {
-    "OMP_NUM_THREADS": "1",
-    "OPENBLAS_NUM_THREADS": "1",
-    "CUDA_VISIBLE_DEVICES": "",
-}
-"""Disables thread pools and GPUs, whose memory would count toward the limit."""
+_SETUP_VARIABLES = re.compile(
+    r"(PYTHON|PIP_|UV_|XDG_|SSL_|DYLD_|LC_|LD_).*|.+_(PROXY|proxy|CA_BUNDLE)"
+)
+"""What a child needs to import libraries and to install a model's requirements."""
 MAX_ATTEMPTS = 3
 BUSY_HINT = "The machine may be short of CPU or memory. Try again when it is less busy."
 T = TypeVar("T")
@@ -52,13 +51,7 @@ def run_in_subprocess(
     limits = str(memory), str(int(max(timeout, CHILD_TIMEOUT_S)))
     command = [sys.executable, "-c", _CHILD_SCRIPT, *limits, function, *arguments]
     try:
-        child = subprocess.run(
-            command,
-            env=with_tondo_on_path(os.environ) | _SINGLE_THREAD_ENV,
-            capture_output=True,
-            timeout=timeout,
-            check=False,
-        )
+        child = _run(command, _environment(), timeout)
     except subprocess.TimeoutExpired:
         raise Unfinished(
             f"the subprocess did not finish within {timeout:.0f} s", BUSY_HINT
@@ -77,6 +70,21 @@ def run_in_subprocess(
     if child.returncode:
         raise DamagedData(f"the subprocess exited with status {child.returncode}")
     return child.stdout
+
+
+def _environment() -> dict[str, str]:
+    """A child opens untrusted files, so it gets none of the platform's credentials."""
+    setup = {name: value for name, value in os.environ.items() if _SETUP_VARIABLES.fullmatch(name)}
+    # The memory that a GPU maps would count toward the limit.
+    return with_tondo_on_path(child_environment(None) | setup | {"CUDA_VISIBLE_DEVICES": ""})
+
+
+def _run(
+    command: list[str], env: dict[str, str], timeout: float
+) -> subprocess.CompletedProcess[bytes]:
+    with ChildProcess(command, env, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as child:
+        output, _ = child.communicate(timeout=timeout)
+    return subprocess.CompletedProcess(command, child.returncode, output)
 
 
 def with_retries(operation: Callable[[], T]) -> T:

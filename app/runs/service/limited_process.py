@@ -12,8 +12,8 @@ from pathlib import Path
 import psutil
 
 from tondo.features.durations import SECOND, duration
-from tondo.features.system.child_process import with_tondo_on_path
-from tondo.features.system.process_tree import kill_tree, tree_resident_bytes
+from tondo.features.system.child_process import ChildProcess, with_tondo_on_path
+from tondo.features.system.process_tree import tree_resident_bytes
 
 _POLL_INTERVAL_S = 0.2
 
@@ -27,19 +27,15 @@ def run_with_limits(
     limit. The subprocess is killed if the caller is interrupted.
     """
     start_time = time.monotonic()
-    with log_path.open("wb") as log_file:
-        process = subprocess.Popen(
-            command, stdout=log_file, stderr=subprocess.STDOUT, env=with_tondo_on_path(os.environ)
-        )
-        try:
-            while True:
-                with suppress(subprocess.TimeoutExpired):
-                    return process.wait(_POLL_INTERVAL_S), ""
-                if time_limit and time.monotonic() - start_time > time_limit / SECOND:
-                    return 1, f"exceeded its time limit of {duration(time_limit)}"
-                if memory_limit and tree_resident_bytes(psutil.Process(process.pid)) > memory_limit:
-                    return 1, f"exceeded its memory limit of {memory_limit / 1e9:g} GB"
-        finally:
-            if process.poll() is None:
-                kill_tree(psutil.Process(process.pid))
-                process.wait()
+    # A step is part of a training, and gets the same environment.
+    with (
+        log_path.open("wb") as log,
+        ChildProcess(command, with_tondo_on_path(os.environ), stdout=log, stderr=log) as process,
+    ):
+        while True:
+            with suppress(subprocess.TimeoutExpired):
+                return process.wait(_POLL_INTERVAL_S), ""
+            if time_limit and time.monotonic() - start_time > time_limit / SECOND:
+                return 1, f"exceeded its time limit of {duration(time_limit)}"
+            if memory_limit and tree_resident_bytes(psutil.Process(process.pid)) > memory_limit:
+                return 1, f"exceeded its memory limit of {memory_limit / 1e9:g} GB"

@@ -281,3 +281,11 @@ def test_what_is_no_model_file_is_bad_input(tmp_path: Path) -> None:
         ingest_model_file(written(tmp_path, "model", ".pkl", b"cos\nsystem\n"), ImportSpec(COLUMNS))
     with pytest.raises(NotFound):
         ingest_model_file(tmp_path / "none.ubj", ImportSpec(COLUMNS))
+
+
+def test_a_check_gets_no_credentials(monkeypatch):
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
+    monkeypatch.setenv("PIP_TIMEOUT", "9")
+    names = run_in_subprocess("builtins:eval", "b' '.join(__import__('os').environb)").split()
+    assert b"PIP_TIMEOUT" in names
+    assert b"AWS_SECRET_ACCESS_KEY" not in names

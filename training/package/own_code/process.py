@@ -11,9 +11,10 @@ import numpy as np
 import orjson
 
 from tondo.features.durations import SECOND
+from tondo.features.system.child_process import child_environment
 from tondo.features.system.requirements import install_requirements
 from tondo.features.system.supervised_process import ProcessEnded as ProcessEnded
-from tondo.features.system.supervised_process import SupervisedProcess, child_environment
+from tondo.features.system.supervised_process import SupervisedProcess
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.own_code import main
 from tondo.training.package.own_code.rounding import lossy_matrix_columns, rounding_warning
