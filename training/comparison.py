@@ -18,13 +18,14 @@ from tondo.training import steps
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split, TrainingFrame, label_values
 from tondo.training.evaluation import Evaluation, outcomes
+from tondo.training.jackknife import Predictions
 from tondo.training.learned_rows import SeenRows
 from tondo.training.metrics import HIGHER_IS_BETTER, Outcomes, compute_metrics
 from tondo.training.package import Package
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
 from tondo.training.package.own_code.process import CodeFailed
-from tondo.training.paired import Predictions, jackknife_groups, significance_margin
+from tondo.training.paired import jackknife_groups, significance_margin
 from tondo.training.progress import Progress
 from tondo.training.promotion import MarginFunction, MetricValues, no_margin
 from tondo.training.retrieval import evaluation_runtime, retrieval_items

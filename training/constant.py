@@ -12,11 +12,11 @@ import pyarrow as pa
 from tondo.features.values.number_text import format_score
 from tondo.training.canvas import CanvasModel, Gates
 from tondo.training.dataset import Dataset, Split
+from tondo.training.jackknife import Predictions
 from tondo.training.metrics import Outcomes, quantile_levels
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
 from tondo.training.paired import (
-    Predictions,
     jackknife_groups,
     metric_improvement,
     resampled_entity,

@@ -1,39 +1,18 @@
-"""Tests whether two models' predictions for the same rows differ significantly.
-
-The standard error of the difference comes from a delete-a-group jackknife (Kott, 2001), which works
-for any metric. Rows that depend on each other stay in one group.
-"""
+"""Tests whether two models' predictions for the same rows differ significantly."""
 
 from __future__ import annotations
 
-import math
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
-from statistics import NormalDist
+from dataclasses import replace
 
 import numpy as np
 import pyarrow as pa
 
 from tondo.features.offline.buckets import assign_buckets
 from tondo.training.canvas import CanvasModel
-from tondo.training.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
-from tondo.training.package.answer import Answer
+from tondo.training.jackknife import GROUPS, Predictions, jackknife, margin_of_error
+from tondo.training.metrics import HIGHER_IS_BETTER, Outcomes
 from tondo.training.package.arrays import Ints
-
-_JACKKNIFE_GROUPS = 40
-
-
-@dataclass(frozen=True, slots=True, eq=False)
-class Predictions:
-    """Labels and scores, together with the model's output type."""
-
-    outcomes: Outcomes
-    answer: Answer
-
-    def metric(self, name: str, rows: Ints | None = None) -> float | None:
-        """Computes a metric on all rows, or on the given row indexes."""
-        outcomes = self.outcomes if rows is None else self.outcomes.take(rows)
-        return METRIC_FUNCTIONS[self.answer.kind][name](outcomes, self.answer)
 
 
 def count_distinct(rows: pa.Table, columns: Sequence[str]) -> int:
@@ -71,17 +50,15 @@ def with_entities(model: CanvasModel, rows: pa.Table, outcomes: Outcomes) -> Out
 def jackknife_groups(model: CanvasModel, rows: pa.Table) -> Ints:
     """Assigns each row to a jackknife group, by entity, query or time span."""
     if (entities := entity_ids(model, rows)) is not None:
-        return np.unique(entities, return_inverse=True)[1] % _JACKKNIFE_GROUPS
+        return np.unique(entities, return_inverse=True)[1] % GROUPS
     columns = (model.spine.group,) if model.spine.group else model.split.columns
     if columns and set(columns) <= set(rows.column_names):
-        return np.asarray(
-            assign_buckets(rows.select(columns), 2**31 - 1) % _JACKKNIFE_GROUPS, np.int64
-        )
+        return np.asarray(assign_buckets(rows.select(columns), 2**31 - 1) % GROUPS, np.int64)
     ranks = np.arange(rows.num_rows)
     if model.spine.time in rows.column_names:
         order = np.argsort(rows.column(model.spine.time).to_numpy(), kind="stable")
         ranks = np.argsort(order)
-    return np.asarray(ranks * _JACKKNIFE_GROUPS // rows.num_rows, np.int64)
+    return np.asarray(ranks * GROUPS // rows.num_rows, np.int64)
 
 
 def metric_improvement(metric: str, candidate: float, reference: float) -> float:
@@ -96,28 +73,9 @@ def significance_margin(
 
     It is 0 if there are too few groups to estimate it.
     """
-    differences = []
-    for group in np.unique(groups):
-        remaining_rows = np.flatnonzero(groups != group)
-        if remaining_rows.size:
-            candidate_score, reference_score = (
-                candidate.metric(metric, remaining_rows),
-                reference.metric(metric, remaining_rows),
-            )
-            if candidate_score is not None and reference_score is not None:
-                differences.append(candidate_score - reference_score)
-    if (degrees := len(differences) - 1) < 1:
+    first, second = (jackknife(each, metric, groups) for each in (candidate, reference))
+    if first is None or second is None:
         return 0.0
-    return t_quantile(1 - level, degrees) * math.sqrt(degrees * float(np.var(differences)))
-
-
-def t_quantile(probability: float, degrees: int) -> float:
-    """Approximates a quantile of Student's t distribution (Abramowitz and Stegun 26.7.5)."""
-    z = NormalDist().inv_cdf(probability)
-    terms = (
-        z,
-        (z**3 + z) / 4,
-        (5 * z**5 + 16 * z**3 + 3 * z) / 96,
-        (3 * z**7 + 19 * z**5 + 17 * z**3 - 15 * z) / 384,
-    )
-    return float(sum(term / degrees**power for power, term in enumerate(terms)))
+    replicates = (first - second).replicates[first.has_rows]
+    replicates = replicates[np.isfinite(replicates)]
+    return margin_of_error(replicates, level) if len(replicates) > 1 else 0.0

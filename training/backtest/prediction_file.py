@@ -13,7 +13,7 @@ import pyarrow.parquet as pq
 from tondo.features.system.files import atomic_write
 from tondo.training.backtest.scoring import BASELINE, NEVER_RETRAINED, RETRAINED, ScoredRows
 from tondo.training.canvas import CanvasModel
-from tondo.training.paired import Predictions
+from tondo.training.jackknife import Predictions
 from tondo.training.spine import KNOWN_AT, LABEL
 
 PeriodWriter = Callable[[int, ScoredRows], None]

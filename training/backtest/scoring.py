@@ -12,8 +12,8 @@ from tondo.training.backtest.baseline import NaiveBaseline
 from tondo.training.backtest.fold_model import Scorer
 from tondo.training.backtest.folds import Fold, select_rows
 from tondo.training.dataset import label_values
+from tondo.training.jackknife import Predictions
 from tondo.training.metrics import Outcomes
-from tondo.training.paired import Predictions
 from tondo.training.popularity import item_columns
 from tondo.training.spine import LABEL
 

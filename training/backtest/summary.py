@@ -15,7 +15,7 @@ from tondo.features.findings import Finding
 from tondo.features.values.number_text import format_score
 from tondo.training.backtest.dates import format_date, format_timestamp, read_times
 from tondo.training.backtest.folds import MIN_HISTORY_FRACTION, Fold, FoldPlan
-from tondo.training.backtest.intervals import Jackknife, assign_groups, jackknife, weighted_mean
+from tondo.training.backtest.intervals import assign_groups, to_estimate, weighted_mean
 from tondo.training.backtest.results import (
     BacktestEstimate,
     BacktestModel,
@@ -26,6 +26,7 @@ from tondo.training.backtest.results import (
 )
 from tondo.training.backtest.scoring import BASELINE, NEVER_RETRAINED, RETRAINED, ScoredRows
 from tondo.training.canvas import CanvasModel
+from tondo.training.jackknife import Jackknife, jackknife
 from tondo.training.metrics import HIGHER_IS_BETTER
 from tondo.training.spine import LABEL
 from tondo.training.splits import RandomSplit, RollingSplit
@@ -116,13 +117,13 @@ def _estimates(metric: str, metrics: Mapping[str, Jackknife]) -> BacktestScores:
 
     def estimate(name: str) -> BacktestEstimate | None:
         maximum = 1.0 if is_rising else math.inf
-        return metrics[name].estimate(0.0, maximum) if name in metrics else None
+        return to_estimate(metrics[name], 0.0, maximum) if name in metrics else None
 
     def gain_over(name: str) -> BacktestEstimate | None:
         if RETRAINED not in metrics or name not in metrics:
             return None
         retrained, other = metrics[RETRAINED], metrics[name]
-        return (retrained - other if is_rising else other - retrained).estimate()
+        return to_estimate(retrained - other if is_rising else other - retrained)
 
     return {
         "retrained": estimate(RETRAINED),

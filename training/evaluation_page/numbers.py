@@ -16,12 +16,13 @@ from tondo.training.evaluation_page.answers import output_sections
 from tondo.training.evaluation_page.importance import feature_importances
 from tondo.training.evaluation_page.remarks import evaluation_warnings
 from tondo.training.evaluation_page.results import PageMeasurements, PageNumbers, SegmentSize
+from tondo.training.jackknife import t_quantile
 from tondo.training.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes, segment_outcomes
 from tondo.training.package import Package, Runtime
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Ints
 from tondo.training.package.contributions import raw_output_unit
-from tondo.training.paired import entity_ids, resampled_entity, t_quantile, with_entities
+from tondo.training.paired import entity_ids, resampled_entity, with_entities
 from tondo.training.promotion import Decision, Promote
 from tondo.training.retrieval import evaluation_runtime, retrieval_items
 from tondo.training.segments import segment_rows

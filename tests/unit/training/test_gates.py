@@ -32,15 +32,11 @@ from tondo.training.comparison import decline_remark
 from tondo.training.constant import ConstantCheck, check_against_constant
 from tondo.training.dataset import Dataset, Split, TrainingFrame, split_rows
 from tondo.training.gallery import MemoryGallery
+from tondo.training.jackknife import Predictions
 from tondo.training.learned_rows import SeenRows, load_seen_rows
 from tondo.training.metrics import METRIC_FUNCTIONS, Outcomes, compute_metrics
 from tondo.training.package.answer import PROBABILITY, Answer
-from tondo.training.paired import (
-    Predictions,
-    jackknife_groups,
-    metric_improvement,
-    significance_margin,
-)
+from tondo.training.paired import jackknife_groups, metric_improvement, significance_margin
 from tondo.training.promotion import Hold, Promote, decide
 from tondo.training.provenance import CodeState
 from tondo.training.run import RunInputs, RunPorts, RunResult, run_model

@@ -12,12 +12,11 @@ from collections.abc import Callable, Iterable, Sequence
 import numpy as np
 
 from tondo.app.replay.results.comparison import OutcomeResult, ReplayMetric
+from tondo.training.jackknife import AMPLE_ENTITIES, MIN_GROUPS, margin_of_error
 from tondo.training.metrics import HIGHER_IS_BETTER
 from tondo.training.package.arrays import Floats, Ints
-from tondo.training.paired import t_quantile
 
 GROUPS = 256
-_MIN_GROUPS, _AMPLE_GROUPS = 5, 30
 _ROUNDING = 1e-12
 Formula = Callable[[Floats], Floats]
 """Computes a metric from the sums in the last axis."""
@@ -40,7 +39,7 @@ def choose_groupings(group_sizes: Floats) -> list[int]:
     Grouping by it would let a candidate pass that breaks a whole region.
     """
     counts = np.count_nonzero(group_sizes[1:], axis=1)
-    minimum = _AMPLE_GROUPS if counts.max(initial=0) >= _AMPLE_GROUPS else _MIN_GROUPS
+    minimum = AMPLE_ENTITIES if counts.max(initial=0) >= AMPLE_ENTITIES else MIN_GROUPS
     return [index for index, count in enumerate(counts, 1) if count >= minimum] or [0]
 
 
@@ -64,7 +63,7 @@ def paired_metric(
 ) -> ReplayMetric:
     """Builds a result from each key's replicates: the differences with one group omitted."""
     difference, rounding = after - before, _ROUNDING * max(abs(before), abs(after))
-    margins = [_margin(values) for values in replicates if len(values) >= _MIN_GROUPS]
+    margins = [margin_of_error(values) for values in replicates if len(values) >= MIN_GROUPS]
     margin = max(margins, default=math.inf)
     result: OutcomeResult = "unclear"
     if abs(difference) > margin + rounding:
@@ -80,10 +79,3 @@ def paired_metric(
         "high": difference + margin if margin < math.inf else None,
         "result": result,
     }
-
-
-def _margin(replicates: Floats) -> float:
-    if not np.isfinite(replicates).all():  # the metric depends entirely on one group
-        return math.inf
-    degrees = len(replicates) - 1
-    return t_quantile(0.975, degrees) * math.sqrt(degrees * float(np.var(replicates)))

@@ -6,10 +6,10 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from tondo.training.backtest.intervals import GROUPS, assign_groups, jackknife, weighted_mean
+from tondo.training.backtest.intervals import assign_groups, to_estimate, weighted_mean
+from tondo.training.jackknife import GROUPS, Predictions, jackknife
 from tondo.training.metrics import Outcomes
 from tondo.training.package.answer import PROBABILITY
-from tondo.training.paired import Predictions
 
 
 def test_auc_replicates_equal_a_count_of_pairs() -> None:
@@ -32,6 +32,6 @@ def test_intervals_cover_the_truth_when_entities_recur_within_and_across_periods
             predictions = Predictions(Outcomes(labels[entities], scores[entities]), PROBABILITY)
             groups = assign_groups(pa.table({"id": entities}), ["id"])
             periods.append(jackknife(predictions, "auc", groups))
-        estimate = weighted_mean([*filter(None, periods)], [1, 1, 1]).estimate()
+        estimate = to_estimate(weighted_mean([*filter(None, periods)], [1, 1, 1]))
         hits += (estimate["low"] or 1) < 0.5 < (estimate["high"] or 0)
     assert 182 <= hits <= 197
