@@ -12,18 +12,15 @@ from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.entity_keys import event_keys, lookup_keys
 from tondo.features.algebra.view import (
-    late_event_mask,
+    on_time_events,
     to_micros_array,
     valid_events,
-    well_formed_mask,
 )
 from tondo.features.batch.join import (
     assemble_output_table,
@@ -32,28 +29,26 @@ from tondo.features.batch.join import (
     with_computed_keys,
     with_key_errors,
 )
-from tondo.features.batch.kernel import PointInTimeFeatures, features_as_of
-from tondo.features.batch.previous_events import with_previous
-from tondo.features.batch.queries import Ints, Mask, entity_codes, to_int64_array
+from tondo.features.batch.kernel import features_as_of
+from tondo.features.batch.queries import Ints, Mask
 from tondo.features.definitions.plan import ServicePlan, ViewPlan, lookup_rounds
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.join_work import event_partition_key
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
 from tondo.features.online.backfills import Backfill
-from tondo.features.online.log_cut import events_for_cut
+from tondo.features.online.position_join.event_buckets import drop_duplicates
+from tondo.features.online.position_join.kernel import PositionKernel
+from tondo.features.online.position_join.positions import Positions
 from tondo.features.online.rejoined import RejoinFunction
 from tondo.features.online.served import Position
 from tondo.features.online.served_events import (
-    NEVER,
     ChunkReader,
     EntityEvents,
     FreshnessGap,
-    partition_offset,
     regroup_by_id,
 )
 
 REQUEST_TIME_COLUMN = "__at"
-_MIN_TIME = -(1 << 62)
 _POSITION_COLUMNS = [PARTITION_COLUMN, OFFSET_COLUMN]
 
 
@@ -316,8 +311,9 @@ def _recompute_groups(
         for view in collector.views:
             positions = [logged_rows.positions[view.role][row] for row in rows]
             backfills = logged_rows.backfills.get(view.role)
-            features = features_at_positions(view, events, spine, positions, rejoin, backfills)
-            at_position[view.role].append(stored_features_table(plan, view, features))
+            at_position[view.role].append(
+                _features_at_positions(view, events, spine, positions, rejoin, backfills)
+            )
             keys = key_table(view, spine, REQUEST_TIME_COLUMN, plan.lag)
             features = features_as_of(
                 view, counted_events, keys, lag=plan.lag, known_from=known_from
@@ -349,8 +345,9 @@ def recompute_outputs(
         for view in views:
             events, positions = read_events(view, spine), logged_rows.positions[view.role]
             backfills = logged_rows.backfills.get(view.role)
-            features = features_at_positions(view, events, spine, positions, rejoin, backfills)
-            stored_features[view.role] = stored_features_table(plan, view, features)
+            stored_features[view.role] = _features_at_positions(
+                view, events, spine, positions, rejoin, backfills
+            )
     return assemble_output_table(plan, logged_rows.spine, REQUEST_TIME_COLUMN, stored_features)
 
 
@@ -380,49 +377,24 @@ def merge_reports(reports: Sequence[ConsistencyReport]) -> ConsistencyReport:
     )
 
 
-def features_at_positions(
+def _features_at_positions(
     view: ViewPlan,
     events: pa.Table,
     spine: pa.Table,
-    positions: Sequence[Position],
-    rejoin: RejoinFunction = _skip_rejoin,
-    backfills: Mapping[int, Backfill] | None = None,
-) -> PointInTimeFeatures:
-    """Recomputes a view's features from the events visible at each row's served position."""
+    served: Sequence[Position],
+    rejoin: RejoinFunction,
+    backfills: Mapping[int, Backfill] | None,
+) -> pa.Table:
+    """Returns a view's features and error masks, from the events that each position included."""
+    source, positions = view.view.source, Positions.from_served(served)
+    cuts = np.unique(positions.cuts)
+    events, has_duplicates = drop_duplicates(on_time_events(events, source), source, int(cuts[0]))
+    # Files may have added rows to joined tables after any cut.
+    loads = cuts if any(name in source.joined for name in view.source_columns) else cuts[:0]
+    kernel = PositionKernel(view, 0, backfills or {}, has_duplicates, loads, rejoin)
     keys = key_table(view, spine, REQUEST_TIME_COLUMN, 0)
-    events = events.filter(well_formed_mask(events, view.view.source))
-    events = events.filter(pa.array(~late_event_mask(events, view.view.source)))
-    values: dict[str, list[pa.Array]] = {name: [] for name in view.features}
-    errors: dict[str, list[Mask]] = {name: [] for name in view.features}
-    order: list[Ints] = []
-    for cut, backfill, rows in _group_by_tail(positions, backfills or {}):
-        known_events = backfill.remove_from(events) if backfill else events
-        version_events = rejoin(
-            view.view.source, events_for_cut(known_events, view.view.source, cut), cut
-        )
-        # A head knows previous events from partitions that the position does not include yet.
-        version_events = with_previous(view.view, version_events, view.aggregations.values())
-        for group_rows in _monotonic_groups(keys, view, rows, positions):
-            visibility_times = _visibility_times(
-                version_events, view, keys, group_rows, positions, cut
-            )
-            visible_indexes = np.flatnonzero(visibility_times < NEVER)
-            group_keys = keys.take(pa.array(group_rows))
-            visible_events = version_events.take(pa.array(visible_indexes))
-            result = features_as_of(
-                view, visible_events, group_keys, known_from=visibility_times[visible_indexes]
-            )
-            order.append(group_rows)
-            for name, column in result.columns.items():
-                values[name].append(column)
-                errors[name].append(result.errors.get(name, np.zeros(len(group_rows), dtype=bool)))
-    indexes = pa.array(np.argsort(np.concatenate(order)))
-    columns = {
-        n: pa.chunked_array(parts).combine_chunks().take(indexes) for n, parts in values.items()
-    }
-    masks = {n: np.concatenate(parts)[indexes.to_numpy()] for n, parts in errors.items()}
-    masks = {name: mask for name, mask in masks.items() if mask.any()}
-    return with_key_errors(view, PointInTimeFeatures(columns, masks), keys)
+    order, features = kernel.compute(events.combine_chunks(), keys, positions)
+    return features.take(np.argsort(order))
 
 
 def compare_column(
@@ -444,103 +416,6 @@ def compare_column(
         different=int(is_different.sum()),
         smape=_smape(served_values, expected_values, both_valid),
     )
-
-
-def _group_by_tail(
-    positions: Sequence[Position], backfills: Mapping[int, Backfill]
-) -> list[tuple[int, Backfill | None, Ints]]:
-    groups: dict[tuple[int, Backfill | None], list[int]] = {}
-    for row, position in enumerate(positions):
-        groups.setdefault((position.cut, backfills.get(position.version)), []).append(row)
-    return [(cut, backfill, np.array(rows, np.int64)) for (cut, backfill), rows in groups.items()]
-
-
-def _monotonic_groups(
-    keys: pa.Table, view: ViewPlan, rows: Ints, positions: Sequence[Position]
-) -> list[Ints]:
-    """Splits rows into groups in which each entity's position never decreases over time.
-
-    Positions can only move backward with caching or multiple replicas.
-    """
-    request_times = to_int64_array(keys.column("__as_of").combine_chunks())
-    entities = [*zip(*(part.to_pylist() for part in lookup_keys(view, keys)), strict=True)]
-    chains: dict[tuple[Any, ...], list[tuple[int, tuple[int, ...]]]] = {}
-    groups: dict[int, list[int]] = {}
-    for row in sorted(rows.tolist(), key=lambda r: (request_times[r], positions[r].offsets)):
-        chain_ends = chains.setdefault(entities[row], [])
-        groups.setdefault(
-            _append_to_chain(chain_ends, int(request_times[row]), positions[row].offsets), []
-        ).append(row)
-    return [np.array(part, dtype=np.int64) for _, part in sorted(groups.items())]
-
-
-def _append_to_chain(
-    chain_ends: list[tuple[int, tuple[int, ...]]], request_time: int, offsets: tuple[int, ...]
-) -> int:
-    """Assigns a row to a chain of non-decreasing positions and returns the chain's index.
-
-    Starts a new chain if the row cannot extend an existing chain.
-    """
-    for index, (last_time, last_offsets) in enumerate(chain_ends):
-        is_later = request_time > last_time and all(
-            offset >= last_offset for offset, last_offset in zip(offsets, last_offsets, strict=True)
-        )
-        if is_later or (request_time == last_time and offsets == last_offsets):
-            chain_ends[index] = (request_time, offsets)
-            return index
-    chain_ends.append((request_time, offsets))
-    return len(chain_ends) - 1
-
-
-def _visibility_times(
-    events: pa.Table,
-    view: ViewPlan,
-    keys: pa.Table,
-    rows: Ints,
-    positions: Sequence[Position],
-    cut: int,
-) -> Ints:
-    """Returns the timestamp from which each event is visible to requests.
-
-    Tail events are always visible. Head events become visible once the served position passes their
-    log offset.
-    """
-    row_keys = [part.take(pa.array(rows)) for part in lookup_keys(view, keys)]
-    row_codes, event_codes, *_ = entity_codes(row_keys, event_keys(view.view, events))
-    request_times = to_int64_array(keys.column("__as_of").combine_chunks())[rows]
-    order = np.lexsort((request_times, row_codes))
-    visible_from = np.full(events.num_rows, _MIN_TIME, dtype=np.int64)
-    is_head = to_micros_array(events.column(view.view.source.available_at)) >= cut
-    event_partitions = to_int64_array(events.column(PARTITION_COLUMN).combine_chunks())
-    offset = to_int64_array(events.column(OFFSET_COLUMN).combine_chunks())
-    for partition in np.unique(event_partitions[is_head]):
-        in_partition = is_head & (event_partitions == partition)
-        end_offsets = np.array(
-            [partition_offset(positions[r], int(partition)) for r in rows[order]], dtype=np.int64
-        )
-        visible_from[in_partition] = _first_visible_times(
-            row_codes[order],
-            end_offsets,
-            request_times[order],
-            event_codes[in_partition],
-            offset[in_partition],
-        )
-    return visible_from
-
-
-def _first_visible_times(
-    codes: Ints, end_offsets: Ints, request_times: Ints, event_codes: Ints, event_offsets: Ints
-) -> Ints:
-    """Returns, per event, the timestamp just before the first request that could see it."""
-    stride = int(max(end_offsets.max(initial=0), event_offsets.max(initial=0))) + 2
-    indexes = np.searchsorted(
-        codes * stride + end_offsets, event_codes * stride + event_offsets, "right"
-    )
-    clamped_indexes = np.minimum(indexes, len(codes) - 1)
-    is_visible = (
-        (indexes < len(codes)) & (codes[clamped_indexes] == event_codes) & (event_codes >= 0)
-    )
-    return np.where(is_visible, request_times[clamped_indexes] - 1, NEVER)
 
 
 def _null_mask(column: pa.Array) -> Mask:

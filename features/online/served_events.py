@@ -19,6 +19,7 @@ from tondo.features.language.previous import uses_previous
 from tondo.features.offline.join_work import assign_id_buckets
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
 from tondo.features.offline.spill import SPILL_BUCKETS, SpillBuffer
+from tondo.features.online.position_join.positions import Positions
 from tondo.features.online.served import Position
 
 ChunkReader: TypeAlias = Callable[[Sequence[str]], Iterable[pa.Table]]
@@ -103,18 +104,10 @@ class FreshnessGap:
     """Measures staleness per request: the age of the oldest event not yet in the served data."""
 
     def __init__(self, positions: Sequence[Position]) -> None:
-        partition_count = max((len(position.offsets) for position in positions), default=0)
-        self._cuts = np.array([position.cut for position in positions], dtype=np.int64)
-        self._offsets = [
-            np.array(
-                [partition_offset(position, partition) for position in positions], dtype=np.int64
-            )
-            for partition in range(partition_count)
-        ]
-        self._first_missing_offsets = [
-            np.full(len(positions), NEVER) for _ in range(partition_count)
-        ]
-        self._available_times = [np.full(len(positions), NEVER) for _ in range(partition_count)]
+        arrays = Positions.from_served(positions)
+        self._cuts, self._offsets = arrays.cuts, arrays.offsets
+        self._first_missing_offsets = [np.full(len(positions), NEVER) for _ in self._offsets]
+        self._available_times = [np.full(len(positions), NEVER) for _ in self._offsets]
 
     def update(self, events: pa.Table, source: Source) -> None:
         """Updates the gaps from a chunk of events. Chunks may arrive in any order."""
@@ -148,8 +141,3 @@ class FreshnessGap:
     def is_streamed(self) -> bool:
         """Whether any of the served positions includes stream offsets."""
         return bool(self._offsets)
-
-
-def partition_offset(position: Position, partition: int) -> int:
-    """Returns the log offset that ``position`` records for ``partition``, or 0 if missing."""
-    return position.offsets[partition] if partition < len(position.offsets) else 0

@@ -12,6 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.features.position_join import assert_joined_as_served
+from tests.support.features.position_oracle import recompute_outputs
 from tondo import features as f
 from tondo.app.data.service.served_log import spine_from_log
 from tondo.app.replay.service.log_json import parse_positions, parse_spine
@@ -20,7 +21,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, source_table_spec
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online import Position
-from tondo.features.online.consistency import REQUEST_TIME_COLUMN, LoggedRows, recompute_outputs
+from tondo.features.online.consistency import REQUEST_TIME_COLUMN, LoggedRows
 from tondo.features.online.position_join import join
 from tondo.features.online.position_join.positions import AT_REQUEST_TIME
 from tondo.features.testing import ManualClock

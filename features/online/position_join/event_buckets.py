@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -23,11 +22,11 @@ from tondo.features.batch.queries import Mask
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.buckets import assign_buckets
-from tondo.features.offline.exchange import read_partition, write_partitioned
-from tondo.features.offline.join_work import assign_id_buckets, event_partition_key
+from tondo.features.offline.exchange import write_partitioned
+from tondo.features.offline.join_work import event_partition_key
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
 from tondo.features.online.backfills import Backfill
-from tondo.features.online.served_events import with_duplicates
+from tondo.features.online.served_events import regroup_by_id, with_duplicates
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
@@ -83,14 +82,8 @@ def partition_events(
     for view in views:
         views_by_key.setdefault(event_partition_key(view), []).append(view)
 
-    def write_by_id(chunk: tuple[int, pa.Table]) -> Path:
-        path, events = folder / f"ids-{chunk[0]}.arrow", chunk[1]
-        buckets = assign_id_buckets(events, source, bucket_count)
-        write_partitioned(path, events, buckets, bucket_count)
-        return path
-
     def write_by_entity(chunk: tuple[int, pa.Table]) -> bool:
-        events, has_duplicates = _drop_duplicates(chunk[1], source, first_cut)
+        events, has_duplicates = drop_duplicates(chunk[1], source, first_cut)
         for index, key_views in enumerate(views_by_key.values()):
             rows = events.select(event_columns(key_views, backfills))
             keys = keys_to_table(event_keys(key_views[0].view, events))
@@ -107,9 +100,8 @@ def partition_events(
         for table in tables
         for start in range(0, table.num_rows or 1, _CHUNK_ROWS)
     )
-    if source.event_id is not None:  # copies of an event may belong to different entities
-        id_paths = [*run(write_by_id, enumerate(chunks))]
-        chunks = map(read_partition, itertools.repeat(id_paths), range(bucket_count))
+    # Copies of an event may belong to different entities.
+    chunks = regroup_by_id(chunks, source, folder)
     flags = [*run(write_by_entity, enumerate(chunks))]
     return {
         key: EventBuckets([folder / f"{index}-{n}.arrow" for n in range(len(flags))], any(flags))
@@ -117,7 +109,7 @@ def partition_events(
     }
 
 
-def _drop_duplicates(events: pa.Table, source: Source, first_cut: int) -> tuple[pa.Table, bool]:
+def drop_duplicates(events: pa.Table, source: Source, first_cut: int) -> tuple[pa.Table, bool]:
     """Drops the copies that count at no cut, and returns whether other copies remain.
 
     A streamed copy counts until a materialization sees that a file had the event first.

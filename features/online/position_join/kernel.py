@@ -1,6 +1,6 @@
 """Computes a view's features at many positions, usually in one pass over its events.
 
-``consistency.features_at_positions`` defines the result, with a pass for each cut.
+Replays, consistency checks and ``tondo explain`` all use it.
 """
 
 from __future__ import annotations

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import zip_longest
 
 import numpy as np
 import pyarrow as pa
 
 from tondo.features.batch.queries import Ints, Mask, to_int64_array
+from tondo.features.online.served import Position
 
 UNAVAILABLE = 0
 """In place of a version: the store had no values, so all features are errors."""
@@ -33,6 +36,16 @@ class Positions:
         count = sum(name.startswith(prefix) for name in rows.column_names)
         versions, cuts, *offsets = (to_int64_array(rows[f"{prefix}{i}"]) for i in range(count))
         return cls(versions, cuts, tuple(offsets))
+
+    @classmethod
+    def from_served(cls, positions: Sequence[Position]) -> Positions:
+        """Converts the positions of reads. One that read nothing gets an empty tail."""
+        offsets = zip_longest(*(each.offsets for each in positions), fillvalue=0)
+        return cls(
+            np.array([max(each.version, 1) for each in positions], np.int64),
+            np.array([each.cut for each in positions], np.int64),
+            tuple(np.array(each, np.int64) for each in offsets),
+        )
 
     def to_columns(self, role: str) -> dict[str, pa.Array]:
         """Returns the columns that ``from_columns`` reads."""
