@@ -161,6 +161,19 @@ def compare_with_champion(
         )
     champion_predictions = Predictions(champion_outcomes.take(unseen_indexes), champion_answer)
 
+    return _compare_predictions(model, dataset, candidate, champion_predictions, unseen_indexes)
+
+
+def _compare_predictions(
+    model: CanvasModel,
+    dataset: Dataset,
+    candidate: Predictions,
+    champion_predictions: Predictions,
+    unseen_indexes: Ints,
+) -> Comparison:
+    """Compares two models on the test rows that the champion was not trained on."""
+    answer, test, row_count = dataset.answer, dataset.test, len(dataset.test.label)
+
     def compute_margin(metric: str) -> float:
         if (level := model.gates.significance) is None:
             return 0.0
@@ -168,7 +181,9 @@ def compare_with_champion(
         return significance_margin(metric, candidate, champion_predictions, groups, level)
 
     comparison = Comparison(
-        compute_metrics(champion_predictions.outcomes, champion_answer, model.top_k_metrics),
+        compute_metrics(
+            champion_predictions.outcomes, champion_predictions.answer, model.top_k_metrics
+        ),
         margin=compute_margin,
     )
     if answer.kind == "values":

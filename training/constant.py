@@ -89,16 +89,6 @@ def check_against_constant(
             else constant_predictions
         )
 
-    def compute_lead(predictions: Predictions, other: Predictions) -> float:
-        return metric_improvement(
-            metric, predictions.metric(metric) or 0.0, other.metric(metric) or 0.0
-        )
-
-    def is_significant(predictions: Predictions, other: Predictions, groups: Ints) -> bool:
-        return compute_lead(predictions, other) > significance_margin(
-            metric, predictions, other, groups, _SIGNIFICANCE_LEVEL
-        )
-
     training_rows = (
         concat_splits(dataset.train, dataset.validate) if model.refit is True else dataset.train
     )
@@ -109,12 +99,12 @@ def check_against_constant(
     baselines = [
         build_baseline([dataset.test], scores) for scores in (*unweighted_scores, weighted_scores)
     ]
-    best_constant = min(baselines, key=lambda baseline: compute_lead(candidate, baseline))
+    best_constant = min(baselines, key=lambda baseline: _compute_lead(metric, candidate, baseline))
     baseline_score = best_constant.metric(metric) or 0.0
     baseline_name = (
         "random guessing" if isinstance(best_constant, RandomBaseline) else "a constant prediction"
     )
-    if compute_lead(candidate, best_constant) <= _RELATIVE_TOLERANCE * abs(baseline_score):
+    if _compute_lead(metric, candidate, best_constant) <= _RELATIVE_TOLERANCE * abs(baseline_score):
         return ConstantCheck(
             f"{metric} {format_score(value)} is no better than {baseline_name} "
             f"({format_score(baseline_score)})"
@@ -125,20 +115,17 @@ def check_against_constant(
         and (test_scores == test_scores[0]).all()
     ):
         return ConstantCheck("the model makes the same constant prediction for every test row")
-    groups = jackknife_groups(model, dataset.test.table)
-    if is_significant(candidate, best_constant, groups):
+    if _is_significant(
+        metric, candidate, best_constant, jackknife_groups(model, dataset.test.table)
+    ):
         return ConstantCheck()
     splits = [dataset.validate, dataset.test]
-    if resampled_entity(model, dataset.test.table):  # the same entities recur in both splits
-        groups = jackknife_groups(model, pa.concat_tables(split.table for split in splits))
-    else:
-        validation_groups = jackknife_groups(model, dataset.validate.table)
-        groups = np.concatenate([validation_groups + groups.max() + 1, groups])
     pre_refit_scores = predict_constant(dataset.train, dataset.validate, is_weighted=True)
-    if (validation_scores := score_validation()) is not None and is_significant(
+    if (validation_scores := score_validation()) is not None and _is_significant(
+        metric,
         _combine_predictions(answer, splits, np.concatenate([validation_scores, test_scores])),
         build_baseline(splits, np.concatenate([pre_refit_scores, weighted_scores])),
-        groups,
+        _groups_of_both_splits(model, dataset),
     ):
         return ConstantCheck()
     return ConstantCheck(
@@ -189,3 +176,25 @@ def _combine_predictions(answer: Answer, splits: Sequence[Split], scores: Floats
     return Predictions(
         Outcomes(labels, scores, np.concatenate(queries) if queries else None), answer
     )
+
+
+def _compute_lead(metric: str, predictions: Predictions, other: Predictions) -> float:
+    return metric_improvement(
+        metric, predictions.metric(metric) or 0.0, other.metric(metric) or 0.0
+    )
+
+
+def _is_significant(
+    metric: str, predictions: Predictions, other: Predictions, groups: Ints
+) -> bool:
+    return _compute_lead(metric, predictions, other) > significance_margin(
+        metric, predictions, other, groups, _SIGNIFICANCE_LEVEL
+    )
+
+
+def _groups_of_both_splits(model: CanvasModel, dataset: Dataset) -> Ints:
+    tables = [dataset.validate.table, dataset.test.table]
+    if resampled_entity(model, dataset.test.table):  # the same entities recur in both splits
+        return jackknife_groups(model, pa.concat_tables(tables))
+    validation_groups, test_groups = (jackknife_groups(model, table) for table in tables)
+    return np.concatenate([validation_groups + test_groups.max() + 1, test_groups])

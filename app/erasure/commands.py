@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from tondo.app.client.session import load_library, parse_pairs, platform
+from tondo.app.erasure.results import ErasureRecord
 from tondo.app.errors import BadInput, usage
 from tondo.app.terminal.output import (
     Columns,
@@ -72,7 +73,6 @@ def erase(
     """
     from tondo.app.erasure.service.audit import audit_failures, record_attempt
     from tondo.app.erasure.service.erasing import erase as erase_everywhere
-    from tondo.app.erasure.service.erasing import open_runtime
     from tondo.app.erasure.service.followers import await_confirmations
     from tondo.app.erasure.service.job import parse_subject
     from tondo.app.erasure.service.key_file import read_key_file
@@ -126,14 +126,7 @@ def erase(
                 exclude=exclude,
                 project_dir=project,
             )
-        runtime = open_runtime(platform())
-        runtime.sync()
-        next_step = (
-            "to see its state, run: tondo features erasures"
-            if runtime.is_live
-            else "it runs after tondo up, or with: tondo features erasures --resume"
-        )
-        show_result(proof, output, lambda: f"erasure {proof['erasure']} accepted; {next_step}")
+        _show_accepted(proof, output)
         return
     with progress(f"erase {name}") as report_progress:
         result = erase_everywhere(
@@ -147,6 +140,10 @@ def erase(
             project_dir=project,
         )
         result = await_confirmations(platform(), result)
+    _show_finished(result, output)
+
+
+def _show_finished(result: ErasureRecord, output: Output) -> None:
     show_result(result, output, lambda: _format_result(result))
     if followers := result.get("unconfirmedFollowers"):
         print_note(
@@ -155,6 +152,19 @@ def erase(
         )
     if not result["complete"]:
         raise typer.Exit(1)
+
+
+def _show_accepted(proof: ErasureRecord, output: Output) -> None:
+    from tondo.app.erasure.service.erasing import open_runtime
+
+    runtime = open_runtime(platform())
+    runtime.sync()
+    next_step = (
+        "to see its state, run: tondo features erasures"
+        if runtime.is_live
+        else "it runs after tondo up, or with: tondo features erasures --resume"
+    )
+    show_result(proof, output, lambda: f"erasure {proof['erasure']} accepted; {next_step}")
 
 
 @app.command()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from abc import abstractmethod
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -33,7 +32,6 @@ if TYPE_CHECKING:
 else:
     operations = lazy_operations("tondo.app.runs.operations")
 
-_log = logging.getLogger("tondo.training")
 _POLL_INTERVAL_S = 0.5
 
 

@@ -659,14 +659,8 @@ def replace_range(
     )
     missing_columns = _missing_columns(lake, plan)
     columns = [*dict.fromkeys([*missing_columns, *source.given_columns])]
-    old_days, new_days = Counter[int](), Counter[int]()
-    old_values, new_values, old_rows = Counter[str](), Counter[str](), 0
-    for batch in table.pieces(
-        table.latest(), [*dict.fromkeys([time_column, *columns])], conditions
-    ):
-        old_days.update(count_rows_by_day([batch[time_column]]))
-        old_values.update(non_null_counts(batch, columns))
-        old_rows += batch.num_rows
+    old_days, old_values, old_rows = _count_range(table, time_column, columns, conditions)
+    new_days, new_values = Counter[int](), Counter[str]()
     format = (format or Format()).over(source.format)
     day_remarks = tuple(utc_day_remarks(span, format.zone))
 
@@ -687,15 +681,8 @@ def replace_range(
                 f"replacing would leave {source.table} empty: the files have no valid rows",
                 "Nothing was changed. To check the files, run: tondo features preview FILE",
             )
-        reasons = Counter(
-            reason
-            for dead_letters in validator.dead
-            for reason in dead_letters[REASON_COLUMN].to_pylist()
-        )
         if not source.has_facts:
-            check_no_emptied_days(
-                old_days, new_days, (each[time_column] for each in validator.dead), reasons
-            )
+            _check_rejected_days(validator, time_column, old_days, new_days)
         if new_days:  # otherwise whole rows are removed on purpose
             at_risk_columns = {
                 name: consumer
@@ -727,6 +714,33 @@ def replace_range(
         *_outside_duplicate_remarks(source, validator.counts["elsewhere"]),
     )
     return replace(report, replaced=result.removed, remarks=remarks)
+
+
+def _check_rejected_days(
+    validator: RowValidator, time_column: str, old_days: Counter[int], new_days: Counter[int]
+) -> None:
+    reasons = Counter(
+        reason
+        for dead_letters in validator.dead
+        for reason in dead_letters[REASON_COLUMN].to_pylist()
+    )
+    check_no_emptied_days(
+        old_days, new_days, (each[time_column] for each in validator.dead), reasons
+    )
+
+
+def _count_range(
+    table: LakeEvents, time_column: str, columns: Sequence[str], conditions: Sequence[Condition]
+) -> tuple[Counter[int], Counter[str], int]:
+    """Counts the stored rows by day, the values in each column, and all rows."""
+    days, values, rows = Counter[int](), Counter[str](), 0
+    for batch in table.pieces(
+        table.latest(), [*dict.fromkeys([time_column, *columns])], conditions
+    ):
+        days.update(count_rows_by_day([batch[time_column]]))
+        values.update(non_null_counts(batch, columns))
+        rows += batch.num_rows
+    return days, values, rows
 
 
 def _missing_columns(lake: Lake, plan: IngestPlan) -> list[str]:

@@ -135,19 +135,23 @@ def materialize(
             remarks = errors.remarks(view, keys, is_incremental=False)
         if start_heads is not None and partition_count:
             start_heads(version)
-        try:
-            store.publish(version, TailSummary(keys, source_rows or 0, tail_recipe(view)))
-        except NotFound:  # another attempt with the same number has removed the tail
-            store.drop(version)
-            raise Conflict(
-                f"view {view.name!r} was materialized concurrently by another process",
-                "Wait for that process to finish, then materialize again if you need newer data.",
-            ) from None
+        _publish(view, store, version, TailSummary(keys, source_rows or 0, tail_recipe(view)))
     for old_version in store.versions(version.view)[RETAINED_VERSIONS:]:
         store.drop(old_version)
     return MaterializeOutcome(
         version, keys, skipped_count, updated_keys, full_load_reason, tuple(remarks)
     )
+
+
+def _publish(view: FeatureView, store: OnlineStore, version: Version, summary: TailSummary) -> None:
+    try:
+        store.publish(version, summary)
+    except NotFound:  # another attempt with the same number has removed the tail
+        store.drop(version)
+        raise Conflict(
+            f"view {view.name!r} was materialized concurrently by another process",
+            "Wait for that process to finish, then materialize again if you need newer data.",
+        ) from None
 
 
 def _count_file_only_events(view: FeatureView, lake: Lake, snapshot: int, cut: int) -> int:

@@ -140,10 +140,14 @@ def stored_categories(
             return dict(zip(matches[0], category_lists, strict=True))
         if matches:
             break
+    raise _unmatched_error(category_lists)
+
+
+def _unmatched_error(category_lists: Sequence[Sequence[Any]]) -> BadInput:
     preview = "; ".join(
         ", ".join(map(str, categories[:3])) + ", …" for categories in category_lists[:5]
     )
-    raise BadInput(
+    return BadInput(
         f"the model was fitted on {len(category_lists)} pandas category columns ({preview}), "
         "which cannot be matched unambiguously to the family's columns",
         "Map these columns to the model's categories with columns= in model.py, or import a "

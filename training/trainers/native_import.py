@@ -165,15 +165,25 @@ def import_native_model(
             )
         )
     if kind == "onnx":
-        from tondo.training.package.onnx_models import read_fill_values
-
-        fill_values = read_fill_values(model.content) or [np.nan] * spec.columns
-        imputed_names = np.array(input_names(columns))[~np.isnan(fill_values)].tolist()
-        remarks.append(median_remark("it", imputed_names) if spec.fills_as_needed else None)
-        remarks.append(
-            _check_onnx_precision(file, dataset, columns, replace(spec, fill=(*fill_values,)))
-        )
+        remarks += _onnx_remarks(file, dataset, columns, spec, model)
     return FittedModel(model.content, 0, {}, 0.0, kind, "", columns=columns).with_remarks(*remarks)
+
+
+def _onnx_remarks(
+    file: Path,
+    dataset: Dataset,
+    columns: tuple[MatrixColumn, ...],
+    spec: ImportSpec,
+    model: ExternalModel,
+) -> list[Finding | None]:
+    from tondo.training.package.onnx_models import read_fill_values
+
+    fill_values = read_fill_values(model.content) or [np.nan] * spec.columns
+    imputed_names = np.array(input_names(columns))[~np.isnan(fill_values)].tolist()
+    return [
+        median_remark("it", imputed_names) if spec.fills_as_needed else None,
+        _check_onnx_precision(file, dataset, columns, replace(spec, fill=(*fill_values,))),
+    ]
 
 
 def _order_remark(file: Path, dataset: Dataset) -> Finding | None:

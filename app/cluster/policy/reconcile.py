@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from tondo.app.catalog.deployment_status import (
@@ -200,6 +200,28 @@ def reconcile(
             states[deployment.name] = replace(states[deployment.name], hint=hint)
     served_models = _models_to_serve(desired, states)
     dedicated_models = desired.own & {entry.model for entry in served_models}
+    _set_placements(states, desired, observed, dedicated_models)
+    return (
+        *_progress_actions(states, observed),
+        *_validation_actions(desired, states),
+        *_push_actions(served_models, desired.services, observed),
+        *_dedicated_replica_actions(
+            dedicated_models - desired.idle,
+            observed.own,
+            {entry.model: entry for entry in reversed(deployments)},
+        ),
+        *map(StartActor, sorted(desired.actors - observed.actors)),
+        *map(StopActor, sorted(observed.actors - desired.actors | observed.crowded)),
+    )
+
+
+def _set_placements(
+    states: dict[str, RolloutProgress],
+    desired: DesiredCluster,
+    observed: ObservedCluster,
+    dedicated_models: Collection[str],
+) -> None:
+    """Records on which replicas each deployment runs."""
     if not observed.has_proxy:
         for deployment in desired.deployments:
             placement = (
@@ -215,18 +237,6 @@ def reconcile(
                 waits_for_gpu=deployment.needs_gpu and deployment.limits.minimum == 0,
             )
             states[deployment.name] = replace(states[deployment.name], apart=placement)
-    return (
-        *_progress_actions(states, observed),
-        *_validation_actions(desired, states),
-        *_push_actions(served_models, desired.services, observed),
-        *_dedicated_replica_actions(
-            dedicated_models - desired.idle,
-            observed.own,
-            {entry.model: entry for entry in reversed(deployments)},
-        ),
-        *map(StartActor, sorted(desired.actors - observed.actors)),
-        *map(StopActor, sorted(observed.actors - desired.actors | observed.crowded)),
-    )
 
 
 def _unmet_request(

@@ -25,7 +25,7 @@ from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.app.times import parse_time
 from tondo.features.definitions.derivations import upstream_sources
-from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
@@ -60,11 +60,6 @@ class _LoadOptions(TypedDict):
     future_tolerance: int
     format: Format | None
     needed: Mapping[str, DType | None]
-
-
-def resolve_feature_plan(platform: Platform, library: Library, refs: str) -> ServicePlan:
-    """Resolves a service name or ``view:feature,…`` references to a plan."""
-    return resolve(library, platform.resolve_features(refs))
 
 
 def ingest_source(
@@ -116,35 +111,34 @@ def ingest_source(
         if files:
             quota.check_ingest(source, files, span, again, format=format, needed=required_columns)
         report = _write_rows(platform, source, files, span, again, options)
-    result = _ingest_result(report, source)
-    load = Load(
-        platform.lake(),
-        library,
-        with_table_schema(source, platform.lake()),
-        _source_views(library, source),
-        report,
-        span,
-        again,
-        files,
-    )
-    findings = [*sync_warnings, *check_load(load)]
+    result = with_findings(_ingest_result(report, source), sync_warnings)
+    if sync:
+        result["replacedAll"] = span == ALL_TIME
+    lake, views = platform.lake(), _source_views(library, source)
+    load = Load(lake, library, with_table_schema(source, lake), views, report, span, again, files)
+    result = with_omissions(with_findings(result, check_load(load)))
+    return _with_next_steps(platform, library, source, report, result, sync=bool(sync))
+
+
+def _with_next_steps(
+    platform: Platform,
+    library: Library,
+    source: Source,
+    report: IngestReport,
+    result: IngestResult,
+    *,
+    sync: bool,
+) -> IngestResult:
+    """Adds the tables to derive and the views to materialize after a load."""
     if (report.rows or report.replaced) and (names := _downstream_names(platform, library, source)):
-        findings.append(
-            Finding(
-                "derive-next",
-                f"to update derived tables, run: tondo features derive {' '.join(names)}",
-                subject=source.name,
-            )
-        )
-    result = with_findings(result, findings)
+        message = f"to update derived tables, run: tondo features derive {' '.join(names)}"
+        result = with_findings(result, [Finding("derive-next", message, subject=source.name)])
     views = [] if result["nothingToDo"] else views_to_materialize(platform, library, source)
     if sync or report.rows or report.replaced:
         views += outdated_views(platform, library, source)
-    if sync:
-        result["replacedAll"] = span == ALL_TIME
     if views:
         result["toMaterialize"] = views
-    return with_omissions(result)
+    return result
 
 
 def _reject_derived(source: Source) -> None:

@@ -150,6 +150,16 @@ def write_labeled_rows(
             yield part.rows.append_column(_COLUMN, part.values).filter(pa.array(is_kept))
 
     write_tables(out, labeled_parts())
+    remarks = _label_remarks(label, report, splits, gap_rows)
+    remarks += derived_table_warnings(platform, [definition.source], coverage.snapshots)
+    remarks += stored_data_remarks([equivalent_view(definition)], lake, coverage.snapshots)
+    return coverage.snapshots, remarks
+
+
+def _label_remarks(
+    label: JoinLabel, report: LabelReport, splits: Mapping[str, Split] | None, gap_rows: int
+) -> list[Finding]:
+    """Describes the labels and the omitted rows. Raises BadInput if a set would have no row."""
     remarks = [*label.remarks, *report.notes(), *report.warnings()]
     if splits is not None and report.mature < report.rows:
         if not report.mature:
@@ -168,6 +178,4 @@ def write_labeled_rows(
                 "after the next split starts.",
             )
         )
-    remarks += derived_table_warnings(platform, [definition.source], coverage.snapshots)
-    remarks += stored_data_remarks([equivalent_view(definition)], lake, coverage.snapshots)
-    return coverage.snapshots, remarks
+    return remarks

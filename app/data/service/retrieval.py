@@ -165,28 +165,10 @@ def _build_spine(
     splits: Mapping[str, Split] | None = None,
 ) -> tuple[Path, Mapping[str, int]]:
     """Builds the labeled spine. Returns its path and the snapshots used for the label."""
-    spine, lake = options.spine, platform.lake()
-    if isinstance(spine, DateRange):
-        on_progress("find entities", 0, 0)
-        snapshots = None if options.as_of is None else snapshots_as_of(plan, lake, options.as_of)
-        date_spine_path = folder / "dated.parquet"
-        spine = write_dated_spine(
-            plan,
-            lake,
-            spine,
-            date_spine_path,
-            options.time_column,
-            snapshots,
-            inclusive=options.inclusive,
-        )
-    else:
-        full_plan = plan if options.label is None else with_label(plan, options.label)
-        if options.window_label is not None:
-            full_plan = options.window_label.with_keys(plan)
-        typed_path = folder / "typed.parquet"
-        spine = cast_spine_file(
-            full_plan, spine, options.time_column, options.format, typed_path, remarks
-        )
+    spine, lake = (
+        _unlabeled_spine(platform, plan, options, folder, on_progress, remarks),
+        platform.lake(),
+    )
     labeled_path = folder / "spine.parquet"
     if options.window_label is not None:
         from tondo.app.data.service.join_labels import write_labeled_rows
@@ -222,6 +204,40 @@ def _build_spine(
         options.label, labeled_path, options.time_column, splits or {}, lake, snapshot, now
     )
     return labeled_path, report.snapshots
+
+
+def _unlabeled_spine(
+    platform: Platform,
+    plan: ServicePlan,
+    options: JoinOptions,
+    folder: Path,
+    on_progress: ProgressCallback,
+    remarks: ConversionWarnings,
+) -> Path:
+    """Generates the rows for a range of dates, or converts the given file."""
+    spine, lake = options.spine, platform.lake()
+    if isinstance(spine, DateRange):
+        on_progress("find entities", 0, 0)
+        snapshots = None if options.as_of is None else snapshots_as_of(plan, lake, options.as_of)
+        date_spine_path = folder / "dated.parquet"
+        spine = write_dated_spine(
+            plan,
+            lake,
+            spine,
+            date_spine_path,
+            options.time_column,
+            snapshots,
+            inclusive=options.inclusive,
+        )
+    else:
+        full_plan = plan if options.label is None else with_label(plan, options.label)
+        if options.window_label is not None:
+            full_plan = options.window_label.with_keys(plan)
+        typed_path = folder / "typed.parquet"
+        spine = cast_spine_file(
+            full_plan, spine, options.time_column, options.format, typed_path, remarks
+        )
+    return spine
 
 
 def resolve_label(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import secrets
 import shlex
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
@@ -227,23 +227,9 @@ def erase_and_verify(
             f"run {run} may have read the entity's rows: erase again when it has finished"
             for run in active_runs
         ),
-        *(
-            f"view {name} could not be rebuilt: materialize it, then erase again"
-            for name in sorted(views.failed)
-        ),
-        *(
-            f"online view {name} still counts the erased events, and cannot be rebuilt because its "
-            f"source changed: stop using it in {', '.join(consumers)}, also as the version to "
-            "roll back to, then erase again"
-            for name, consumers in sorted(views.still_served.items())
-        ),
+        *_unrebuilt_views(views),
         *dict.fromkeys(stale_versions.values()),
-        *packages_with_key(scope),
-        *(
-            f"{_mask_key(path, scope.subject)} was uploaded for training and may contain "
-            "the entity's rows: remove the file or those rows, then erase again"
-            for path in uploaded_files
-        ),
+        *_files_with_key(scope, uploaded_files),
         *copies,
         *leftovers,
     ]
@@ -277,6 +263,32 @@ def erase_and_verify(
     if followers := notify_followers(scope, proof_ids, is_finished=True):
         findings["unconfirmedFollowers"], findings["confirmedFollowers"] = followers, {}
     return findings
+
+
+def _files_with_key(scope: ErasureScope, uploaded_files: Sequence[Path]) -> list[str]:
+    return [
+        *packages_with_key(scope),
+        *(
+            f"{_mask_key(path, scope.subject)} was uploaded for training and may contain "
+            "the entity's rows: remove the file or those rows, then erase again"
+            for path in uploaded_files
+        ),
+    ]
+
+
+def _unrebuilt_views(views: RebuildReport) -> list[str]:
+    return [
+        *(
+            f"view {name} could not be rebuilt: materialize it, then erase again"
+            for name in sorted(views.failed)
+        ),
+        *(
+            f"online view {name} still counts the erased events, and cannot be rebuilt because its "
+            f"source changed: stop using it in {', '.join(consumers)}, also as the version to "
+            "roll back to, then erase again"
+            for name, consumers in sorted(views.still_served.items())
+        ),
+    ]
 
 
 def _record_stale_versions(pending_proof: ErasureRecord, survey: Survey) -> None:

@@ -150,6 +150,16 @@ def evaluate(
             )
         scores = asyncio.run(run_evaluation())
     rows = [_evaluation_row(score, test_cases) for score in scores]
+    _show_scores(rows, output)
+    regressions = [row["version"] for row in rows if row["verdict"] == "worse"]
+    if gate and regressions:
+        raise AppError(
+            f"prompt versions scored worse than before: {', '.join(regressions)}",
+            "Keep the previous version.",
+        )
+
+
+def _show_scores(rows: list[PromptEvaluation], output: Output) -> None:
     columns: Columns[PromptEvaluation] = {
         "VERSION": lambda row: row["version"],
         "MODEL": lambda row: row["model"],
@@ -162,12 +172,6 @@ def evaluate(
     show_list(rows, columns, output, none="")
     if output is Output.table:
         _show_worst_responses(rows)
-    regressions = [row["version"] for row in rows if row["verdict"] == "worse"]
-    if gate and regressions:
-        raise AppError(
-            f"prompt versions scored worse than before: {', '.join(regressions)}",
-            "Keep the previous version.",
-        )
 
 
 def batch(

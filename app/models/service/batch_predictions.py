@@ -184,26 +184,12 @@ def _write_predictions(
             *expired_join_warnings(platform, plan, rows, time_column, join_report.snapshots),
             *derived_table_warnings(platform, sources, join_report.snapshots),
             *join_constant_remarks(plan, joined_path, lake, join_report.snapshots),
+            *stored_data_remarks((each.view for each in plan.views), lake, join_report.snapshots),
         ]
-        conflicts = list(
-            stored_data_remarks(
-                (view_plan.view for view_plan in plan.views), lake, join_report.snapshots
-            )
-        )
         predictions_path = folder / "predicted.parquet" if is_table else path
         count = _predict(platform, model, joined_path, predictions_path, on_progress)
         if is_table:
-            predictions = pq.read_table(predictions_path)
-            with platform.catalog() as catalog:
-                _check_source_timestamps(catalog, destination, predictions)
-            markers = {
-                TABLE_PROJECT_KEY: project,
-                **_build_lineage_entries(lake, origin, destination),
-            }
-            with project_ingest_lock(quota := StorageQuota.for_project(platform, project)):
-                quota.check_tables([predictions])
-                lake.create(TableSpec(destination, predictions.schema.remove_metadata()))
-                lake.append(destination, predictions, digest=run_id, summary=markers)
+            _append_to_table(platform, predictions_path, destination, origin, project, run_id)
     result: BatchPredictionResult = {
         "out": destination,
         "rows": count,
@@ -214,7 +200,28 @@ def _write_predictions(
         "snapshots": dict(join_report.snapshots),
         "remarks": [],
     }
-    return with_findings(result, [*remarks.messages(), *value_remarks, *conflicts])
+    return with_findings(result, [*remarks.messages(), *value_remarks])
+
+
+def _append_to_table(
+    platform: Platform,
+    predictions_path: Path,
+    destination: str,
+    origin: RowLineage,
+    project: str,
+    run_id: str,
+) -> None:
+    lake, predictions = platform.lake(), pq.read_table(predictions_path)
+    with platform.catalog() as catalog:
+        _check_source_timestamps(catalog, destination, predictions)
+    markers = {
+        TABLE_PROJECT_KEY: project,
+        **_build_lineage_entries(lake, origin, destination),
+    }
+    with project_ingest_lock(quota := StorageQuota.for_project(platform, project)):
+        quota.check_tables([predictions])
+        lake.create(TableSpec(destination, predictions.schema.remove_metadata()))
+        lake.append(destination, predictions, digest=run_id, summary=markers)
 
 
 def _check_source_timestamps(catalog: Catalog, table: str, predictions: pa.Table) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -18,8 +19,9 @@ from tondo.training.evaluation_page.numbers import paired_difference
 from tondo.training.gallery import ModelVersion, check_not_pruned
 from tondo.training.label_change import VersionLabel, describe_label_change
 from tondo.training.learned_rows import load_seen_rows
-from tondo.training.metrics import METRIC_FUNCTIONS
+from tondo.training.metrics import METRIC_FUNCTIONS, Outcomes
 from tondo.training.package import Package, load_package
+from tondo.training.package.answer import Answer
 from tondo.training.paired import with_entities
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import LazyTrainer
@@ -79,17 +81,19 @@ def measure_difference(
             with_entities(run.model, test_split.table, each).take(unseen_indexes)
             for each in predictions
         ]
-    metric = newer.primary_metric
+    return _paired_result(rows, output_spec, newer.primary_metric)
+
+
+def _paired_result(rows: Sequence[Outcomes], output_spec: Answer, metric: str) -> ModelDifference:
     first_value, second_value = [
-        METRIC_FUNCTIONS[output_spec.kind][metric](model_version, output_spec)
-        for model_version in rows
+        METRIC_FUNCTIONS[output_spec.kind][metric](each, output_spec) for each in rows
     ]
     change, margin = paired_difference(rows[0], rows[1], output_spec, metric)
     assert first_value is not None  # difference() raises if either is undefined
     assert second_value is not None
     return {
         "metric": metric,
-        "rows": len(unseen_indexes),
+        "rows": len(rows[0].label),
         "first": first_value,
         "second": second_value,
         "difference": change,

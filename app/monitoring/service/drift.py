@@ -238,19 +238,7 @@ def check_drift(
             package, spec, int(np.ptp(to_micros_array(table[time_column]))) if rows else 0
         )
         report = compare_rows(package, table, spec, training_rows, calendar_features)
-    freshness: tuple[Freshness, ...] = ()
-    sources = [view.view.source for view in package.plan.views]
-    if spec.rows == "labelled" and (delay := label_delay(family.resource if family else None)):
-        from tondo.app.monitoring.service.outcomes import load_live_model
-
-        labels = load_live_model(platform, spec.family).spine.window_labels()
-        sources += [label.source for label in labels.values()]
-        omissions.append(
-            f"rows count once their label is complete, {duration(delay)} later "
-            "(rows: served has no delay)"
-        )
-    if spec.freshness is not None:
-        freshness = tuple(check_freshness(platform.lake(), sources, window[1], spec.freshness))
+    freshness = _check_sources(platform, package, spec, family, window, omissions)
     on_progress("done", 2, 2)
     if string_columns and rows:
         try:
@@ -285,6 +273,31 @@ def check_drift(
         tuple(omissions),
         sampled_from,
     )
+
+
+def _check_sources(
+    platform: Platform,
+    package: Package,
+    spec: MonitorSpec,
+    family: StoredResource | None,
+    window: DriftWindow,
+    omissions: list[str],
+) -> tuple[Freshness, ...]:
+    """Measures the freshness of features and labels. Adds a label's delay to ``omissions``."""
+    freshness: tuple[Freshness, ...] = ()
+    sources = [view.view.source for view in package.plan.views]
+    if spec.rows == "labelled" and (delay := label_delay(family.resource if family else None)):
+        from tondo.app.monitoring.service.outcomes import load_live_model
+
+        labels = load_live_model(platform, spec.family).spine.window_labels()
+        sources += [label.source for label in labels.values()]
+        omissions.append(
+            f"rows count once their label is complete, {duration(delay)} later "
+            "(rows: served has no delay)"
+        )
+    if spec.freshness is not None:
+        freshness = tuple(check_freshness(platform.lake(), sources, window[1], spec.freshness))
+    return freshness
 
 
 def _skipped_calendar_columns(package: Package, spec: MonitorSpec, period: int) -> list[str]:

@@ -34,14 +34,6 @@ class SloCounts:
         """Whether more than 1% of responses were late, which violates the p99 SLO."""
         return self.late >= _MIN_FAILURES and self.late > self.answered / 100
 
-    def delta_since(self, baseline: SloCounts) -> SloCounts:
-        """Returns the increase in counts since the ``baseline`` snapshot."""
-        return SloCounts(
-            self.answered - baseline.answered,
-            self.failed - baseline.failed,
-            self.late - baseline.late,
-        )
-
 
 @dataclass(frozen=True, slots=True)
 class SloWindowStats:

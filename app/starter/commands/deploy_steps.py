@@ -57,16 +57,7 @@ def deploy(
     and each model's score. Raises Unavailable if a remote platform is down. Raises Conflict if a
     model fails its gates or if edited files conflict with previously ingested rows.
     """
-    if isinstance(installation, Store):
-        if all(row["running"] == "down" for row in installation.status()):
-            installation.plan(project)  # report project errors before starting anything
-            say("tondo up")
-            installation.up()
-        installation = installation.with_stored_names()
-    for row in installation.overview()["needed"]:
-        # Alert checks have no result just after startup, which is no reason to stop.
-        if row["kind"] == "Platform" and f"Platform/{row['name']}" != CHECKS:
-            raise Unavailable(f"the {row['name']} {row['text']}", row["hint"])
+    installation = _ensure_running(installation, project, say)
     apply_result = installation.apply(project)
     changes = apply_result["changes"]
     if any(change["action"] != "unchanged" for change in changes):
@@ -112,6 +103,23 @@ def deploy(
         "warnings": [],
     }
     return with_findings(result, transcript.remarks)
+
+
+def _ensure_running(
+    installation: Store | Remote, project: Path, say: Callable[[str], None]
+) -> Store | Remote:
+    """Starts a local platform that is down. Returns a client that takes stored names."""
+    if isinstance(installation, Store):
+        if all(row["running"] == "down" for row in installation.status()):
+            installation.plan(project)  # report project errors before starting anything
+            say("tondo up")
+            installation.up()
+        installation = installation.with_stored_names()
+    for row in installation.overview()["needed"]:
+        # Alert checks have no result just after startup, which is no reason to stop.
+        if row["kind"] == "Platform" and f"Platform/{row['name']}" != CHECKS:
+            raise Unavailable(f"the {row['name']} {row['text']}", row["hint"])
+    return installation
 
 
 _RESOURCE_KINDS = ("Source", "ModelFamily", "Deployment")

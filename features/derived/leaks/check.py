@@ -27,26 +27,8 @@ def check_derivation(run: Recomputation, history: History | None) -> LeakReport:
     Raises LeakFound, NotDeterministic or LookbackTooShort.
     """
     assert run.source.derived is not None
-    replay, inputs = Replay(run, history), dict(run.inputs)
-    cuts = replay.read(choose_cuts, inputs, run.output, replay.profile, find_suspects(replay))
-    cuts += replay.read(choose_gap_cuts, inputs, run.output, replay.profile)
-    cuts += scout_joined_inputs(replay)
-    cuts = sorted({cut for cut in cuts if cut < replay.profile.last_arrival})
-    compared: dict[int, int] = {}
-    withdrawn: dict[int, pa.Table] = {}
-    failures = []
-    for cut in cuts:
-        try:
-            difference = replay.compare(Selection(run.ranges, cut))
-        except RecomputationFailed as error:
-            failures.append(error.what)  # honest code may need more rows than an early cut has
-            continue
-        if difference.missing:
-            hint = replay.read(suggest_fix, run.source, inputs, replay.profile, difference, cut)
-            raise leak_error(run.source, difference, cut, hint)
-        compared[cut] = difference.compared
-        if difference.extra:
-            withdrawn[cut] = difference.extra_rows
+    replay = Replay(run, history)
+    cuts, compared, withdrawn, failures = _compare_cuts(replay)
 
     rows = max(compared.values(), default=0)
     is_conclusive = rows > 0 and len(failures) <= len(compared)
@@ -89,6 +71,33 @@ def check_derivation(run: Recomputation, history: History | None) -> LeakReport:
     status: Literal["passed", "inconclusive"] = "passed" if is_conclusive else "inconclusive"
     notes += [*(Finding("unchecked", doubt) for doubt in doubts), *replay.notes]
     return LeakReport(status, tuple(compared), rows, tuple(notes), bool(failures), bool(doubts))
+
+
+def _compare_cuts(
+    replay: Replay,
+) -> tuple[list[int], dict[int, int], dict[int, pa.Table], list[str]]:
+    """Returns the cuts, the row count and withdrawn rows of each, and errors. Raises LeakFound."""
+    run, inputs = replay.run, dict(replay.run.inputs)
+    cuts = replay.read(choose_cuts, inputs, run.output, replay.profile, find_suspects(replay))
+    cuts += replay.read(choose_gap_cuts, inputs, run.output, replay.profile)
+    cuts += scout_joined_inputs(replay)
+    cuts = sorted({cut for cut in cuts if cut < replay.profile.last_arrival})
+    compared: dict[int, int] = {}
+    withdrawn: dict[int, pa.Table] = {}
+    failures = []
+    for cut in cuts:
+        try:
+            difference = replay.compare(Selection(run.ranges, cut))
+        except RecomputationFailed as error:
+            failures.append(error.what)  # honest code may need more rows than an early cut has
+            continue
+        if difference.missing:
+            hint = replay.read(suggest_fix, run.source, inputs, replay.profile, difference, cut)
+            raise leak_error(run.source, difference, cut, hint)
+        compared[cut] = difference.compared
+        if difference.extra:
+            withdrawn[cut] = difference.extra_rows
+    return cuts, compared, withdrawn, failures
 
 
 def _check_rerun(replay: Replay) -> None:

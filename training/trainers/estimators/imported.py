@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -101,16 +101,7 @@ def import_estimator(estimator: Any, dataset: Dataset, options: ImportOptions) -
     fitted_model = convert_estimator(estimator, dataset, usage, to_native if is_native else None)
     assert fitted_model.expected is not None
     if names and fitted_model.framework == "python":
-        _check_integers(
-            estimator, replace(dataset, inputs=fitted_model.columns), usage, options.logged
-        )
-        if next(find_custom_code(estimator), None) is not None:
-            encoded_columns = {name for name, form in usage.forms.items() if "texts" in form}
-            encoded_columns.update(encoder_categories(input_steps))
-            reference = _reference_estimator(estimator, usage)
-            remarks += input_format_remarks(
-                reference, dataset, fitted_model.columns, encoded_columns
-            )
+        remarks += _probe_inputs(estimator, dataset, fitted_model, usage, options)
     remarks.append(
         confirm_match(class_match, dataset.answer, fitted_model.expected, dataset.validate.label)
     )
@@ -127,6 +118,22 @@ def import_estimator(estimator: Any, dataset: Dataset, options: ImportOptions) -
             )
         )
     return fitted_model.with_remarks(*remarks)
+
+
+def _probe_inputs(
+    estimator: Any,
+    dataset: Dataset,
+    fitted_model: FittedModel,
+    usage: EstimatorUsage,
+    options: ImportOptions,
+) -> Iterator[Finding]:
+    """Checks that an estimator which is served as Python understands the values that it gets."""
+    _check_integers(estimator, replace(dataset, inputs=fitted_model.columns), usage, options.logged)
+    if next(find_custom_code(estimator), None) is not None:
+        encoded_columns = {name for name, form in usage.forms.items() if "texts" in form}
+        encoded_columns.update(encoder_categories(usage.readers))
+        reference = _reference_estimator(estimator, usage)
+        yield from input_format_remarks(reference, dataset, fitted_model.columns, encoded_columns)
 
 
 def _check_method(method: str, dataset: Dataset) -> None:

@@ -89,6 +89,17 @@ def _find_problems(
             ),
         )
     yield from _find_ambiguous_durations(spec)
+    yield from _find_misread_texts(spec)
+    yield from _find_ineffective_limits(resource)
+    yield from bare_number_warnings(spec, readable_spec(resource.kind, resource.spec))
+    for (kind, name), (dependency, has_effect) in _FIELD_DEPENDENCIES.items():
+        if kind == resource.kind and not has_effect(resource.spec):
+            is_default = resource.spec[name] == SPEC_TYPES[kind].model_fields[name].default
+            if not is_default:
+                yield (name,), Finding("ignored-option", f"has no effect without {dependency}.")
+
+
+def _find_misread_texts(spec: Mapping[str, Any]) -> Iterator[tuple[FieldPath, Finding]]:
     if match := re.fullmatch(r"(\d+) ?m", str(spec.get("deadline"))):
         yield (
             ("deadline",),
@@ -109,6 +120,9 @@ def _find_problems(
                 ("cron",),
                 Finding("suspicious-value", f"step {part} is out of range and acts like */{size}."),
             )
+
+
+def _find_ineffective_limits(resource: Resource) -> Iterator[tuple[FieldPath, Finding]]:
     steps = (resource.spec.get("rollout") or {}).get("steps")
     if steps and steps[0] < 1 and steps[-1] <= 1:
         yield (
@@ -135,12 +149,6 @@ def _find_problems(
         )
     if resource.kind == "Rule" and not resource.spec["budget"]:
         yield ("budget",), Finding("suspicious-value", "is 0, so the rule never acts.")
-    yield from bare_number_warnings(spec, readable_spec(resource.kind, resource.spec))
-    for (kind, name), (dependency, has_effect) in _FIELD_DEPENDENCIES.items():
-        if kind == resource.kind and not has_effect(resource.spec):
-            is_default = resource.spec[name] == SPEC_TYPES[kind].model_fields[name].default
-            if not is_default:
-                yield (name,), Finding("ignored-option", f"has no effect without {dependency}.")
 
 
 def _find_ambiguous_durations(
