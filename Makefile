@@ -40,7 +40,7 @@ help: ## list every target
 
 setup: $(READY) ## create .venv to run Tondo (needs only Python 3.11 to 3.13)
 
-$(READY): $(call INPUTS,$(READY),requirements.lock pyproject.toml hatch_build.py features/native.c features/native_states.h features/native_cells.h features/native_reader.h)
+$(READY): $(call INPUTS,$(READY),requirements.lock pyproject.toml hatch_build.py $(wildcard features/csrc/*))
 	@$(PYTHON) -c 'import sys; sys.exit(not (3, 11) <= sys.version_info < (3, 14))' || \
 		{ echo "Tondo needs Python 3.11 to 3.13. Hint: make $(MAKECMDGOALS) PYTHON=python3.11" >&2; exit 1; }
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)

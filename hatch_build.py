@@ -25,7 +25,7 @@ _PLACES = {
     "app/py.typed": "tondo/py.typed",
 }
 _VERSION_FILE = "app/version.txt"
-_NATIVE_SOURCE, _NATIVE_MODULE = "features/native.c", "features/native.abi3.so"
+_NATIVE_SOURCE, _NATIVE_MODULE = "features/csrc/module.c", "features/native.abi3.so"
 _OLDEST_MACOS = "11.0"
 
 

@@ -282,7 +282,7 @@ class PythonReader:
 if TYPE_CHECKING:
     BinaryReader = PythonReader
 else:
-    BinaryReader = getattr(native, "Reader", PythonReader)  # see native_reader.h
+    BinaryReader = getattr(native, "Reader", PythonReader)  # see csrc/reader.h
 
 
 def damaged_partial_error() -> DamagedData:

@@ -14,7 +14,7 @@ from tondo.features.language.aggregations import (
     MAX_HISTOGRAM_ENTRIES,
 )
 
-# The kinds and the slot's fields match native_states.h.
+# The kinds and the slot's fields match csrc/partials.h.
 _COUNT, _INT_SUM, _FLOAT_SUM, _VARIANCE, _MINIMUM, _MAXIMUM, _FIRST, _LAST = range(8)
 _SLOT_STRUCT = struct.Struct("=9q")
 _KINDS = {

@@ -29,7 +29,8 @@ def test_a_failed_build_removes_the_earlier_module(tmp_path, monkeypatch, compil
     module = tmp_path / "features" / "native.abi3.so"
     module.parent.mkdir()
     module.write_text("an earlier build")
-    module.with_name("native.c").write_text("int x = ;")
+    module.with_name("csrc").mkdir()
+    (module.parent / "csrc" / "module.c").write_text("int x = ;")
 
     hook = runpy.run_path(str(HOOK))["Layout"](tmp_path)
     hook.initialize("editable", {"artifacts": []})

@@ -1,8 +1,22 @@
 /* Merges two tail cells, like CellMerger in algebra/cell_merging.py, which handles what this
- * declines. This file is part of native.c, and uses the buffers and partials of native_states.h. */
+ * declines. */
+
+#pragma once
+
+#include "partials.h"
 
 #define TAIL_FORMAT 1
 #define MAX_TAIL_HOPS 4096
+
+#define NO_HOP INT64_MAX
+
+typedef struct { const Slot *layout; int size, members[MAX_SLOTS]; } Group;
+
+static int64_t segment_start(const Slot *slot, int64_t hop) {
+    return hop - (hop % slot->segment + slot->segment) % slot->segment;
+}
+
+static Output suffixes, new_cell;
 
 /* The unread hops of a windowed block. */
 typedef struct { Span hops, offsets, partials; } HopReader;
@@ -109,25 +123,6 @@ static Span entry_parts[MAX_ENTRIES];
 static int is_same_segment(const Group *group, int64_t a, int64_t b) {
     const Slot *slot = &group->layout[group->members[0]];
     return a != NO_HOP && b != NO_HOP && segment_start(slot, a) == segment_start(slot, b);
-}
-
-/* Packs a head's tiles. They are consumed from the end, so the arrays are filled backward. */
-static void pack_shifted(const Group *group) {
-    int first = MAX_ENTRIES, latest = MAX_ENTRIES - 1;
-    for (int64_t hop; (hop = last_group_hop(group)) != INT64_MIN;) {
-        if (first < 2) declined = 1;
-        if (declined) return;
-        Span tile = pack_hop(group, hop, NULL, &suffixes);
-        for (int copies = first == MAX_ENTRIES ? 1 : 2; copies--;)
-            first--, entry_hops[first] = hop, entry_parts[first] = tile;
-    }
-    for (int i = first + 2; i < latest; i += 2)
-        if (is_same_segment(group, entry_hops[i - 2], entry_hops[i]))
-            entry_parts[i] = merge_members(group, entry_parts[i - 2], entry_parts[i], &suffixes);
-    for (int i = latest - 3; i > first; i -= 2)
-        if (is_same_segment(group, entry_hops[i + 2], entry_hops[i]))
-            entry_parts[i] = merge_members(group, entry_parts[i + 2], entry_parts[i], &suffixes);
-    put_table(entry_hops + first, entry_parts + first, MAX_ENTRIES - first, latest - first);
 }
 
 static void merge_shifted_blocks(const Group *group, int64_t start, Span old_block, Span new_block) {

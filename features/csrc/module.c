@@ -1,21 +1,13 @@
 /* The steps of a prediction that take Python and NumPy the longest. The modules that call them have
- * the same steps in Python, and say what the arguments are: keys.py and online/reader.py here, and
- * columns.py and runtimes/trees.py in training/package. This module uses the limited API, so one
+ * the same steps in Python, and say what the arguments are: keys.py and online/reader.py in
+ * features, and columns.py and runtimes/trees.py in training/package. The headers are compiled
+ * with this file, so that their small functions are inlined. It uses the limited API, so one
  * build fits all versions of Python. */
 
-#define Py_LIMITED_API 0x030B0000
-#define PY_SSIZE_T_CLEAN
-#include <Python.h>
-
-#include <float.h>
-#include <math.h>
-#include <stdint.h>
-#include <string.h>
-
-#include "native_states.h"
-
-#include "native_cells.h"
-#include "native_reader.h"
+#include "bytes.h"
+#include "cells.h"
+#include "reader.h"
+#include "states.h"
 
 /* Rows that are traversed together: their values stay in the CPU cache, and so does each tree. */
 #define TOGETHER 64

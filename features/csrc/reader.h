@@ -1,5 +1,8 @@
-/* The C version of PythonReader in algebra/bytes.py, which documents the methods. This file is part
- * of native.c. */
+/* The C version of PythonReader in algebra/bytes.py, which documents the methods. */
+
+#pragma once
+
+#include "bytes.h"
 
 typedef struct {
     PyObject_HEAD
