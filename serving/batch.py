@@ -17,9 +17,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.features.errors import BadInput, DamagedData
-from tondo.features.offline.exchange import ExchangePath, read_partition, write_parts
+from tondo.features.offline.joining.staged_join import StageRunner
 from tondo.features.offline.outputs import write_tables
-from tondo.features.offline.staged_join import StageRunner
+from tondo.features.offline.shuffle.exchange import ExchangePath, read_partition, write_parts
 from tondo.features.system.lake_files import resolve_file_system
 from tondo.training.package import Package, Runtime, load_package
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, Answer

@@ -17,11 +17,15 @@ from tondo.features.language.functions.gathering import MAX_GATHERED_KEYS
 from tondo.features.values.checks import set_fields, validate_duration
 from tondo.features.values.naming import did_you_mean
 from tondo.features.values.timestamps import to_epoch_micros
-from tondo.training.argument_types import check_fields
-from tondo.training.kinds import OUTPUT_KINDS, OutputKind, kind_for_objective
-from tondo.training.metric_names import DEFAULT_TOP_K, RANKED_KINDS, parse_top_k
+from tondo.training.definition.argument_types import check_fields
+from tondo.training.definition.kinds import OUTPUT_KINDS, OutputKind, kind_for_objective
+from tondo.training.definition.metric_names import DEFAULT_TOP_K, RANKED_KINDS, parse_top_k
+from tondo.training.definition.segment_definitions import (
+    Segments,
+    column_names,
+    segment_expressions,
+)
 from tondo.training.package.python_functions import reject_functions
-from tondo.training.segment_definitions import Segments, column_names, segment_expressions
 from tondo.training.spine_definition import Spine as Spine
 from tondo.training.splits import SPLIT_END_SETTINGS, Split
 from tondo.training.splits import Period as Period
@@ -32,8 +36,8 @@ from tondo.training.tuning.space import JOB_SETTINGS, read_space
 
 if TYPE_CHECKING:
     from tondo.training.dataset import Dataset
-    from tondo.training.evaluation import Evaluation
     from tondo.training.package import Package
+    from tondo.training.scoring.evaluation import Evaluation
     from tondo.training.steps import RunContext
     from tondo.training.trainers.port import FittedModel
 

@@ -16,10 +16,9 @@ import pyarrow.parquet as pq
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
-from tondo.features.offline.splits import is_in_split
+from tondo.features.offline.joining.splits import is_in_split
 from tondo.features.values.naming import did_you_mean
 from tondo.training.canvas import CanvasModel
-from tondo.training.frame_files import Mask, read_selected_rows
 from tondo.training.package import MatrixColumn, Package, compile_table, matrix_columns
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats, Ints, Matrix
@@ -32,10 +31,11 @@ from tondo.training.package.columns import (
 )
 from tondo.training.package.manifest import serialize_column
 from tondo.training.package.own_code.values import build_model_frame, unexpanded_columns
-from tondo.training.pretrained import pretrained_file
-from tondo.training.spilling import collect_array
-from tondo.training.spine import KNOWN_AT, LABEL
+from tondo.training.rows.frame_files import Mask, read_selected_rows
+from tondo.training.rows.spilling import collect_array
+from tondo.training.rows.spine import KNOWN_AT, LABEL
 from tondo.training.splits import RollingSplit
+from tondo.training.trainers.pretrained import pretrained_file
 from tondo.training.trainers.settings import resolve_network_settings
 
 GROUP_COLUMN = "__group"

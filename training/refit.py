@@ -15,16 +15,16 @@ import orjson
 from tondo.features.errors import BadInput
 from tondo.features.values.number_text import format_score
 from tondo.training.canvas import CanvasModel
-from tondo.training.comparison import predict_test_rows
 from tondo.training.dataset import Dataset
 from tondo.training.evaluation_page.numbers import date_range
-from tondo.training.jackknife import Predictions
-from tondo.training.learned_rows import knowledge_cutoff, training_cutoff_override
+from tondo.training.gates.comparison import predict_test_rows
+from tondo.training.gates.learned_rows import knowledge_cutoff, training_cutoff_override
 from tondo.training.package import Package, load_package
 from tondo.training.package.digest import tree_digest
 from tondo.training.package.package import BASELINE_FILE, HELD_OUT_FOLDER
-from tondo.training.paired import jackknife_groups, metric_improvement, significance_margin
 from tondo.training.results import ModelInputs, ModelRefit
+from tondo.training.scoring.jackknife import Predictions
+from tondo.training.scoring.paired import jackknife_groups, metric_improvement, significance_margin
 from tondo.training.stepping import Stepper
 from tondo.training.trainers.port import FittedModel
 

@@ -20,9 +20,13 @@ from tondo.features.system.clock import Clock
 from tondo.features.system.extras import install_hint
 from tondo.training.artifacts import ArtifactStore
 from tondo.training.caching.keys import digest_with_environment, frame_digest
-from tondo.training.candidate_checks import CANDIDATE_CHECKS, Candidate
 from tondo.training.canvas import STEPS, CanvasModel
-from tondo.training.comparison import (
+from tondo.training.checks.candidate import CANDIDATE_CHECKS, Candidate
+from tondo.training.dataset import Dataset, TrainingFrame, row_slices
+from tondo.training.evaluation_page import build_page_data, measured, write_numbers, write_page
+from tondo.training.evaluation_page.results import PageMeasurements
+from tondo.training.gallery import Gallery, Lineage, Metric, ModelVersion
+from tondo.training.gates.comparison import (
     Champion,
     Comparison,
     FeatureJoiner,
@@ -30,32 +34,32 @@ from tondo.training.comparison import (
     evaluate_baseline,
     frame_for_service,
 )
-from tondo.training.constant import check_against_constant
-from tondo.training.dataset import Dataset, TrainingFrame, row_slices
-from tondo.training.evaluation import Evaluation
-from tondo.training.evaluation_page import build_page_data, measured, write_numbers, write_page
-from tondo.training.evaluation_page.results import PageMeasurements
-from tondo.training.gallery import Gallery, Lineage, Metric, ModelVersion
-from tondo.training.import_leakage import (
+from tondo.training.gates.constant import check_against_constant
+from tondo.training.gates.import_leakage import (
     describe_test_overlap,
     import_leakage_warning,
 )
-from tondo.training.joined_segments import join_segments, with_segments
-from tondo.training.learned_rows import SeenRows, training_cutoff_override
+from tondo.training.gates.learned_rows import SeenRows, training_cutoff_override
+from tondo.training.gates.promotion import Decision, Hold, Promote, decide
 from tondo.training.package import Package, validate_in_child
 from tondo.training.package.arrays import Floats, Ints, Matrix
 from tondo.training.package.child import with_retries
 from tondo.training.package.memory import profile_package
-from tondo.training.plots import plot_evaluation
-from tondo.training.popularity import popularity_metrics, popularity_notes, popularity_remarks
-from tondo.training.population import population_inputs
 from tondo.training.progress import Progress, ProgressReporter, ignore_progress
-from tondo.training.promotion import Decision, Hold, Promote, decide
 from tondo.training.provenance import CodeState, library_versions
 from tondo.training.refit import Refit, refit_notes, refit_on_all_rows, refit_problem, refit_record
 from tondo.training.results import ModelInputs
-from tondo.training.retrieval import evaluation_runtime, retrieval_items
-from tondo.training.segments import segment_rows, small_segment_remarks
+from tondo.training.rows.population import population_inputs
+from tondo.training.scoring.evaluation import Evaluation
+from tondo.training.scoring.joined_segments import join_segments, with_segments
+from tondo.training.scoring.plots import plot_evaluation
+from tondo.training.scoring.popularity import (
+    popularity_metrics,
+    popularity_notes,
+    popularity_remarks,
+)
+from tondo.training.scoring.retrieval import evaluation_runtime, retrieval_items
+from tondo.training.scoring.segments import segment_rows, small_segment_remarks
 from tondo.training.stepping import CacheContext, CompletedStep, RemoteStepRunner, Stepper
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import FittedModel, Trainer

@@ -18,7 +18,7 @@ from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Expr, col
 from tondo.features.values.checks import set_fields, validate_duration
 from tondo.features.values.naming import short_name
-from tondo.training.argument_types import check_fields
+from tondo.training.definition.argument_types import check_fields
 from tondo.training.package.python_functions import reject_functions
 
 _SCHEDULE_OPTIONS = ("every", "active_within", "anchor", "zone")

@@ -15,10 +15,10 @@ from tondo.training.caching.cache import StepCache, StepOutput
 from tondo.training.caching.code import TracedCode
 from tondo.training.caching.keys import Project, frame_digest, model_for_step, step_cache_key
 from tondo.training.canvas import STEPS, Resources
+from tondo.training.definition.gpus import call_step
 from tondo.training.errors import TrainingError
-from tondo.training.gpus import call_step
 from tondo.training.progress import Progress
-from tondo.training.spilling import release_freed_memory
+from tondo.training.rows.spilling import release_freed_memory
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import FittedModel
 

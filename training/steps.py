@@ -15,9 +15,7 @@ from tondo.features.definitions.plan import select_outputs
 from tondo.features.system.clock import Clock
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split, TrainingFrame, make_dataset, write_split
-from tondo.training.evaluation import Evaluation
-from tondo.training.evaluation import evaluate as measure
-from tondo.training.import_leakage import IMPORTED_KEY
+from tondo.training.gates.import_leakage import IMPORTED_KEY
 from tondo.training.package import Bins, Package, PackageContent, bins_of, write_package
 from tondo.training.package.arrays import Floats
 from tondo.training.package.baseline import text_bins, with_codes
@@ -36,13 +34,19 @@ from tondo.training.package.output_matching import OutputOptions
 from tondo.training.package.package import compiler_for
 from tondo.training.package.runtimes import FILES, open_runtime
 from tondo.training.progress import Progress, ProgressReporter
-from tondo.training.retrieval import evaluation_runtime, item_column_indexes, retrieval_items
-from tondo.training.segments import segment_rows
-from tondo.training.spilling import release_freed_memory
-from tondo.training.spine import invalid_label_error
+from tondo.training.rows.spilling import release_freed_memory
+from tondo.training.rows.spine import invalid_label_error
+from tondo.training.rows.training_rows import concat_splits, recency_weights
+from tondo.training.scoring.evaluation import Evaluation
+from tondo.training.scoring.evaluation import evaluate as measure
+from tondo.training.scoring.retrieval import (
+    evaluation_runtime,
+    item_column_indexes,
+    retrieval_items,
+)
+from tondo.training.scoring.segments import segment_rows
 from tondo.training.trainers.named_outputs import select_output_columns
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
-from tondo.training.training_rows import concat_splits, recency_weights
 
 SAMPLE_ROWS = 200
 

@@ -11,8 +11,8 @@ from typing import Any, Literal, get_args
 from tondo.app.catalog.conditions import evaluate
 from tondo.features.durations import DAY
 from tondo.features.findings import Finding
+from tondo.training.definition.metric_names import NamesWithTopK
 from tondo.training.gallery import Metric, ModelVersion
-from tondo.training.metric_names import NamesWithTopK
 
 VersionVariables = dict[str, Any]
 AlertKind = Literal[
@@ -136,7 +136,9 @@ def _gain_over_champion(version: ModelVersion, champion: ModelVersion | None) ->
     baseline = None if champion is None else champion.metric(version.primary_metric)
     if version.primary is None or baseline is None:
         return None
-    from tondo.training.metrics import HIGHER_IS_BETTER  # imported late, because it loads NumPy
+    from tondo.training.scoring.metrics import (
+        HIGHER_IS_BETTER,
+    )  # imported late, because it loads NumPy
 
     difference = version.primary - baseline
     return difference if version.primary_metric in HIGHER_IS_BETTER else -difference

@@ -40,7 +40,7 @@ from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.errors import Conflict, DamagedData, Unavailable
-from tondo.features.offline.lake_location import LakeLocation, previous_locations
+from tondo.features.offline.tables.lake_location import LakeLocation, previous_locations
 from tondo.features.system.clock import Clock, SystemClock
 from tondo.features.system.ray_internals import refresh_auth_mode
 from tondo.features.user_code.locations import register_store
@@ -51,7 +51,7 @@ if TYPE_CHECKING:
     from tondo.features.definitions.views import FeatureView
     from tondo.features.offline.iceberg import IcebergLake
     from tondo.features.offline.iceberg.publishing import CatalogPublisher
-    from tondo.features.offline.maintenance import MaintainedLake
+    from tondo.features.offline.tables.maintenance import MaintainedLake
     from tondo.features.online.cassandra import Database
     from tondo.features.online.placement import PlacedStore, Placement
     from tondo.features.online.redis import RedisTier

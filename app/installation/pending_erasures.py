@@ -24,7 +24,7 @@ from tondo.app.installation.cluster import running_cluster
 from tondo.app.installation.home import Home
 from tondo.features.definitions.serial import from_data
 from tondo.features.definitions.subject import Subject
-from tondo.features.online.erasure_mask import ErasureMask, StaleView, ViewMask
+from tondo.features.online.reads.erasure_mask import ErasureMask, StaleView, ViewMask
 from tondo.features.online.store import Version
 from tondo.training.gallery.lock import WriterLock
 

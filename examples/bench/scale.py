@@ -43,7 +43,7 @@ from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import join_local
 from tondo.features.offline.lake import TableSpec
-from tondo.features.offline.lake_location import LakeLocation
+from tondo.features.offline.tables.lake_location import LakeLocation
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.online.materialize import materialize
 from tondo.features.system.clock import SystemClock

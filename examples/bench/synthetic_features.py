@@ -23,8 +23,8 @@ from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.definitions.joined import with_features
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.online.loading.tail_cells import tail_cells
 from tondo.features.online.store import Cell, Head, OnlineStore, Version
-from tondo.features.online.tail_cells import tail_cells
 from tondo.features.online.view_ids import view_id
 from tondo.features.values.dtypes import to_arrow
 

@@ -397,7 +397,7 @@ static PyType_Slot tree_slots[] = {
 static PyType_Spec tree_spec = {"tondo.features.native.Trees", sizeof(Trees), 0, Py_TPFLAGS_DEFAULT,
                                 tree_slots};
 
-/* ---- cached data that the garbage collector need not scan (online/cache.py) ---- */
+/* ---- cached data that the garbage collector need not scan (online/reads/cache.py) ---- */
 
 static int untrack_tree(PyObject *object, void *types) {
     if (!PyObject_GC_IsTracked(object)) return 0;

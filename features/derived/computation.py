@@ -18,9 +18,9 @@ from tondo.features.derived.ray_data import RayDataEngine
 from tondo.features.derived.recomputation import RowFiles
 from tondo.features.derived.sql import ClusterSqlEngine, SqlEngine
 from tondo.features.derived.workspace import Workspace
-from tondo.features.offline.data_files import FileLayout
 from tondo.features.offline.iceberg.files import remove_files
 from tondo.features.offline.lake import source_table_spec
+from tondo.features.offline.tables.data_files import FileLayout
 
 Result = TypeVar("Result")
 

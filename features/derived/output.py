@@ -17,8 +17,8 @@ from tondo.features.derived.ranges import END, START, Ranges, merge
 from tondo.features.derived.row_files import micros, range_mask, scratch_layout
 from tondo.features.durations import DAY
 from tondo.features.errors import BadInput
-from tondo.features.offline.data_files import FileLayout, WrittenFile
 from tondo.features.offline.events import escape_name
+from tondo.features.offline.tables.data_files import FileLayout, WrittenFile
 from tondo.features.reading.column import ConversionWarnings
 
 VIOLATION_COLUMN = "__violation"

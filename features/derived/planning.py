@@ -12,9 +12,9 @@ from tondo.features.definitions.sources import Source
 from tondo.features.derived.state import DerivedState, InputState, read_state, require_derived
 from tondo.features.durations import DAY
 from tondo.features.errors import Conflict, NotFound
-from tondo.features.offline.added_rows import snapshot_rows
 from tondo.features.offline.lake import Lake, source_table_spec, with_table_schema
-from tondo.features.offline.maintenance import EXPIRED
+from tondo.features.offline.tables.added_rows import snapshot_rows
+from tondo.features.offline.tables.maintenance import EXPIRED
 from tondo.features.outside.table import open_external
 
 _ROW_OPTIONS = ("event_time", "available_at", "identity_columns", "unique_columns", "keep")

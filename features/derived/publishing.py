@@ -18,7 +18,6 @@ from tondo.features.derived.recomputation import RowFiles
 from tondo.features.derived.row_files import micros, range_mask, read_row_groups
 from tondo.features.derived.workspace import Workspace
 from tondo.features.errors import Conflict, NotFound
-from tondo.features.offline.data_files import FileLayout, WrittenFile
 from tondo.features.offline.iceberg.lake import IcebergLake, LakeFile
 from tondo.features.offline.ingest import (
     REASON_COLUMN,
@@ -33,6 +32,7 @@ from tondo.features.offline.lake import (
     REPEATED_ROWS_KEY,
     source_table_spec,
 )
+from tondo.features.offline.tables.data_files import FileLayout, WrittenFile
 from tondo.features.system.lake_files import fsync_files, resolve_file_system
 
 

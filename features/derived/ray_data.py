@@ -20,7 +20,7 @@ from tondo.features.derived.engines import Cluster
 from tondo.features.derived.output import Output, WrittenRows
 from tondo.features.derived.recomputation import RowFiles
 from tondo.features.errors import BadInput
-from tondo.features.offline.data_files import FileLayout
+from tondo.features.offline.tables.data_files import FileLayout
 
 _JOB_CONFIG_VARIABLE = "RAY_JOB_CONFIG_JSON_ENV_VAR"
 """Ray would take a driver that inherits this variable for the job that started it."""

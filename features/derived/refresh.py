@@ -26,10 +26,10 @@ from tondo.features.derived.workspace import Workspace
 from tondo.features.durations import DAY
 from tondo.features.errors import BadInput, Conflict
 from tondo.features.findings import Finding
-from tondo.features.offline.added_rows import snapshot_rows
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.iceberg.files import translate_storage_errors
 from tondo.features.offline.lake import Lake
+from tondo.features.offline.tables.added_rows import snapshot_rows
 from tondo.features.system.clock import Clock, SystemClock
 from tondo.features.system.progress import ProgressCallback, ignore_progress
 from tondo.features.values.dtypes import DType

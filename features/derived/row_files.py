@@ -11,8 +11,8 @@ import pyarrow.parquet as pq
 
 from tondo.features.derived.ranges import Ranges
 from tondo.features.derived.recomputation import RowFiles
-from tondo.features.offline.data_files import FileLayout
 from tondo.features.offline.events import escape_name
+from tondo.features.offline.tables.data_files import FileLayout
 from tondo.features.system.lake_files import resolve_file_system
 from tondo.features.values.dtypes import DType, to_arrow
 

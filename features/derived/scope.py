@@ -16,7 +16,7 @@ from tondo.features.durations import DAY
 from tondo.features.errors import Conflict
 from tondo.features.findings import Finding
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.maintenance import EXPIRED, format_day_tag
+from tondo.features.offline.tables.maintenance import EXPIRED, format_day_tag
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,8 +9,8 @@ from tondo.features.definitions.mistakes.drafts import draft_warnings
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.findings import Finding
 from tondo.features.labels.plan import equivalent_view
+from tondo.features.offline.checks.text_constants import text_constant_remarks
 from tondo.features.offline.lake import Lake
-from tondo.features.offline.text_constants import text_constant_remarks
 
 
 def label_warnings(label: Label) -> list[Finding]:

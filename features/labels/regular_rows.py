@@ -22,12 +22,12 @@ from tondo.features.labels.schedule import Schedule
 from tondo.features.language.aggregate_functions import count
 from tondo.features.language.expressions import Expr, walk
 from tondo.features.language.previous import reject_previous
-from tondo.features.offline.buckets import assign_buckets
-from tondo.features.offline.dated_spine import read_valid_events
-from tondo.features.offline.exchange import read_partition, write_partitioned
 from tondo.features.offline.join import pin_snapshots
+from tondo.features.offline.joining.dated_spine import read_valid_events
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.outputs import nested_scratch_dir
+from tondo.features.offline.shuffle.buckets import assign_buckets
+from tondo.features.offline.shuffle.exchange import read_partition, write_partitioned
 from tondo.features.values.dtypes import to_arrow
 
 _BUCKET_COUNT = 16

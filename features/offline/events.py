@@ -14,15 +14,15 @@ import pyarrow.parquet as pq
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import NotFound
-from tondo.features.offline.exchange import open_partition
 from tondo.features.offline.lake import Condition, Lake
+from tondo.features.offline.shuffle.exchange import open_partition
 from tondo.features.outside.table import ExternalTable, open_external
 from tondo.features.reading.piece import row_ranges
 from tondo.features.system.lake_files import read_with_prefetch, resolve_file_system
 from tondo.features.values.dtypes import to_arrow
 
 if TYPE_CHECKING:
-    from tondo.features.offline.joined_events import JoinedEvents
+    from tondo.features.offline.joining.joined_events import JoinedEvents
 
 
 @dataclass(frozen=True, slots=True)
@@ -241,6 +241,6 @@ def open_event_table(
         table = DerivedEvents(lake, source)
     if not source.joins:
         return table
-    from tondo.features.offline.joined_events import JoinedEvents
+    from tondo.features.offline.joining.joined_events import JoinedEvents
 
     return JoinedEvents(table, source, lake, snapshots)

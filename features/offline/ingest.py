@@ -24,8 +24,8 @@ from tondo.features.definitions.sources import (
 from tondo.features.durations import DAY
 from tondo.features.errors import BadInput, Conflict
 from tondo.features.findings import Finding
+from tondo.features.offline.checks.load_review import format_row_count
 from tondo.features.offline.events import LakeEvents
-from tondo.features.offline.known_rows import DuplicateChecker, Ints, open_duplicate_checker
 from tondo.features.offline.lake import (
     MARK_PREFIX,
     REPEATED_ROWS_KEY,
@@ -34,17 +34,16 @@ from tondo.features.offline.lake import (
     TableSpec,
     source_table_spec,
 )
-from tondo.features.offline.load_review import format_row_count
-from tondo.features.offline.loaded_files import (
+from tondo.features.offline.loading.known_rows import DuplicateChecker, Ints, open_duplicate_checker
+from tondo.features.offline.loading.loaded_files import (
     SkippedFiles,
     files_to_skip,
     marks_for_append,
     marks_for_replace_all,
     undeclared_columns,
 )
-from tondo.features.offline.maintenance import MaintainedLake
-from tondo.features.offline.open_schema import RequiredColumns, with_open_schema
-from tondo.features.offline.replacing import (
+from tondo.features.offline.loading.open_schema import RequiredColumns, with_open_schema
+from tondo.features.offline.loading.replacing import (
     check_no_emptied_days,
     check_no_erased_columns,
     check_no_revived_duplicates,
@@ -54,11 +53,12 @@ from tondo.features.offline.replacing import (
     row_loss_remarks,
     utc_day_remarks,
 )
-from tondo.features.offline.uniqueness import (
+from tondo.features.offline.loading.uniqueness import (
     POSITION_COLUMN,
     duplicate_positions,
     uniqueness_rule_name,
 )
+from tondo.features.offline.tables.maintenance import MaintainedLake
 from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.files import file_digest, list_data_files
 from tondo.features.reading.format import Format

@@ -24,22 +24,14 @@ from tondo.features.offline.events import (
     open_event_table,
     read_files,
 )
-from tondo.features.offline.exchange import ExchangePath
-from tondo.features.offline.external_events import (
+from tondo.features.offline.joining.external_events import (
     build_scan_conditions,
     copy_external_events,
     query_time_span,
 )
-from tondo.features.offline.join_work import JoinJob
-from tondo.features.offline.lake import Lake, with_manifest_cache
-from tondo.features.offline.outputs import (
-    check_output,
-    remote_scratch_dir,
-    sibling_scratch_dir,
-    write_tables,
-)
-from tondo.features.offline.spine import EVENT_TIME, PART_ROWS, spine_parts
-from tondo.features.offline.staged_join import (
+from tondo.features.offline.joining.join_work import JoinJob
+from tondo.features.offline.joining.spine import EVENT_TIME, PART_ROWS, spine_parts
+from tondo.features.offline.joining.staged_join import (
     Result,
     StageRunner,
     Work,
@@ -47,6 +39,14 @@ from tondo.features.offline.staged_join import (
     refine_bucket_count,
     staged_join,
 )
+from tondo.features.offline.lake import Lake, with_manifest_cache
+from tondo.features.offline.outputs import (
+    check_output,
+    remote_scratch_dir,
+    sibling_scratch_dir,
+    write_tables,
+)
+from tondo.features.offline.shuffle.exchange import ExchangePath
 from tondo.features.reading.arrow_files import row_count
 from tondo.features.reading.files import list_data_files
 from tondo.features.system.progress import ProgressCallback

@@ -12,7 +12,6 @@ from dataclasses import dataclass, field, replace
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.offline.footprint import Footprint
 from tondo.features.offline.lake import (
     COMMIT_KIND_KEY,
     COMMIT_TIME_KEY,
@@ -35,7 +34,8 @@ from tondo.features.offline.lake import (
     summary_digests,
     table_not_found_error,
 )
-from tondo.features.offline.maintenance import (
+from tondo.features.offline.tables.footprint import Footprint
+from tondo.features.offline.tables.maintenance import (
     CleanupResult,
     ColumnSpan,
     CompactionResult,

@@ -27,16 +27,16 @@ from tondo.features.definitions.subject import Subject
 from tondo.features.errors import Conflict, DamagedData, NotFound
 from tondo.features.language.zones import TZDATA_VERSION, uses_zones
 from tondo.features.offline.join import Join, JoinReport, create_local_join, resolve_snapshots
-from tondo.features.offline.lake import EraseResult, Lake
-from tondo.features.offline.outputs import write_tables
-from tondo.features.offline.spine import EVENT_TIME, spine_parts
-from tondo.features.offline.splits import (
+from tondo.features.offline.joining.spine import EVENT_TIME, spine_parts
+from tondo.features.offline.joining.splits import (
     Split,
     parse_split,
     select_split,
     serialize_split,
     with_plain_keys,
 )
+from tondo.features.offline.lake import EraseResult, Lake
+from tondo.features.offline.outputs import write_tables
 from tondo.features.reading.files import file_digest
 from tondo.features.system.boundary import boundary
 from tondo.features.system.clock import Clock, SystemClock

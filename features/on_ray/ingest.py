@@ -23,10 +23,10 @@ from tondo.features.offline.ingest import (
     noop_report,
     plan_ingest,
 )
-from tondo.features.offline.known_rows import Ints, open_duplicate_checker
 from tondo.features.offline.lake import REPEATED_ROWS_KEY
-from tondo.features.offline.lake_location import LakeLocation
-from tondo.features.offline.open_schema import RequiredColumns
+from tondo.features.offline.loading.known_rows import Ints, open_duplicate_checker
+from tondo.features.offline.loading.open_schema import RequiredColumns
+from tondo.features.offline.tables.lake_location import LakeLocation
 from tondo.features.on_ray.runner import RayRunner
 from tondo.features.reading.arrow_files import ParquetRows
 from tondo.features.reading.column import ConversionWarnings

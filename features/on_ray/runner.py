@@ -17,8 +17,8 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import TondoError
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.join import JoinReport, run_join
-from tondo.features.offline.lake_location import LakeLocation
-from tondo.features.offline.spine import EVENT_TIME
+from tondo.features.offline.joining.spine import EVENT_TIME
+from tondo.features.offline.tables.lake_location import LakeLocation
 from tondo.features.system.compute_time import count, with_compute_time
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.user_code.locations import with_stores

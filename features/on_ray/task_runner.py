@@ -13,7 +13,7 @@ from typing import Any
 import ray
 
 from tondo.features.errors import TondoError
-from tondo.features.offline.staged_join import Result, Work
+from tondo.features.offline.joining.staged_join import Result, Work
 from tondo.features.system.compute_time import ComputeTime, count, with_compute_time
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.user_code.locations import with_stores

@@ -33,20 +33,20 @@ from tondo.features.batch.kernel import features_as_of
 from tondo.features.batch.queries import Ints, Mask
 from tondo.features.definitions.plan import ServicePlan, ViewPlan, lookup_rounds
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.join_work import event_partition_key
+from tondo.features.offline.joining.join_work import event_partition_key
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
-from tondo.features.online.backfills import Backfill
 from tondo.features.online.position_join.event_buckets import drop_duplicates
 from tondo.features.online.position_join.kernel import PositionKernel
 from tondo.features.online.position_join.positions import Positions
-from tondo.features.online.rejoined import RejoinFunction
-from tondo.features.online.served import Position
-from tondo.features.online.served_events import (
+from tondo.features.online.recomputing.backfills import Backfill
+from tondo.features.online.recomputing.rejoined import RejoinFunction
+from tondo.features.online.recomputing.served_events import (
     ChunkReader,
     EntityEvents,
     FreshnessGap,
     regroup_by_id,
 )
+from tondo.features.online.served import Position
 
 REQUEST_TIME_COLUMN = "__at"
 _POSITION_COLUMNS = [PARTITION_COLUMN, OFFSET_COLUMN]

@@ -11,11 +11,11 @@ import pyarrow.compute as pc
 from tondo.features.algebra.entity_keys import event_keys
 from tondo.features.algebra.view import composite_ids, event_ids, valid_events
 from tondo.features.definitions.views import FeatureView
+from tondo.features.offline.joining.staged_join import StageRunner
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.offline.staged_join import StageRunner
-from tondo.features.online.cell_tasks import compute_cells_with_spill
-from tondo.features.online.full_load import chunks_before_cut
-from tondo.features.online.tail_cells import rechunk_tables
+from tondo.features.online.loading.cell_tasks import compute_cells_with_spill
+from tondo.features.online.loading.full_load import chunks_before_cut
+from tondo.features.online.loading.tail_cells import rechunk_tables
 
 MAX_HISTORY_ROWS = 2_000_000
 """The maximum number of events that ``changed_histories`` holds in memory."""

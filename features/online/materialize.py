@@ -16,17 +16,21 @@ from tondo.features.algebra.view import event_ids, valid_events
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput, Conflict, NotFound
 from tondo.features.findings import Finding
-from tondo.features.offline.added_rows import snapshot_rows
 from tondo.features.offline.events import LakeEvents, open_event_table
-from tondo.features.offline.exchange import ExchangePath
 from tondo.features.offline.join import pin_snapshots, thread_runner
+from tondo.features.offline.joining.staged_join import StageRunner, collecting_failures
 from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake
 from tondo.features.offline.outputs import nested_scratch_dir
-from tondo.features.offline.staged_join import StageRunner, collecting_failures
-from tondo.features.online.broken_functions import broken_function_error, counting_calls
-from tondo.features.online.cell_errors import CellErrors
-from tondo.features.online.full_load import cells_before_cut, chunks_before_cut, write_full_tail
-from tondo.features.online.incremental import (
+from tondo.features.offline.shuffle.exchange import ExchangePath
+from tondo.features.offline.tables.added_rows import snapshot_rows
+from tondo.features.online.loading.broken_functions import broken_function_error, counting_calls
+from tondo.features.online.loading.cell_errors import CellErrors
+from tondo.features.online.loading.full_load import (
+    cells_before_cut,
+    chunks_before_cut,
+    write_full_tail,
+)
+from tondo.features.online.loading.incremental import (
     FullLoadRequired,
     IncrementalLoad,
     tail_recipe,

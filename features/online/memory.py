@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
 from tondo.features.online import catalog
 from tondo.features.online.catalog import Entries, TailFile, VersionEntry
+from tondo.features.online.loading.tail_layers import TailUpdate
 from tondo.features.online.scanning import ScannableStore
 from tondo.features.online.store import (
     Cell,
@@ -18,7 +19,6 @@ from tondo.features.online.store import (
     TailSummary,
     Version,
 )
-from tondo.features.online.tail_layers import TailUpdate
 
 
 class MemoryStore(OnlineStore, ScannableStore):

@@ -14,29 +14,29 @@ from tondo.features.algebra.state import NEVER
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import FOREVER, SECOND
 from tondo.features.errors import DamagedData, Unavailable
-from tondo.features.online import outage
-from tondo.features.online.cache import CacheBudget, CachedEntity, CellCache
-from tondo.features.online.computed_keys import KeyEvaluator, compile_key_rounds
-from tondo.features.online.erasure_mask import ErasureMask
-from tondo.features.online.outage import FallbackPolicy
-from tondo.features.online.read_functions import read_functions
-from tondo.features.online.request_events import create_view_reader
-from tondo.features.online.served import EntityOutputs, OutputGroup, Position, Served, ServedBatch
-from tondo.features.online.store import EntityCells, OnlineReads
-from tondo.features.online.views import (
+from tondo.features.online.reads import outage
+from tondo.features.online.reads.cache import CacheBudget, CachedEntity, CellCache
+from tondo.features.online.reads.computed_keys import KeyEvaluator, compile_key_rounds
+from tondo.features.online.reads.erasure_mask import ErasureMask
+from tondo.features.online.reads.outage import FallbackPolicy
+from tondo.features.online.reads.read_functions import read_functions
+from tondo.features.online.reads.request_events import create_view_reader
+from tondo.features.online.reads.views import (
     Row,
     ViewReader,
     append_derived_values,
     build_splitter,
     compile_request_features,
 )
+from tondo.features.online.served import EntityOutputs, OutputGroup, Position, Served, ServedBatch
+from tondo.features.online.store import EntityCells, OnlineReads
 from tondo.features.system.clock import Clock
 from tondo.features.system.lazy_module import LazyModule
 
 if TYPE_CHECKING:
-    from tondo.features.online import function_calls
+    from tondo.features.online.reads import function_calls
 else:
-    function_calls = LazyModule("tondo.features.online.function_calls")
+    function_calls = LazyModule("tondo.features.online.reads.function_calls")
 
 MIN_IDLE_TIME_US = 30 * SECOND
 """The minimum time (µs) before a source counts as stalled. Idle sources report every 10–20 s."""

@@ -12,7 +12,7 @@ from deltalake.exceptions import DeltaError, TableNotFoundError
 
 from tondo.features.errors import NotFound
 from tondo.features.offline.lake import Condition
-from tondo.features.offline.null_counts import NullCounts
+from tondo.features.offline.tables.null_counts import NullCounts
 from tondo.features.outside.table import (
     ColumnTypes,
     ExternalSchema,

@@ -28,7 +28,7 @@ from tondo.features.offline.iceberg.catalogs import (
 )
 from tondo.features.offline.iceberg.tables import pushdown_filter
 from tondo.features.offline.lake import Condition
-from tondo.features.offline.null_counts import NullCounts
+from tondo.features.offline.tables.null_counts import NullCounts
 from tondo.features.outside.iceberg_files import check_data_file
 from tondo.features.outside.places import Iceberg
 from tondo.features.outside.table import (

@@ -26,7 +26,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.errors import NotFound
 from tondo.features.findings import Finding
 from tondo.features.offline.lake import Condition, filter_rows, to_arrow_expression
-from tondo.features.offline.null_counts import NullCounts
+from tondo.features.offline.tables.null_counts import NullCounts
 from tondo.features.outside.table import (
     ColumnTypes,
     ExternalSchema,

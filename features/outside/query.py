@@ -14,7 +14,7 @@ from adbc_driver_manager import Error, dbapi
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.lake import Condition, filter_rows
-from tondo.features.offline.null_counts import NullCounts
+from tondo.features.offline.tables.null_counts import NullCounts
 from tondo.features.outside.places import Query
 from tondo.features.outside.table import (
     ColumnTypes,

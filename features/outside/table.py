@@ -17,7 +17,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.errors import Conflict, DefinitionError, NotFound, TondoError, Unavailable
 from tondo.features.findings import Finding
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Condition, filter_rows
-from tondo.features.offline.null_counts import NullCounts
+from tondo.features.offline.tables.null_counts import NullCounts
 from tondo.features.outside.places import Delta, Iceberg, Orc, Parquet, Query
 from tondo.features.reading.casts import arrow_type_kind
 from tondo.features.reading.column import ConversionWarnings

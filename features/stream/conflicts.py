@@ -17,7 +17,6 @@ from tondo.features.algebra.view import typed_columns
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import DamagedData, NotFound
 from tondo.features.offline.ingest import conflict_reason
-from tondo.features.offline.known_rows import Words, row_digests
 from tondo.features.offline.lake import (
     OFFSET_COLUMN,
     PARTITION_COLUMN,
@@ -25,6 +24,7 @@ from tondo.features.offline.lake import (
     Lake,
     source_table_spec,
 )
+from tondo.features.offline.loading.known_rows import Words, row_digests
 from tondo.features.stream.classifier import ACCEPTED, EventBlock, EventClassifier
 from tondo.features.stream.log import EventLog, first_retained_offset
 

@@ -21,8 +21,8 @@ from tondo.features.algebra.view import event_ids
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import Conflict
 from tondo.features.findings import Finding
-from tondo.features.offline.buckets import assign_buckets
 from tondo.features.offline.ingest import compute_load_digest
+from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.table import TypedRows
 from tondo.features.stream.log import EventLog

@@ -31,12 +31,12 @@ from tondo.features.offline.events import open_event_table
 from tondo.features.offline.join import pin_snapshots, thread_runner
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.outputs import nested_scratch_dir
-from tondo.features.online.cache import CachedEntity
 from tondo.features.online.entity_histories import all_histories
-from tondo.features.online.full_load import cells_before_cut
+from tondo.features.online.loading.full_load import cells_before_cut
+from tondo.features.online.reads.cache import CachedEntity
+from tondo.features.online.reads.views import ViewReader
 from tondo.features.online.store import Cell, EntityCells, Head, Version
 from tondo.features.online.view_ids import view_id
-from tondo.features.online.views import ViewReader
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.generation import (
     HeadJoiner,

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from time import monotonic
 
-from tondo.features.online.function_calls import CallFailure
+from tondo.features.online.reads.function_calls import CallFailure
 
 WINDOW_S = 600
 BURST_LINES, _LINES_PER_S = 200, 2.0

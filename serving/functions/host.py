@@ -10,8 +10,8 @@ from collections.abc import Callable
 from time import monotonic
 
 from tondo.features.errors import Unavailable
-from tondo.features.online.function_calls import CallBatch, arguments_key
-from tondo.features.online.read_functions import TypedFunction
+from tondo.features.online.reads.function_calls import CallBatch, arguments_key
+from tondo.features.online.reads.read_functions import TypedFunction
 from tondo.features.system.request_caller import CURRENT_CALLER
 from tondo.features.user_code.process import FunctionProcess
 from tondo.serving.errors import Overloaded

@@ -17,8 +17,8 @@ from math import inf
 from time import monotonic
 from typing import Protocol
 
-from tondo.features.online.function_calls import CallBatch, CallFailure, to_outcome
-from tondo.features.online.read_functions import TypedFunction
+from tondo.features.online.reads.function_calls import CallBatch, CallFailure, to_outcome
+from tondo.features.online.reads.read_functions import TypedFunction
 from tondo.features.system.supervised_process import ProcessEnded, ProcessTimedOut
 from tondo.features.user_code.process import CallInterrupted, FunctionProcess
 from tondo.serving.capacity.cpu_affinity import unpin_thread

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from tondo.features.errors import FeatureError, is_transient
-from tondo.features.online.read_functions import TypedFunction
+from tondo.features.online.reads.read_functions import TypedFunction
 from tondo.features.system.supervised_process import ProcessInterrupted
 from tondo.features.user_code.failures import FunctionUnavailable
 from tondo.features.user_code.messages import RowResult

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from time import monotonic
 from typing import NamedTuple
 
-from tondo.features.online.function_calls import CallBatch, CallFailure
+from tondo.features.online.reads.function_calls import CallBatch, CallFailure
 
 MAX_WAITERS, MAX_SUSPECT_WAITERS = 112, 16
 """The limits behind a slow function, which leave half of a replica's connections to others."""

@@ -6,8 +6,8 @@ from collections.abc import Callable, Sequence
 from time import monotonic
 
 from tondo.features.online import Served
-from tondo.features.online.function_calls import CallBatch, Failures
 from tondo.features.online.reader import FeatureReader
+from tondo.features.online.reads.function_calls import CallBatch, Failures
 from tondo.serving.functions.failure_log import WINDOW_S, FailureLog
 from tondo.serving.functions.host import FunctionHost
 

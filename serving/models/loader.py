@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import SECOND
-from tondo.features.online.cache import CacheBudget
 from tondo.features.online.copying.aging import AgingReader
-from tondo.features.online.erasure_mask import ErasureMask
 from tondo.features.online.reader import FeatureReader
+from tondo.features.online.reads.cache import CacheBudget
+from tondo.features.online.reads.erasure_mask import ErasureMask
 from tondo.features.online.store import OnlineReads
 from tondo.features.system.clock import Clock
 from tondo.serving.arms.split import strip_arm_suffix

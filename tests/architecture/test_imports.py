@@ -82,7 +82,7 @@ ONLY_HERE_MAY = {
     **{f"training/trainers/{name}": {"safetensors", "torch"} for name in NETWORKS},
     "training/language/": {"peft", "safetensors", "torch", "transformers"},
     "training/package/columns": {"tokenizers"},
-    "training/pretrained": {"huggingface_hub"},
+    "training/trainers/pretrained": {"huggingface_hub"},
     "training/package/runtimes/": {
         *("lightgbm", "onnxmltools", "onnxruntime", "safetensors", "torch", "xgboost"),
     },
@@ -93,7 +93,7 @@ ONLY_HERE_MAY = {
     "training/package/onnx_models": {"google", "onnx"},
     "training/package/structure/": {"google", "onnx", "safetensors"},
     "training/evaluation_page/rendering": {"jinja2"},
-    "training/plots": {"matplotlib"},
+    "training/scoring/plots": {"matplotlib"},
     "training/backtest/results": {"typing_extensions"},
     "training/results": {"typing_extensions"},
     "training/tuning/on_ray": {"optuna", "ray"},

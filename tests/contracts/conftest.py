@@ -11,7 +11,7 @@ import pytest
 from tests.servers.pgbouncer import Pooler
 from tests.servers.postgres import PostgresServer
 from tests.servers.storage import StorageServer
-from tondo.features.offline.lake_location import LakeLocation
+from tondo.features.offline.tables.lake_location import LakeLocation
 
 
 @pytest.fixture

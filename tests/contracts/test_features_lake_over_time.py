@@ -13,7 +13,8 @@ from tondo.features.durations import DAY, HOUR
 from tondo.features.errors import Conflict, NotFound
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import MARK_PREFIX, Condition, TableSpec
-from tondo.features.offline.maintenance import (
+from tondo.features.offline.memory import MemoryLake
+from tondo.features.offline.tables.maintenance import (
     MaintainedLake,
     Retention,
     RetentionPlan,
@@ -21,7 +22,6 @@ from tondo.features.offline.maintenance import (
     maintain_table,
     plan_retention,
 )
-from tondo.features.offline.memory import MemoryLake
 from tondo.features.testing import ManualClock
 
 SCHEMA = pa.schema([("key", pa.string()), ("n", pa.int64()), ("x", pa.float64())])

@@ -24,8 +24,8 @@ from tondo.features.offline.iceberg.catalogs import open_named_catalog
 from tondo.features.offline.iceberg.files import list_files_recursively, remove_files
 from tondo.features.offline.iceberg.publishing import CatalogPublisher
 from tondo.features.offline.lake import Condition, TableSpec
-from tondo.features.offline.lake_location import LakeLocation
-from tondo.features.offline.maintenance import RetentionPlan
+from tondo.features.offline.tables.lake_location import LakeLocation
+from tondo.features.offline.tables.maintenance import RetentionPlan
 from tondo.features.system.clock import SystemClock
 
 PLAIN = TableSpec("lake.plain", pa.schema([("key", pa.string()), ("number", pa.int64())]))

@@ -28,7 +28,7 @@ SINGLE_THREADED = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1"}
 """The tables are tiny, so more threads would only spin."""
 REPLAY = """
 import runpy, types
-from tondo.features.online import incremental
+from tondo.features.online.loading import incremental
 incremental.metadata = types.SimpleNamespace(version=lambda name: "0.2.0")
 runpy.run_module("tests.released.replay", run_name="__main__")
 """

@@ -13,11 +13,11 @@ import pytest
 
 from tondo.training import dataset
 from tondo.training.dataset import Split, read_rows, write_split
-from tondo.training.kinds import OUTPUT_KINDS
-from tondo.training.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
+from tondo.training.definition.kinds import OUTPUT_KINDS
 from tondo.training.package.answer import Answer
 from tondo.training.package.runtimes import FILES, open_runtime
 from tondo.training.progress import ignore_progress
+from tondo.training.scoring.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
 from tondo.training.trainers import loading
 from tondo.training.trainers.lightgbm import LightGBMTrainer
 from tondo.training.trainers.port import FittedModel, TrainingJob

@@ -15,10 +15,10 @@ from tests.support.features import outside_tables
 from tests.support.features.spark_rows import SCHEMA, START, comparable, make_rows
 from tondo.features import Source, hours
 from tondo.features.algebra.view import valid_events
-from tondo.features.offline import table_scans
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import Condition, source_table_spec
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.offline.tables import table_scans
 from tondo.features.on_ray import datasets
 from tondo.features.outside.table import open_external
 

@@ -23,8 +23,8 @@ from tondo.features.derived.refresh import infer_schema
 from tondo.features.durations import DAY
 from tondo.features.offline.events import EventFile, open_event_table, read_files
 from tondo.features.offline.lake import Condition, with_table_schema
-from tondo.features.offline.lake_location import LakeLocation
-from tondo.features.offline.maintenance import Retention, RetentionRules, maintain_table
+from tondo.features.offline.tables.lake_location import LakeLocation
+from tondo.features.offline.tables.maintenance import Retention, RetentionRules, maintain_table
 
 pytestmark = pytest.mark.thorough
 ROWS = [(1, DAY, 1), (1, 2 * DAY, 2), (2, 9 * DAY, 3)]

@@ -34,7 +34,7 @@ from tondo.app.erasure.service.scope import compute_scope
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.app.installation.follower_registry import FollowerRegistry
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
-from tondo.features.offline.maintenance import RetentionPlan
+from tondo.features.offline.tables.maintenance import RetentionPlan
 from tondo.features.values.keys import key_bytes
 from tondo.serving.arms.split import Split
 from tondo.serving.errors import Forbidden, Unauthorized

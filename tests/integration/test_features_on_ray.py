@@ -13,8 +13,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-import tondo.features.offline.spine as spine_module
-import tondo.features.offline.staged_join as staged_module
+import tondo.features.offline.joining.spine as spine_module
+import tondo.features.offline.joining.staged_join as staged_module
 from tests.support.features import materialize as online
 from tests.support.features.staged_tail import events as random_events
 from tests.support.features.staged_tail import reference_cells
@@ -49,7 +49,7 @@ from tondo.features.offline.lake import source_table_spec
 from tondo.features.on_ray.ingest import ingest_on_ray
 from tondo.features.on_ray.runner import join_on_ray
 from tondo.features.on_ray.task_runner import TaskRunner
-from tondo.features.online import event_shuffle, full_load
+from tondo.features.online.loading import event_shuffle, full_load
 from tondo.features.testing import ManualClock
 
 pytestmark = pytest.mark.usefixtures("ray_session")

@@ -19,12 +19,12 @@ from tondo.features.batch.bad_value_remarks import bad_value_remarks
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.subject import Subject
+from tondo.features.offline.checks.stored_review import stored_data_remarks
+from tondo.features.offline.checks.text_constants import view_constant_remarks
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.join import join_local
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.offline.stored_review import stored_data_remarks
-from tondo.features.offline.text_constants import view_constant_remarks
 from tondo.features.offline.training_set import (
     build_training_set,
     erase_from_training_set,

@@ -12,10 +12,10 @@ import tondo.features as f
 from tests.support.features.function_streams import CLICKS, RAISES, START, USER, Switch, plan_of
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.mistakes.drafts import draft_warnings
+from tondo.features.offline.checks.text_constants import view_constant_remarks
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.offline.text_constants import view_constant_remarks
-from tondo.features.online import incremental
+from tondo.features.online.loading import incremental
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader

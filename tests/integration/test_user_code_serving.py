@@ -31,7 +31,7 @@ from tondo.examples.bench.synthetic_replicas import write_model
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.user_code import code_digests
-from tondo.features.online.function_calls import CallFailure
+from tondo.features.online.reads.function_calls import CallFailure
 from tondo.features.user_code.locations import bundle_folder
 from tondo.serving.arms.split import SHADOW, Split, serving_name
 from tondo.serving.functions import pool

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tondo.features.compiled import native
-from tondo.features.online import views
+from tondo.features.online.reads import views
 from tondo.features.values.keys import key_bytes, key_reader
 from tondo.training.package import columns
 

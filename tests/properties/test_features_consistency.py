@@ -13,9 +13,9 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from tests.support.features.history import REQUESTS, Event, History, histories, logged, same
-from tondo.features.offline import spill
 from tondo.features.offline.join import join_table
-from tondo.features.online import Served, served_events
+from tondo.features.offline.shuffle import spill
+from tondo.features.online import Served
 from tondo.features.online.consistency import (
     REQUEST_TIME_COLUMN,
     ConsistencyReport,
@@ -23,7 +23,8 @@ from tondo.features.online.consistency import (
     compare_column,
 )
 from tondo.features.online.reader import FeatureReader
-from tondo.features.online.served_events import ChunkReader
+from tondo.features.online.recomputing import served_events
+from tondo.features.online.recomputing.served_events import ChunkReader
 from tondo.features.testing import ManualClock
 
 LONG = 10**12

@@ -20,7 +20,7 @@ from tondo.features.algebra.values import Value
 from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.plan import ViewPlan
-from tondo.features.online.views import ViewReader
+from tondo.features.online.reads.views import ViewReader
 from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.keys import key_bytes
 

@@ -14,8 +14,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-import tondo.features.offline.spine as spine_module
-import tondo.features.offline.staged_join as staged_module
+import tondo.features.offline.joining.spine as spine_module
+import tondo.features.offline.joining.staged_join as staged_module
 from tests.support.features.history import plain, same
 from tests.support.features.oracle import joined
 from tondo.features import (
@@ -42,11 +42,11 @@ from tondo.features import sum as total
 from tondo.features.batch.join import join_in_memory
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.offline.buckets import assign_buckets
 from tondo.features.offline.events import EventFile, EventFiles
 from tondo.features.offline.join import thread_runner
-from tondo.features.offline.join_work import JoinJob
-from tondo.features.offline.staged_join import staged_join
+from tondo.features.offline.joining.join_work import JoinJob
+from tondo.features.offline.joining.staged_join import staged_join
+from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.values.dtypes import to_arrow
 
 MICROS = pa.timestamp("us", tz="UTC")

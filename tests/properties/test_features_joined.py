@@ -32,9 +32,10 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline import events as tables
-from tondo.features.offline import join, joined_events
+from tondo.features.offline import join
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.join import join_table, run_join, thread_runner
+from tondo.features.offline.joining import joined_events
 from tondo.features.offline.lake import Lake, source_table_spec
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN

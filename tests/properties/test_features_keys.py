@@ -27,15 +27,15 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import select_outputs
 from tondo.features.definitions.serial import from_data, to_data
-from tondo.features.offline import spine as spine_module
-from tondo.features.offline import staged_join
 from tondo.features.offline.events import EventFile, EventFiles
-from tondo.features.offline.join_work import JoinJob
+from tondo.features.offline.joining import spine as spine_module
+from tondo.features.offline.joining import staged_join
+from tondo.features.offline.joining.join_work import JoinJob
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.online import NOWHERE, consistency
-from tondo.features.online.lake_reads import LakeReads
 from tondo.features.online.materialize import materialize
 from tondo.features.online.reader import FeatureReader
+from tondo.features.online.reads.lake_reads import LakeReads
 from tondo.features.values.dtypes import to_arrow
 
 SOURCE, TIME = source(2, 15_000, "id"), consistency.REQUEST_TIME_COLUMN

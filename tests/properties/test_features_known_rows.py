@@ -15,10 +15,10 @@ from hypothesis import strategies as st
 
 from tondo.features import Source
 from tondo.features.batch.view_test import events_table
-from tondo.features.offline import known_rows as known_rows_module
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.known_rows import NumberSet, open_duplicate_checker, row_digests
 from tondo.features.offline.lake import Lake, source_table_spec
+from tondo.features.offline.loading import known_rows as known_rows_module
+from tondo.features.offline.loading.known_rows import NumberSet, open_duplicate_checker, row_digests
 from tondo.features.offline.memory import MemoryLake
 
 SCHEMA = {"id": str, "line": int, "x": float, "paid": bool, "at": "time"}

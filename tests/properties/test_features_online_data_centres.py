@@ -16,8 +16,8 @@ from tondo.features.online.cassandra.ledger import (
     unpack_ledger,
 )
 from tondo.features.online.cassandra.parts import Backlog
+from tondo.features.online.loading.tail_layers import TailUpdate
 from tondo.features.online.store import Head, Version
-from tondo.features.online.tail_layers import TailUpdate
 
 ALL = ("eu", "us", "asia")
 SOME = st.sets(st.sampled_from(ALL), min_size=1)

@@ -24,8 +24,8 @@ from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.batch.view_test import events_table
 from tondo.features.compiled import native
+from tondo.features.online.loading.tail_cells import tail_cells
 from tondo.features.online.reader import FeatureReader
-from tondo.features.online.tail_cells import tail_cells
 from tondo.features.values.dtypes import to_arrow
 
 X, N, MS, END = f.col("x"), f.col("n"), f.milliseconds(1), 300_000

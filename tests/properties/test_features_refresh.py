@@ -9,8 +9,8 @@ from tests.support.features.refresh_kills import check_kills
 from tests.support.features.refresh_scripts import RefreshScript
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.online import tail_cells
 from tondo.features.online.lmdb import LmdbStore
+from tondo.features.online.loading import tail_cells
 from tondo.features.online.memory import MemoryStore
 
 

@@ -23,11 +23,11 @@ from tondo.features.algebra.view import ViewAlgebra, valid_events
 from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.batch.view_test import events_table
 from tondo.features.offline.join import join_local
-from tondo.features.online.cache import CachedEntity
+from tondo.features.online.loading.tail_cells import tail_cells
 from tondo.features.online.reader import FeatureReader
-from tondo.features.online.request_events import create_view_reader
+from tondo.features.online.reads.cache import CachedEntity
+from tondo.features.online.reads.request_events import create_view_reader
 from tondo.features.online.served import NOWHERE
-from tondo.features.online.tail_cells import tail_cells
 from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.keys import key_bytes
 

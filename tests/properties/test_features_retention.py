@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 from tondo.features.durations import DAY, HOUR
 from tondo.features.errors import NotFound
 from tondo.features.offline.lake import TableSpec
-from tondo.features.offline.maintenance import Retention, plan_retention
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.offline.tables.maintenance import Retention, plan_retention
 from tondo.features.testing import ManualClock
 
 TABLE = TableSpec("lake.t", pa.schema([("n", pa.int64())]))

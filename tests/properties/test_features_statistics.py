@@ -30,8 +30,8 @@ from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.batch.view_test import events_table
 from tondo.features.compiled import native
 from tondo.features.definitions.plan import ViewPlan
+from tondo.features.online.loading.tail_cells import tail_cells
 from tondo.features.online.reader import FeatureReader
-from tondo.features.online.tail_cells import tail_cells
 from tondo.features.values.dtypes import to_arrow
 
 X, N, S, FLAG, AT = map(f.col, ("x", "n", "s", "flag", "at"))

@@ -25,7 +25,7 @@ from tondo.features.batch.cells.encoding import encode_big_integers, encode_inte
 from tondo.features.batch.hashing import hash_rows
 from tondo.features.batch.view_test import events_table
 from tondo.features.language import aggregations
-from tondo.features.online import tail_cells
+from tondo.features.online.loading import tail_cells
 
 X, N, S = f.col("x"), f.col("n"), f.col("s")
 OTHER_NAN = struct.unpack("<d", struct.pack("<Q", 0xFFF8_0000_0000_0123))[0]

@@ -29,10 +29,10 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.compiled import native
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.durations import Duration
-from tondo.features.online.cache import CachedEntity
+from tondo.features.online.loading.tail_cells import tail_cells
+from tondo.features.online.reads.cache import CachedEntity
+from tondo.features.online.reads.views import ViewReader
 from tondo.features.online.served import NOWHERE
-from tondo.features.online.tail_cells import tail_cells
-from tondo.features.online.views import ViewReader
 from tondo.features.stream import state_merging
 from tondo.features.stream.first_states import FirstStates
 from tondo.features.stream.shared_tiles import SharedTiles

@@ -18,9 +18,9 @@ from tondo.app.monitoring.service.logged_outcomes import LoggedOutcomes, concat_
 from tondo.app.monitoring.service.outcomes import join_outcomes, load_live_model, request_rows
 from tondo.features.definitions.library import resolve
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
-from tondo.features.offline import spill
-from tondo.training.labeled_spine import read_labeled_spine, read_times
-from tondo.training.spine import LABEL
+from tondo.features.offline.shuffle import spill
+from tondo.training.rows.labeled_spine import read_labeled_spine, read_times
+from tondo.training.rows.spine import LABEL
 
 pytestmark = pytest.mark.thorough
 

@@ -20,9 +20,9 @@ from tondo.app.replay.policy.comparison.auc import PairedAuc
 from tondo.app.replay.policy.comparison.batch import ComparisonSettings
 from tondo.app.replay.policy.comparison.features import differs
 from tondo.app.times import parse_time
-from tondo.training import scores
-from tondo.training.metrics import METRIC_FUNCTIONS, Outcomes
 from tondo.training.package.answer import Answer
+from tondo.training.scoring import scores
+from tondo.training.scoring.metrics import METRIC_FUNCTIONS, Outcomes
 
 pytestmark = pytest.mark.thorough
 ANSWERS = [

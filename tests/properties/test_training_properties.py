@@ -10,7 +10,6 @@ from hypothesis import strategies as st
 from tests.support.training.learnable_flights import flights_plan
 from tondo.features import col, when
 from tondo.features.definitions.plan import OutputFeature, ServicePlan
-from tondo.training import scores
 from tondo.training.package import (
     bins_of,
     compile_rows,
@@ -19,6 +18,7 @@ from tondo.training.package import (
     matrix_columns,
 )
 from tondo.training.package.columns import input_values
+from tondo.training.scoring import scores
 
 PLAN = flights_plan()
 COLUMNS = {

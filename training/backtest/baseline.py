@@ -8,15 +8,15 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.training.canvas import CanvasModel
-from tondo.training.constant import RandomBaseline, constant_scores
 from tondo.training.dataset import Split, label_values
-from tondo.training.jackknife import Predictions
-from tondo.training.metrics import Outcomes
+from tondo.training.gates.constant import RandomBaseline, constant_scores
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Ints
-from tondo.training.popularity import item_popularity
-from tondo.training.spine import LABEL
-from tondo.training.training_rows import recency_weights
+from tondo.training.rows.spine import LABEL
+from tondo.training.rows.training_rows import recency_weights
+from tondo.training.scoring.jackknife import Predictions
+from tondo.training.scoring.metrics import Outcomes
+from tondo.training.scoring.popularity import item_popularity
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -24,8 +24,8 @@ from tondo.training.backtest.scoring import (
     choose_baseline,
     score_period,
 )
-from tondo.training.metrics import HIGHER_IS_BETTER
 from tondo.training.progress import Progress
+from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 
 
 def run_backtest(

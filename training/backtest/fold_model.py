@@ -17,7 +17,6 @@ from tondo.features.definitions.serial import to_canonical_json
 from tondo.training.backtest.dates import describe_rows
 from tondo.training.backtest.results import BacktestModel
 from tondo.training.dataset import row_slices
-from tondo.training.frame_files import Mask
 from tondo.training.package import MatrixColumn, Runtime
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
@@ -26,11 +25,12 @@ from tondo.training.package.columns import compute_column, input_names, output_t
 from tondo.training.package.manifest import serialize_column
 from tondo.training.package.package import compiler_for
 from tondo.training.package.runtimes import FILES, open_runtime
-from tondo.training.packed_files import PackedFiles
 from tondo.training.refit import prepare_refit
-from tondo.training.retrieval import ItemRankRuntime
+from tondo.training.rows.frame_files import Mask
+from tondo.training.scoring.retrieval import ItemRankRuntime
 from tondo.training.stepping import RemoteStepRunner, Stepper
 from tondo.training.steps import RunContext
+from tondo.training.trainers.packed_files import PackedFiles
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -18,11 +18,11 @@ import pyarrow.compute as pc
 from tondo.features.errors import BadInput
 from tondo.training.backtest.dates import Calendar, format_date, read_times
 from tondo.training.canvas import CanvasModel
-from tondo.training.label_gaps import drop_early_outcomes, split_with_gaps
-from tondo.training.labeled_spine import LabeledSpine
-from tondo.training.learnable_rows import check_rows
 from tondo.training.package.arrays import Ints
-from tondo.training.spine import KNOWN_AT, LABEL, invalid_label_error
+from tondo.training.rows.label_gaps import drop_early_outcomes, split_with_gaps
+from tondo.training.rows.labeled_spine import LabeledSpine
+from tondo.training.rows.learnable_rows import check_rows
+from tondo.training.rows.spine import KNOWN_AT, LABEL, invalid_label_error
 from tondo.training.splits import RandomSplit, RollingSplit, Split, TimeSplit
 
 CoverageCheck = Callable[[Ints, int], npt.NDArray[np.bool_]]

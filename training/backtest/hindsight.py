@@ -17,7 +17,7 @@ from tondo.features.offline.ingest import REPLACED_AT_KEY
 from tondo.features.offline.lake import Lake
 from tondo.training.backtest.dates import format_date, read_times
 from tondo.training.canvas import CanvasModel
-from tondo.training.spine import KNOWN_AT
+from tondo.training.rows.spine import KNOWN_AT
 
 _MIN_DELAYED_FRACTION = 0.99
 _MIN_OUTCOME_DELAY = MINUTE

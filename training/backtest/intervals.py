@@ -13,18 +13,18 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.offline.buckets import assign_buckets
+from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.training.backtest.results import BacktestEstimate
 from tondo.training.canvas import CanvasModel
-from tondo.training.jackknife import (
+from tondo.training.package.arrays import Ints
+from tondo.training.scoring.jackknife import (
     AMPLE_ENTITIES,
     GROUPS,
     MIN_GROUPS,
     Jackknife,
     margin_of_error,
 )
-from tondo.training.package.arrays import Ints
-from tondo.training.paired import resampled_entity
+from tondo.training.scoring.paired import resampled_entity
 
 
 def to_estimate(

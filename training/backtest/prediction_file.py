@@ -13,8 +13,8 @@ import pyarrow.parquet as pq
 from tondo.features.system.files import atomic_write
 from tondo.training.backtest.scoring import BASELINE, NEVER_RETRAINED, RETRAINED, ScoredRows
 from tondo.training.canvas import CanvasModel
-from tondo.training.jackknife import Predictions
-from tondo.training.spine import KNOWN_AT, LABEL
+from tondo.training.rows.spine import KNOWN_AT, LABEL
+from tondo.training.scoring.jackknife import Predictions
 
 PeriodWriter = Callable[[int, ScoredRows], None]
 """Writes the rows of the period that starts at a time (UTC µs)."""

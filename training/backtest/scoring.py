@@ -12,10 +12,10 @@ from tondo.training.backtest.baseline import NaiveBaseline
 from tondo.training.backtest.fold_model import Scorer
 from tondo.training.backtest.folds import Fold, select_rows
 from tondo.training.dataset import label_values
-from tondo.training.jackknife import Predictions
-from tondo.training.metrics import Outcomes
-from tondo.training.popularity import item_columns
-from tondo.training.spine import LABEL
+from tondo.training.rows.spine import LABEL
+from tondo.training.scoring.jackknife import Predictions
+from tondo.training.scoring.metrics import Outcomes
+from tondo.training.scoring.popularity import item_columns
 
 RETRAINED, NEVER_RETRAINED, BASELINE = "retrained", "never_retrained", "baseline"
 

@@ -26,9 +26,9 @@ from tondo.training.backtest.results import (
 )
 from tondo.training.backtest.scoring import BASELINE, NEVER_RETRAINED, RETRAINED, ScoredRows
 from tondo.training.canvas import CanvasModel
-from tondo.training.jackknife import Jackknife, jackknife
-from tondo.training.metrics import HIGHER_IS_BETTER
-from tondo.training.spine import LABEL
+from tondo.training.rows.spine import LABEL
+from tondo.training.scoring.jackknife import Jackknife, jackknife
+from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 from tondo.training.splits import RandomSplit, RollingSplit
 
 _MODELS = (RETRAINED, NEVER_RETRAINED, BASELINE)

@@ -23,7 +23,7 @@ from tondo.features.errors import BadInput, DamagedData
 from tondo.features.findings import Finding
 from tondo.features.values.timestamps import to_epoch_micros
 from tondo.training.package import Package, load_package
-from tondo.training.spilling import collect_array, collect_table, should_spill
+from tondo.training.rows.spilling import collect_array, collect_table, should_spill
 
 _MODULE_PREFIX = "tondo.training."
 _SCALAR_TYPES = (bool, int, str, type(None))

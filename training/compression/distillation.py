@@ -12,7 +12,7 @@ import pyarrow as pa
 from tondo.training import steps
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split
-from tondo.training.gpus import without_train_resources
+from tondo.training.definition.gpus import without_train_resources
 from tondo.training.package import Package, compile_table
 from tondo.training.package.answer import SCALAR_KINDS, Answer
 from tondo.training.package.arrays import Floats

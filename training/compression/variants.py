@@ -12,15 +12,15 @@ from tondo.training import steps
 from tondo.training.canvas import CanvasModel
 from tondo.training.compression.distillation import build_student, distillation_blocker
 from tondo.training.dataset import Dataset, Split
-from tondo.training.evaluation import outcomes
+from tondo.training.definition.gpus import without_train_resources
 from tondo.training.evaluation_page.importance import permutation_importances
-from tondo.training.gpus import without_train_resources
-from tondo.training.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS
 from tondo.training.package import Package
 from tondo.training.package.contributions import column_slices, feature_names
 from tondo.training.package.memory import profile_package
 from tondo.training.package.runtimes import FILES
 from tondo.training.progress import Progress
+from tondo.training.scoring.evaluation import outcomes
+from tondo.training.scoring.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import FittedModel
 

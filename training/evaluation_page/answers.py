@@ -8,10 +8,10 @@ import numpy as np
 
 from tondo.training.evaluation_page.results import AnswerSections, TargetErrors
 from tondo.training.evaluation_page.thresholds import threshold_points
-from tondo.training.metrics import Outcomes, quantile_levels
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
-from tondo.training.scores import BIN_COUNT, calibration
+from tondo.training.scoring.metrics import Outcomes, quantile_levels
+from tondo.training.scoring.scores import BIN_COUNT, calibration
 
 OTHER_CLASSES_LABEL = "all others"
 _MAX_CLASSES = 12

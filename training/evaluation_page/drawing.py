@@ -5,9 +5,9 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterator
 
+from tondo.training.definition.metric_names import parse_top_k
 from tondo.training.evaluation_page.charts import Axis, Chart, Series, VerticalMarker, fit_axis
 from tondo.training.evaluation_page.results import PageNumbers, TargetErrors
-from tondo.training.metric_names import parse_top_k
 
 _MAX_CURVES = 2
 _METRIC_DESCRIPTIONS = {

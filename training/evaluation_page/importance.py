@@ -8,9 +8,8 @@ from typing import Any
 
 import numpy as np
 
+from tondo.training.definition.metric_names import parse_top_k
 from tondo.training.evaluation_page.results import FeatureImportance
-from tondo.training.metric_names import parse_top_k
-from tondo.training.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
 from tondo.training.package import Package, Runtime
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Matrix
@@ -20,6 +19,7 @@ from tondo.training.package.contributions import (
     feature_names,
     gain_fractions,
 )
+from tondo.training.scoring.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
 
 _SHUFFLE_COUNT = 3
 _MAX_ROWS, _MIN_ROWS, _SHAP_ROWS = 5_000, 200, 500

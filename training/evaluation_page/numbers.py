@@ -11,21 +11,26 @@ from tondo.features.errors import BadInput
 from tondo.features.findings.results import with_findings
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split
-from tondo.training.evaluation import Evaluation, outcomes
 from tondo.training.evaluation_page.answers import output_sections
 from tondo.training.evaluation_page.importance import feature_importances
 from tondo.training.evaluation_page.remarks import evaluation_warnings
 from tondo.training.evaluation_page.results import PageMeasurements, PageNumbers, SegmentSize
-from tondo.training.jackknife import t_quantile
-from tondo.training.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes, segment_outcomes
+from tondo.training.gates.promotion import Decision, Promote
 from tondo.training.package import Package, Runtime
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Ints
 from tondo.training.package.contributions import raw_output_unit
-from tondo.training.paired import entity_ids, resampled_entity, with_entities
-from tondo.training.promotion import Decision, Promote
-from tondo.training.retrieval import evaluation_runtime, retrieval_items
-from tondo.training.segments import segment_rows
+from tondo.training.scoring.evaluation import Evaluation, outcomes
+from tondo.training.scoring.jackknife import t_quantile
+from tondo.training.scoring.metrics import (
+    HIGHER_IS_BETTER,
+    METRIC_FUNCTIONS,
+    Outcomes,
+    segment_outcomes,
+)
+from tondo.training.scoring.paired import entity_ids, resampled_entity, with_entities
+from tondo.training.scoring.retrieval import evaluation_runtime, retrieval_items
+from tondo.training.scoring.segments import segment_rows
 from tondo.training.trainers.port import FittedModel
 
 FORMAT_VERSION = 1

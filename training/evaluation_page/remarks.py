@@ -13,15 +13,15 @@ from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.findings import Finding
 from tondo.features.reading.names import is_named_like_an_id
 from tondo.training.canvas import CanvasModel
+from tondo.training.checks.leaks import LEAK_THRESHOLD, describe_leak
+from tondo.training.checks.precision import label_precision_warning, precision_loss_warning
+from tondo.training.checks.target_remarks import noisy_metric_remarks
 from tondo.training.dataset import Dataset, Split
-from tondo.training.leaks import LEAK_THRESHOLD, describe_leak
 from tondo.training.package import Package
 from tondo.training.package.arrays import Matrix
 from tondo.training.package.contributions import column_slices, feature_names
 from tondo.training.package.own_code.main import NUMBER
 from tondo.training.package.own_code.values import column_kinds, drift_encoder
-from tondo.training.precision import label_precision_warning, precision_loss_warning
-from tondo.training.target_remarks import noisy_metric_remarks
 
 _SAMPLE_ROWS = 5_000
 _MIN_TEST_ROWS = 200

@@ -20,7 +20,7 @@ from tondo.training.evaluation_page.thresholds import (
     threshold_table,
 )
 from tondo.training.gallery import ModelVersion
-from tondo.training.import_leakage import CUTOFF_KEY, IMPORTED_KEY
+from tondo.training.gates.import_leakage import CUTOFF_KEY, IMPORTED_KEY
 from tondo.training.splits import SPLIT_END_SETTINGS
 
 _OUTPUT_TITLES = {"class": "Class", "target": "Value", "quantile": "Quantile"}

@@ -11,9 +11,9 @@ import numpy as np
 
 from tondo.features.values.number_text import format_score
 from tondo.training.canvas import CanvasModel
-from tondo.training.metrics import HIGHER_IS_BETTER
+from tondo.training.gates.promotion import Decision, Hold, Promote, decide
 from tondo.training.package.arrays import Floats, Ints
-from tondo.training.promotion import Decision, Hold, Promote, decide
+from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 
 METRICS = ("logloss", "exact_match")
 

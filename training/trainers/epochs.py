@@ -13,11 +13,11 @@ from torch.nn import functional
 
 from tondo.training.dataset import TrainingRows
 from tondo.training.errors import TrainingError
-from tondo.training.metrics import METRIC_FUNCTIONS, Outcomes, quantile_levels
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
 from tondo.training.package.runtimes.network import Network
-from tondo.training.scores import in_batch_item_ranks
+from tondo.training.scoring.metrics import METRIC_FUNCTIONS, Outcomes, quantile_levels
+from tondo.training.scoring.scores import in_batch_item_ranks
 from tondo.training.trainers.loading import is_on_disk, rows_per_chunk
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.trainers.resumable import (

@@ -18,11 +18,11 @@ import numpy as np
 import orjson
 
 from tondo.training.dataset import ReadParts, TrainingRows, read_parts
+from tondo.training.definition.kinds import OUTPUT_KINDS
 from tondo.training.errors import TrainingError
-from tondo.training.kinds import OUTPUT_KINDS
-from tondo.training.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
 from tondo.training.package.devices import CPU, GPU, training_refusal
 from tondo.training.package.reasons import summarize_error
+from tondo.training.scoring.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
 from tondo.training.trainers.loading import collect_rows, is_on_disk, mask_categories, sort_by_group
 from tondo.training.trainers.port import FittedModel, TrainingJob
 from tondo.training.trainers.resumable import (

@@ -15,7 +15,7 @@ from tondo.training.dataset import PART_VALUES, TrainingRows, concat_rows
 from tondo.training.package.arrays import Matrix
 from tondo.training.package.columns import CATEGORY_DROPOUT
 from tondo.training.package.operating_system import usable_memory_bytes
-from tondo.training.spilling import collect_array, release_freed_memory, spill_file
+from tondo.training.rows.spilling import collect_array, release_freed_memory, spill_file
 from tondo.training.trainers.port import TrainingJob
 
 _MEMORY_DIVISOR = 8

@@ -13,12 +13,12 @@ from tondo.features.durations import MILLISECOND, MINUTE, SECOND
 from tondo.features.errors import BadInput
 from tondo.features.system.project_folders import find_import_roots
 from tondo.features.values.checks import validate_duration
-from tondo.training.argument_types import check_argument
+from tondo.training.definition.argument_types import check_argument
 from tondo.training.package.own_code.archive import write_archive
 from tondo.training.package.own_code.main import CODE, FILES
 from tondo.training.package.own_code.rounding import lossy_sample_columns, rounding_warning
 from tondo.training.package.own_code.values import column_kinds
-from tondo.training.packed_files import pack_files
+from tondo.training.trainers.packed_files import pack_files
 from tondo.training.trainers.port import FittedModel
 
 if TYPE_CHECKING:

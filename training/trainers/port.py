@@ -11,8 +11,8 @@ from tondo.features.findings import Finding
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import MatrixColumn
-from tondo.training.packed_files import PackedFiles
 from tondo.training.progress import ProgressReporter
+from tondo.training.trainers.packed_files import PackedFiles
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,9 +15,9 @@ import orjson
 
 from tondo.features.errors import DamagedData
 from tondo.training.dataset import ReadParts, read_parts
-from tondo.training.metrics import HIGHER_IS_BETTER
 from tondo.training.package.devices import CPU
 from tondo.training.progress import Progress, ProgressReporter
+from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
 
 _MAXIMIZED_METRICS = HIGHER_IS_BETTER | {"aucpr", "map"}

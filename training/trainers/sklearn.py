@@ -17,7 +17,7 @@ import orjson
 from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput, DamagedData
 from tondo.features.findings import Finding
-from tondo.training.argument_types import check_argument
+from tondo.training.definition.argument_types import check_argument
 from tondo.training.errors import TrainingError
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats

@@ -14,11 +14,11 @@ from tondo.training.dataset import TrainingRows
 from tondo.training.package.runtimes.network import Network
 from tondo.training.package.runtimes.transformer import TextNetwork
 from tondo.training.package.structure.tensors import Architecture
-from tondo.training.pretrained import pretrained_file
 from tondo.training.trainers.epochs import Examples, Tensors
 from tondo.training.trainers.loading import is_on_disk
 from tondo.training.trainers.networks import NetworkTrainer, output_arguments
 from tondo.training.trainers.port import TrainingJob
+from tondo.training.trainers.pretrained import pretrained_file
 
 _BATCH_SIZE = 32
 _POSITION_OFFSETS = {"bert": 0, "camembert": 2, "roberta": 2, "xlm-roberta": 2}

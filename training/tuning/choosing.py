@@ -13,10 +13,10 @@ from tondo.features.errors import BadInput
 from tondo.features.system.extras import install_hint
 from tondo.training import steps
 from tondo.training.canvas import CanvasModel
-from tondo.training.comparison import frame_for_service
-from tondo.training.plots import plot_search
+from tondo.training.gates.comparison import frame_for_service
 from tondo.training.progress import Progress, ProgressReporter, ignore_progress
 from tondo.training.run import RunInputs
+from tondo.training.scoring.plots import plot_search
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import Trainer, TrainingJob
 from tondo.training.tuning.on_ray import Ports, search

@@ -19,10 +19,10 @@ from tondo.features.system.files import atomic_write, unique_temp_path
 from tondo.features.values.number_text import format_score
 from tondo.training.dataset import read_rows
 from tondo.training.errors import TrainingError
-from tondo.training.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
 from tondo.training.package.runtimes import FILES, open_runtime
 from tondo.training.progress import Progress
-from tondo.training.scores import in_batch_item_ranks
+from tondo.training.scoring.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
+from tondo.training.scoring.scores import in_batch_item_ranks
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
 from tondo.training.tuning.space import JOB_SETTINGS
 from tondo.training.tuning.trial import DONE, FAILED, FOLD_COUNT, Trial

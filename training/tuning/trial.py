@@ -12,8 +12,8 @@ import numpy as np
 import orjson
 
 from tondo.features.system.files import atomic_write
-from tondo.training.metrics import HIGHER_IS_BETTER
 from tondo.training.results import TuningSummary
+from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 
 DONE, STOPPED, FAILED = "done", "stopped", "failed"
 TRIALS_FILE = "trials.json"

@@ -31,7 +31,7 @@ from tondo.app.installation.home import Home
 from tondo.app.installation.settings import Settings
 from tondo.app.times import format_time
 from tondo.features.errors import TondoError
-from tondo.features.offline.lake_location import CATALOG_FILE
+from tondo.features.offline.tables.lake_location import CATALOG_FILE
 from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback
 from tondo.serving.prediction_logs.spool import lock_spool

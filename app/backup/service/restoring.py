@@ -35,7 +35,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import read_pending
 from tondo.app.times import format_time
 from tondo.features.errors import TondoError
-from tondo.features.offline.lake_location import CATALOG_FILE
+from tondo.features.offline.tables.lake_location import CATALOG_FILE
 from tondo.features.system.progress import ProgressCallback
 from tondo.training.gallery.port import Audit
 

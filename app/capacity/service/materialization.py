@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from tondo.app.capacity.service.measurements import Measurements
 from tondo.app.capacity.service.workload import Workload
-from tondo.features.online.incremental import max_incremental_rows
+from tondo.features.online.loading.incremental import max_incremental_rows
 
 _BENCHMARK_FEATURES = 12
 

@@ -19,7 +19,7 @@ from tondo.app.installation.settings import Settings
 from tondo.app.streams.service.event_sources import ValidatingEventSink
 from tondo.features.durations import SECOND
 from tondo.features.errors import FeatureError
-from tondo.features.online.cache import CacheBudget
+from tondo.features.online.reads.cache import CacheBudget
 from tondo.features.online.store import OnlineReads
 from tondo.serving.capacity.autoscaling import UTILIZATION_METRIC
 from tondo.serving.capacity.busy import UtilizationMeter

@@ -9,7 +9,7 @@ from typing import Protocol, runtime_checkable
 from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import sync_home
 from tondo.app.installation.pending_erasures import PendingErasureCache, PendingErasures
-from tondo.features.online.erasure_mask import ErasureMask
+from tondo.features.online.reads.erasure_mask import ErasureMask
 from tondo.features.online.store import OnlineReads
 from tondo.serving.prediction_logs.buffer import BufferedLog
 

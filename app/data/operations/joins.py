@@ -38,9 +38,9 @@ from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.findings.results import read_findings, set_findings
-from tondo.features.offline.dated_spine import DateRange
-from tondo.features.offline.labels import Label
-from tondo.features.offline.splits import Split, entity_splits
+from tondo.features.offline.joining.dated_spine import DateRange
+from tondo.features.offline.joining.labels import Label
+from tondo.features.offline.joining.splits import Split, entity_splits
 from tondo.features.system.progress import ProgressCallback
 
 _DEFAULT_LABEL_HORIZON = "7d"

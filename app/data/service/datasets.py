@@ -30,9 +30,14 @@ from tondo.features.definitions.facts import VALID_FROM_COLUMN
 from tondo.features.definitions.sources import Source
 from tondo.features.findings.reporting import report_findings
 from tondo.features.offline.events import DerivedEvents, LakeEvents
+from tondo.features.offline.joining.splits import Split
 from tondo.features.offline.lake import Condition
-from tondo.features.offline.splits import Split
-from tondo.features.offline.table_scans import TableScan, scan_source, scan_table, scan_training_set
+from tondo.features.offline.tables.table_scans import (
+    TableScan,
+    scan_source,
+    scan_table,
+    scan_training_set,
+)
 from tondo.features.offline.training_set import TrainingSet
 from tondo.features.outside.table import open_external
 from tondo.features.values.naming import did_you_mean

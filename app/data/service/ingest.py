@@ -51,7 +51,7 @@ from tondo.features.values.naming import did_you_mean
 from tondo.serving.inputs.fields import compile_field, read_fields
 
 if TYPE_CHECKING:
-    from tondo.features.offline.maintenance import MaintainedLake
+    from tondo.features.offline.tables.maintenance import MaintainedLake
 
 
 class _LoadOptions(TypedDict):

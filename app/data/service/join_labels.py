@@ -31,12 +31,12 @@ from tondo.features.labels.plan import equivalent_view, label_plan
 from tondo.features.labels.report import LabelReport
 from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Aggregated, Col
+from tondo.features.offline.checks.load_review import format_row_count
+from tondo.features.offline.checks.stored_review import stored_data_remarks
 from tondo.features.offline.join import snapshots_as_of
-from tondo.features.offline.load_review import format_row_count
+from tondo.features.offline.joining.spine import spine_parts
+from tondo.features.offline.joining.splits import Split, reaches_later_split
 from tondo.features.offline.outputs import write_tables
-from tondo.features.offline.spine import spine_parts
-from tondo.features.offline.splits import Split, reaches_later_split
-from tondo.features.offline.stored_review import stored_data_remarks
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.frozen import FrozenMap
 

@@ -14,7 +14,7 @@ from tondo.app.user_code.service.storing import remove_unapplied_code
 from tondo.features.definitions.library import Library
 from tondo.features.durations import DAY, HOUR
 from tondo.features.offline.lake import Snapshot, table_not_found_error
-from tondo.features.offline.maintenance import (
+from tondo.features.offline.tables.maintenance import (
     MaintenanceResult,
     Retention,
     RetentionRules,

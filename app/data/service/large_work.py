@@ -14,7 +14,6 @@ from tondo.app.installation.other_nodes import nodes_without_home
 from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.exchange import open_exchange
 from tondo.features.offline.ingest import IngestReport, ingest
 from tondo.features.offline.join import (
     Join,
@@ -26,7 +25,8 @@ from tondo.features.offline.join import (
     snapshots_as_of,
     thread_runner,
 )
-from tondo.features.offline.staged_join import Result, StageRunner, Work
+from tondo.features.offline.joining.staged_join import Result, StageRunner, Work
+from tondo.features.offline.shuffle.exchange import open_exchange
 from tondo.features.offline.training_set import staging_folder
 from tondo.features.reading.files import list_data_files
 from tondo.features.system.progress import ProgressCallback

@@ -14,14 +14,18 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.findings import Finding
 from tondo.features.findings.finding import run_checks
-from tondo.features.offline.column_history import missing_id_remarks, missing_value_remarks
-from tondo.features.offline.comparison import overlap_remarks, reload_remarks
-from tondo.features.offline.empty_facts import stale_value_remarks
+from tondo.features.offline.checks.column_history import missing_id_remarks, missing_value_remarks
+from tondo.features.offline.checks.empty_facts import stale_value_remarks
+from tondo.features.offline.checks.load_review import (
+    LoadReader,
+    added_rows_reader,
+    review_loaded_rows,
+)
+from tondo.features.offline.checks.stored_review import before_image_remarks
+from tondo.features.offline.checks.text_constants import rule_constant_remarks
 from tondo.features.offline.ingest import IngestReport, range_conditions
-from tondo.features.offline.load_review import LoadReader, added_rows_reader, review_loaded_rows
-from tondo.features.offline.maintenance import MaintainedLake
-from tondo.features.offline.stored_review import before_image_remarks
-from tondo.features.offline.text_constants import rule_constant_remarks
+from tondo.features.offline.loading.comparison import overlap_remarks, reload_remarks
+from tondo.features.offline.tables.maintenance import MaintainedLake
 from tondo.features.reading.files import list_data_files
 
 

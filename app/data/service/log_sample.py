@@ -11,7 +11,7 @@ import pyarrow as pa
 
 from tondo.features.offline.events import LakeEvents, group_files
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.offline.row_sample import RowSample, sample_rows
+from tondo.features.offline.shuffle.row_sample import RowSample, sample_rows
 
 MAX_SCANNED_ROWS = 20_000_000
 """The approximate number of rows to read. Of larger logs, only a random subset of files is read."""

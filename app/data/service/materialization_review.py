@@ -13,8 +13,8 @@ from collections.abc import Sequence
 from tondo.app.times import format_time
 from tondo.features.definitions.views import FeatureView
 from tondo.features.findings import Finding
-from tondo.features.offline.maintenance import ColumnSpan, MaintainedLake
-from tondo.features.offline.stored_review import stored_data_remarks
+from tondo.features.offline.checks.stored_review import stored_data_remarks
+from tondo.features.offline.tables.maintenance import ColumnSpan, MaintainedLake
 
 _SMALL_TABLE_ROWS = 50_000
 """Up to this size, even a refresh checks the whole table."""

@@ -10,7 +10,7 @@ from pathlib import Path
 import orjson
 
 from tondo.features.definitions.views import FeatureView
-from tondo.features.offline.empty_features import (
+from tondo.features.offline.checks.empty_features import (
     expired_features,
     outdated_features,
     window_starts,

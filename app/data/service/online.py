@@ -42,14 +42,14 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.findings import Finding
 from tondo.features.findings.results import read_findings, set_findings, with_findings
+from tondo.features.offline.checks.text_constants import view_constant_remarks
 from tondo.features.offline.join import resolve_snapshots
+from tondo.features.offline.joining.staged_join import StageRunner
 from tondo.features.offline.lake import Lake, with_manifest_cache
-from tondo.features.offline.staged_join import StageRunner
-from tondo.features.offline.text_constants import view_constant_remarks
 from tondo.features.online import Served
-from tondo.features.online.lake_reads import LakeReads
 from tondo.features.online.materialize import materialize as materialize_view
 from tondo.features.online.reader import FeatureReader
+from tondo.features.online.reads.lake_reads import LakeReads
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.stream.topics.history import wait_for_history
@@ -60,7 +60,7 @@ from tondo.serving.inputs.plan import RequestShape, provenance, request_shape
 from tondo.training.gallery.lock import WriterLock
 
 if TYPE_CHECKING:
-    from tondo.features.offline.maintenance import MaintainedLake
+    from tondo.features.offline.tables.maintenance import MaintainedLake
     from tondo.features.online.store import OnlineStore
     from tondo.features.stream.processor import StreamProcessor
 

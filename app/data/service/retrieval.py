@@ -37,18 +37,22 @@ from tondo.features.definitions.serial import from_data
 from tondo.features.errors import Conflict, DamagedData
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
-from tondo.features.offline.dated_spine import DateRange, write_dated_spine
-from tondo.features.offline.empty_features import empty_feature_remarks, read_result_batches
+from tondo.features.offline.checks.empty_features import empty_feature_remarks, read_result_batches
+from tondo.features.offline.checks.key_spellings import key_spelling_remarks
+from tondo.features.offline.checks.label_remarks import (
+    horizon_remarks,
+    label_remarks,
+    maturity_remarks,
+)
+from tondo.features.offline.checks.split_remarks import split_remarks
+from tondo.features.offline.checks.stored_review import stored_data_remarks
+from tondo.features.offline.checks.text_constants import join_constant_remarks
 from tondo.features.offline.join import snapshots_as_of
-from tondo.features.offline.key_spellings import key_spelling_remarks
-from tondo.features.offline.label_remarks import horizon_remarks, label_remarks, maturity_remarks
-from tondo.features.offline.labels import Label, with_label, write_labeled_spine
+from tondo.features.offline.joining.dated_spine import DateRange, write_dated_spine
+from tondo.features.offline.joining.labels import Label, with_label, write_labeled_spine
+from tondo.features.offline.joining.spine import spine_parts
+from tondo.features.offline.joining.splits import EntitySplit, Split
 from tondo.features.offline.outputs import check_output, sibling_scratch_dir, write_tables
-from tondo.features.offline.spine import spine_parts
-from tondo.features.offline.split_remarks import split_remarks
-from tondo.features.offline.splits import EntitySplit, Split
-from tondo.features.offline.stored_review import stored_data_remarks
-from tondo.features.offline.text_constants import join_constant_remarks
 from tondo.features.offline.training_set import (
     TrainingSet,
     build_training_set,

@@ -17,7 +17,7 @@ from tondo.app.errors import NotFound
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.offline.maintenance import MaintainedLake
+from tondo.features.offline.tables.maintenance import MaintainedLake
 from tondo.features.online import NOWHERE, Position
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN, LoggedRows
 from tondo.features.values.dtypes import to_arrow

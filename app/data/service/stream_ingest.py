@@ -27,21 +27,21 @@ from tondo.app.streams.service.processors import (
 from tondo.features.definitions.sources import Source
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
+from tondo.features.offline.checks.load_review import (
+    added_rows_reader,
+    conflict_remark,
+    find_conflicts,
+    format_row_count,
+)
 from tondo.features.offline.ingest import (
     REASON_COLUMN,
     RULE_VIOLATION_PREFIX,
     dead_letter_name,
     open_rows,
 )
-from tondo.features.offline.known_rows import open_duplicate_checker
 from tondo.features.offline.lake import Lake, source_table_spec
-from tondo.features.offline.load_review import (
-    added_rows_reader,
-    conflict_remark,
-    find_conflicts,
-    format_row_count,
-)
-from tondo.features.offline.open_schema import RequiredColumns
+from tondo.features.offline.loading.known_rows import open_duplicate_checker
+from tondo.features.offline.loading.open_schema import RequiredColumns
 from tondo.features.online.function_use import event_functions
 from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.format import Format

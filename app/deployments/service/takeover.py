@@ -37,7 +37,7 @@ from tondo.training.package.map_inputs import (
 )
 
 if TYPE_CHECKING:
-    from tondo.features.offline.maintenance import MaintainedLake
+    from tondo.features.offline.tables.maintenance import MaintainedLake
     from tondo.features.online.store import OnlineStore
 
 

@@ -22,9 +22,9 @@ from tondo.features.definitions.sources import Source
 from tondo.features.derived.state import require_derived
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
+from tondo.features.offline.checks.load_review import format_row_count
 from tondo.features.offline.ingest import dead_letter_name
 from tondo.features.offline.lake import Lake
-from tondo.features.offline.load_review import format_row_count
 from tondo.features.system.progress import ProgressCallback
 
 if TYPE_CHECKING:

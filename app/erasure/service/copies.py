@@ -19,7 +19,7 @@ from tondo.app.runs.service.run_folder import SERVED_FEATURES_FILE
 from tondo.features.offline.training_set import SPINE_FILE, read_parquet_schema
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.training.gallery import ModelVersion
-from tondo.training.spine import LABEL
+from tondo.training.rows.spine import LABEL
 
 _LABEL_COLUMN = "label"
 

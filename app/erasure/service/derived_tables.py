@@ -31,7 +31,7 @@ from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Source
 from tondo.features.derived.state import DERIVED_KEY, read_state
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Condition
-from tondo.features.offline.maintenance import EXPIRED, RetentionPlan
+from tondo.features.offline.tables.maintenance import EXPIRED, RetentionPlan
 from tondo.features.system.progress import ProgressCallback
 
 

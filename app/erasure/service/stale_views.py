@@ -21,9 +21,9 @@ from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.key_mappings import key_expressions
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
-from tondo.features.online.erasure_mask import StaleView, key_digest
 from tondo.features.online.materialize import materialize
 from tondo.features.online.placement.markers import RESERVATION_SUFFIX
+from tondo.features.online.reads.erasure_mask import StaleView, key_digest
 from tondo.features.online.store import OnlineStore, Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.system.progress import ProgressCallback

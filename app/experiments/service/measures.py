@@ -17,8 +17,8 @@ from tondo.app.experiments.policy.statistics import Floats, Ints, unit_means
 from tondo.app.experiments.service.exposures import Exposures, unit_keys
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.values.naming import did_you_mean
-from tondo.training.metrics import METRIC_FUNCTIONS, Outcomes
 from tondo.training.package.answer import Answer
+from tondo.training.scoring.metrics import METRIC_FUNCTIONS, Outcomes
 
 LOG_METRICS: Mapping[str, Callable[[Exposures], Floats]] = {
     "latency_ms": lambda answers: _float_column(answers, "latency_us") / 1_000,

@@ -31,9 +31,9 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.lake import Condition, Lake
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.canvas import CanvasModel
-from tondo.training.metrics import HIGHER_IS_BETTER
 from tondo.training.package import load_package
 from tondo.training.package.answer import EMBEDDING
+from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 
 _LOG_COLUMNS = (
     *("request_id", "row", "version", "arm", "at", "entities", "request", "prediction"),

@@ -37,7 +37,9 @@ from tondo.features.batch.bad_value_remarks import bad_value_remarks
 from tondo.features.definitions.sources import Source
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
-from tondo.features.offline.empty_features import empty_feature_remarks
+from tondo.features.offline.checks.empty_features import empty_feature_remarks
+from tondo.features.offline.checks.stored_review import stored_data_remarks
+from tondo.features.offline.checks.text_constants import join_constant_remarks
 from tondo.features.offline.lake import Lake, TableSpec
 from tondo.features.offline.outputs import (
     check_output,
@@ -46,8 +48,6 @@ from tondo.features.offline.outputs import (
     sibling_scratch_dir,
     write_tables,
 )
-from tondo.features.offline.stored_review import stored_data_remarks
-from tondo.features.offline.text_constants import join_constant_remarks
 from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.format import Format
 from tondo.features.system.progress import ProgressCallback

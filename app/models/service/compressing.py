@@ -26,8 +26,8 @@ from tondo.app.runs.service.trainers import in_process_trainer
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.system.progress import ProgressCallback
 from tondo.training.compression.variants import ORIGINAL, Variant, build_variants, select_variant
+from tondo.training.definition.gpus import on_cpu
 from tondo.training.gallery import ModelVersion, check_not_pruned
-from tondo.training.gpus import on_cpu
 from tondo.training.package import load_package
 from tondo.training.provenance import CodeState
 from tondo.training.run import RunInputs

@@ -14,15 +14,15 @@ from tondo.app.runs.service.trainers import in_process_trainer
 from tondo.features.definitions.fingerprint import plan_covers
 from tondo.features.system.progress import ProgressCallback
 from tondo.training import steps
-from tondo.training.comparison import MIN_UNSEEN_ROWS, predict_test_rows, unseen_rows
 from tondo.training.evaluation_page.numbers import paired_difference
 from tondo.training.gallery import ModelVersion, check_not_pruned
-from tondo.training.label_change import VersionLabel, describe_label_change
-from tondo.training.learned_rows import load_seen_rows
-from tondo.training.metrics import METRIC_FUNCTIONS, Outcomes
+from tondo.training.gates.comparison import MIN_UNSEEN_ROWS, predict_test_rows, unseen_rows
+from tondo.training.gates.label_change import VersionLabel, describe_label_change
+from tondo.training.gates.learned_rows import load_seen_rows
 from tondo.training.package import Package, load_package
 from tondo.training.package.answer import Answer
-from tondo.training.paired import with_entities
+from tondo.training.scoring.metrics import METRIC_FUNCTIONS, Outcomes
+from tondo.training.scoring.paired import with_entities
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import LazyTrainer
 

@@ -43,7 +43,7 @@ from tondo.features.findings import Finding
 from tondo.features.findings.results import read_findings, with_findings
 from tondo.training import gallery as registry
 from tondo.training.gallery import AliasMove, Gallery, ModelVersion
-from tondo.training.metrics import HIGHER_IS_BETTER
+from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 
 if TYPE_CHECKING:
     from tondo.training.evaluation_page import Costs
@@ -144,7 +144,7 @@ def _changed_tables(platform: Platform, version: ModelVersion) -> list[str]:
     """Returns the input tables that had files ingested after the version was created."""
     # These load Arrow, which the other commands on models do not need.
     from tondo.app.data.service.origins import read_origins
-    from tondo.features.offline.loaded_files import file_digests
+    from tondo.features.offline.loading.loaded_files import file_digests
 
     lineage, tables = version.lineage, set(version.lineage.snapshots)
     if lineage.training_set:

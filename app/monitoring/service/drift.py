@@ -48,7 +48,7 @@ from tondo.app.times import format_time
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.durations import duration
 from tondo.features.errors import DamagedData
-from tondo.features.offline.row_sample import RowSample
+from tondo.features.offline.shuffle.row_sample import RowSample
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.monitoring import (

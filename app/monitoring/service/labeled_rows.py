@@ -15,10 +15,10 @@ from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.model_files import load_project_model, model_file
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.offline.buckets import assign_buckets
 from tondo.features.offline.lake import Condition
-from tondo.features.offline.row_sample import RowSample, sample_rows
-from tondo.features.offline.spill import SPILL_BUCKETS, SpillBuffer
+from tondo.features.offline.shuffle.buckets import assign_buckets
+from tondo.features.offline.shuffle.row_sample import RowSample, sample_rows
+from tondo.features.offline.shuffle.spill import SPILL_BUCKETS, SpillBuffer
 from tondo.features.offline.training_set import staging_folder
 from tondo.training.canvas import CanvasModel
 
@@ -30,7 +30,7 @@ def read_labeled_rows(
 
     If the label takes time, these are the rows whose label became complete in the window.
     """
-    from tondo.training.spine import build_spine, columns_to_read, spine_table
+    from tondo.training.rows.spine import build_spine, columns_to_read, spine_table
 
     model = load_project_model(platform, model_file(platform, family))
     check_derived_table(platform, model.spine.place)
@@ -50,8 +50,8 @@ def read_labeled_rows(
 def _read_matured_rows(
     platform: Platform, model: CanvasModel, plan: ServicePlan, window: tuple[int, int]
 ) -> RowSample:
-    from tondo.training.labeled_spine import read_labeled_spine, read_times
-    from tondo.training.spine import KNOWN_AT
+    from tondo.training.rows.labeled_spine import read_labeled_spine, read_times
+    from tondo.training.rows.spine import KNOWN_AT
 
     for source in model.spine.sources():
         check_derived_table(platform, source.table)

@@ -13,7 +13,7 @@ from tondo.app.data.service.served_log import NON_SHADOW_FILTER, request_ids
 from tondo.app.monitoring.results.served import LoggedPrediction
 from tondo.app.times import format_time
 from tondo.features.offline.lake import Condition
-from tondo.features.offline.maintenance import ColumnSpan, MaintainedLake
+from tondo.features.offline.tables.maintenance import ColumnSpan, MaintainedLake
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.package.answer import PREDICTION
 

@@ -44,9 +44,9 @@ from tondo.features.system.progress import ProgressCallback
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import label_values
-from tondo.training.metrics import Outcomes, compute_metrics
 from tondo.training.package.answer import PREDICTION, SCALAR_KINDS, Answer
-from tondo.training.scores import expected_metrics, is_calibrated
+from tondo.training.scoring.metrics import Outcomes, compute_metrics
+from tondo.training.scoring.scores import expected_metrics, is_calibrated
 
 _LOG_COLUMNS = ["request_id", "row", "version", "at", "entities", "request", PREDICTION]
 _UNMEASURABLE_REMARK = (

@@ -24,14 +24,14 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY, MINUTE
 from tondo.features.labels.timeline import Timeline
-from tondo.features.offline.buckets import assign_buckets
 from tondo.features.offline.join import pin_snapshots
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.offline.spill import SPILL_BUCKETS, SpillBuffer
+from tondo.features.offline.shuffle.buckets import assign_buckets
+from tondo.features.offline.shuffle.spill import SPILL_BUCKETS, SpillBuffer
 from tondo.training.canvas import CanvasModel
-from tondo.training.labeled_spine import NO_TIME, read_times
-from tondo.training.spine import evaluate_column, spine_table
-from tondo.training.spine_checks import row_source
+from tondo.training.definition.spine_checks import row_source
+from tondo.training.rows.labeled_spine import NO_TIME, read_times
+from tondo.training.rows.spine import evaluate_column, spine_table
 from tondo.training.spine_definition import Spine
 
 DEFAULT_WITHIN = 7 * DAY

@@ -18,7 +18,7 @@ from tondo.app.runs.service.run_folder import SERVED_FEATURES_FILE
 from tondo.features.definitions.plan import ServicePlan
 from tondo.training.canvas import CanvasModel
 from tondo.training.gallery import ModelVersion
-from tondo.training.label_change import VersionLabel, describe_label_change
+from tondo.training.gates.label_change import VersionLabel, describe_label_change
 
 
 def logged_services(platform: Platform, family: str, service: str) -> tuple[str, ...]:

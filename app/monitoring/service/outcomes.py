@@ -44,12 +44,12 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import duration
 from tondo.features.labels.coverage import measure_coverage
 from tondo.features.labels.engine import LabeledRows, label_batches
-from tondo.features.offline.buckets import assign_buckets
 from tondo.features.offline.join import create_local_join
+from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN
 from tondo.training.canvas import CanvasModel
-from tondo.training.labeled_spine import NO_TIME, read_times, with_applied_sources
-from tondo.training.spine import label_column
+from tondo.training.rows.labeled_spine import NO_TIME, read_times, with_applied_sources
+from tondo.training.rows.spine import label_column
 
 __all__ = [
     "REQUEST_ID_COLUMN",

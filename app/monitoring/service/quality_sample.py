@@ -13,7 +13,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.batch.queries import Ints
-from tondo.features.offline.buckets import assign_buckets
+from tondo.features.offline.shuffle.buckets import assign_buckets
 
 MAX_PREDICTIONS = 500_000
 """The approximate number of predictions to evaluate per log table."""

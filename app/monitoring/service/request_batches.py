@@ -9,8 +9,8 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.algebra.view import to_micros_array
-from tondo.features.offline.exchange import write_parts
-from tondo.features.offline.spill import SPILL_BUCKETS, SpillBuffer
+from tondo.features.offline.shuffle.exchange import write_parts
+from tondo.features.offline.shuffle.spill import SPILL_BUCKETS, SpillBuffer
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN
 
 _INDEX = "__request_index"

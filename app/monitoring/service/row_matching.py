@@ -12,8 +12,8 @@ import pyarrow.compute as pc
 
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.queries import Ints
-from tondo.features.offline.buckets import assign_buckets
-from tondo.features.offline.spill import SPILL_BUCKETS, SpillBuffer
+from tondo.features.offline.shuffle.buckets import assign_buckets
+from tondo.features.offline.shuffle.spill import SPILL_BUCKETS, SpillBuffer
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN
 
 ROW_TIME = "__row_time"

@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.monitoring.service.training_rows import sample_training_rows
-from tondo.features.offline.row_sample import RowSample
+from tondo.features.offline.shuffle.row_sample import RowSample
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.monitoring import Histogram
 from tondo.serving.monitoring.input_counts import reference_histogram

@@ -68,7 +68,7 @@ def _with_schema(platform: Platform, view: FeatureView) -> FeatureView:
 def _upgrade_commands(platform: Platform, view: FeatureView) -> str:
     """Returns the commands that replace all served versions without a layout, if there are any."""
     from tondo.features.online.materialize import RETAINED_VERSIONS
-    from tondo.features.online.outage import MAX_SNAPSHOT_AGE
+    from tondo.features.online.reads.outage import MAX_SNAPSHOT_AGE
 
     commands = []
     layouts = [version.layout for version in platform.online().versions(view_id(view))]

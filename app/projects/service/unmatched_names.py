@@ -32,9 +32,9 @@ from tondo.app.projects.service.loading.source_lines import location_prefix
 from tondo.features.definitions.sources import Source
 from tondo.features.findings import Finding
 from tondo.features.values.naming import did_you_mean, short_name
+from tondo.training.definition.kinds import OUTPUT_KINDS
+from tondo.training.definition.metric_names import parse_top_k
 from tondo.training.gallery import read_reference
-from tondo.training.kinds import OUTPUT_KINDS
-from tondo.training.metric_names import parse_top_k
 
 FieldPath = tuple[str | int, ...]
 _CHECKED_KINDS = ("Chain", "Deployment", "Experiment", "Project", "Quota", "Rule", "Schedule")

@@ -23,8 +23,8 @@ from tondo.app.quotas.policy.data import GB, DataUsage, project_data_quotas
 from tondo.app.quotas.service.footprints import FootprintCache
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Source
 from tondo.features.durations import DAY, HOUR
-from tondo.features.offline.footprint import Footprint, iter_batch_loads
-from tondo.features.offline.maintenance import MaintainedLake
+from tondo.features.offline.tables.footprint import Footprint, iter_batch_loads
+from tondo.features.offline.tables.maintenance import MaintainedLake
 from tondo.features.stream.log import EventLog
 from tondo.serving.prediction_logs.buffer import base_table_name, table_name
 

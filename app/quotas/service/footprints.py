@@ -7,9 +7,9 @@ from pathlib import Path
 
 import orjson
 
-from tondo.features.offline.footprint import Footprint
 from tondo.features.offline.lake import Snapshot
-from tondo.features.offline.maintenance import MaintainedLake
+from tondo.features.offline.tables.footprint import Footprint
+from tondo.features.offline.tables.maintenance import MaintainedLake
 from tondo.features.system.files import atomic_write, unique_temp_path
 
 

@@ -23,7 +23,7 @@ from tondo.app.quotas.service.data_usage import UsageMeter
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND
 from tondo.features.offline.ingest import RowValidator, TimeRange, plan_ingest
-from tondo.features.offline.known_rows import open_duplicate_checker
+from tondo.features.offline.loading.known_rows import open_duplicate_checker
 from tondo.features.reading.table import TypedRows
 
 

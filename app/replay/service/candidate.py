@@ -10,7 +10,7 @@ from tondo.app.replay.service.scoring import load_version
 from tondo.features.definitions.plan import ServicePlan
 from tondo.training.canvas import CanvasModel
 from tondo.training.gallery import ModelVersion
-from tondo.training.learned_rows import load_seen_rows
+from tondo.training.gates.learned_rows import load_seen_rows
 from tondo.training.package import Package
 
 

@@ -29,9 +29,9 @@ from tondo.features.batch.queries import Mask
 from tondo.features.definitions.output_changes import changed_outputs, minimal_plan
 from tondo.features.definitions.plan import OutputFeature, select_outputs
 from tondo.features.offline.lake import Lake
-from tondo.features.online.comparable import expired_before
 from tondo.features.online.position_join.event_buckets import Backfills, Mapper
 from tondo.features.online.position_join.join import PositionJoin
+from tondo.features.online.recomputing.comparable import expired_before
 from tondo.features.values.dtypes import to_arrow
 
 

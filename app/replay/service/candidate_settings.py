@@ -10,7 +10,7 @@ from tondo.app.replay.service.model_summary import ModelChange
 from tondo.features.durations import duration
 from tondo.training.canvas import CanvasModel
 from tondo.training.gallery import ModelVersion
-from tondo.training.import_leakage import IMPORTED_KEY
+from tondo.training.gates.import_leakage import IMPORTED_KEY
 from tondo.training.splits import SPLIT_END_SETTINGS
 
 

@@ -18,8 +18,8 @@ from tondo.features.offline.training_set import load_training_set
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import TrainingFrame, split_rows
 from tondo.training.gallery import ModelVersion
-from tondo.training.learned_rows import row_identity_keys
-from tondo.training.spine import LABEL
+from tondo.training.gates.learned_rows import row_identity_keys
+from tondo.training.rows.spine import LABEL
 
 
 def describe_data_change(

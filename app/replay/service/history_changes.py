@@ -20,9 +20,9 @@ from tondo.features.definitions.derivations import upstream_sources
 from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.offline.ingest import ERASED_AT_KEY, REPLACED_AT_KEY
-from tondo.features.online.backfills import Backfill, find_backfill
-from tondo.features.online.comparable import expired_before
-from tondo.features.online.served_events import NEVER
+from tondo.features.online.recomputing.backfills import Backfill, find_backfill
+from tondo.features.online.recomputing.comparable import expired_before
+from tondo.features.online.recomputing.served_events import NEVER
 from tondo.features.online.view_ids import view_id
 
 

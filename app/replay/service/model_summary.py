@@ -11,7 +11,7 @@ from pydantic import BaseModel, ConfigDict
 
 from tondo.app.installation.compose import Platform
 from tondo.training.compression.distillation import STUDENT_OF_KEY
-from tondo.training.definition_digests import changed_fields, definition_digests, has_custom_steps
+from tondo.training.definition.digests import changed_fields, definition_digests, has_custom_steps
 from tondo.training.gallery import ModelVersion
 from tondo.training.provenance import code_state
 from tondo.training.splits import SPLIT_END_SETTINGS

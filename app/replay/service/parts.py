@@ -19,8 +19,8 @@ from tondo.app.replay.service.log_json import parse_positions, parse_spine
 from tondo.app.replay.service.log_scan import SUBSTITUTE_LEVEL
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.offline.exchange import open_partition, write_parts
 from tondo.features.offline.join import MAX_THREADS
+from tondo.features.offline.shuffle.exchange import open_partition, write_parts
 from tondo.features.online.function_use import plan_functions
 from tondo.features.online.position_join.event_buckets import Mapper
 from tondo.features.online.position_join.positions import (
@@ -29,7 +29,7 @@ from tondo.features.online.position_join.positions import (
     UNAVAILABLE,
     Positions,
 )
-from tondo.features.online.recomputed_calls import RecomputedCalls
+from tondo.features.online.recomputing.recomputed_calls import RecomputedCalls
 from tondo.features.system.lake_files import prefetch_map
 from tondo.training.package import Package
 from tondo.training.package.answer import PREDICTION

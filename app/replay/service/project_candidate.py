@@ -39,7 +39,7 @@ from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import short_name
 from tondo.serving.errors import Forbidden
 from tondo.training.gallery import ModelVersion
-from tondo.training.import_leakage import IMPORTED_KEY
+from tondo.training.gates.import_leakage import IMPORTED_KEY
 from tondo.training.package import Package
 
 _LOAD_OPTIONS = (

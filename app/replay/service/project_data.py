@@ -10,7 +10,7 @@ from pydantic import BaseModel, ConfigDict
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.ingest import partitioned_digest
 from tondo.features.offline.lake import Lake
-from tondo.features.offline.loaded_files import current_digests, file_digests
+from tondo.features.offline.loading.loaded_files import current_digests, file_digests
 from tondo.features.reading.files import file_digest, list_data_files, source_paths
 
 

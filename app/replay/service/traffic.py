@@ -22,7 +22,7 @@ from tondo.app.replay.results.replay import LOG_GAPS_NOTE
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.queries import Mask
 from tondo.features.durations import MINUTE
-from tondo.features.online.served_events import NEVER
+from tondo.features.online.recomputing.served_events import NEVER
 from tondo.serving.arms.split import CANARY, CURRENT_ARM, SHADOW
 from tondo.training.package.towers import TOWER_NAMES
 

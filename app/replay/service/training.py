@@ -24,10 +24,7 @@ from tondo.features.system.project_folders import find_import_roots
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import TrainingFrame
 from tondo.training.gallery import MemoryGallery
-from tondo.training.label_gaps import split_with_gaps
-from tondo.training.labeled_spine import read_labeled_spine, read_times, with_applied_sources
-from tondo.training.learnable_rows import check_rows, drop_rows_outside_splits, with_fixed_split
-from tondo.training.learned_rows import (
+from tondo.training.gates.learned_rows import (
     TRAINING_CUTOFF_KEY,
     knowledge_cutoff,
     training_cutoff_override,
@@ -35,8 +32,15 @@ from tondo.training.learned_rows import (
 from tondo.training.package import load_package
 from tondo.training.provenance import CodeState
 from tondo.training.refit import refit_on_all_rows
+from tondo.training.rows.label_gaps import split_with_gaps
+from tondo.training.rows.labeled_spine import read_labeled_spine, read_times, with_applied_sources
+from tondo.training.rows.learnable_rows import (
+    check_rows,
+    drop_rows_outside_splits,
+    with_fixed_split,
+)
+from tondo.training.rows.spine import read_spine, spine_table
 from tondo.training.run import RunInputs, RunPorts, run_steps
-from tondo.training.spine import read_spine, spine_table
 
 
 def train_candidate(

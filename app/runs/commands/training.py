@@ -18,7 +18,7 @@ from tondo.app.terminal.output import Output, OutputOption, print_note, prompt_y
 from tondo.app.terminal.progress import progress
 from tondo.app.terminal.text import format_cell
 from tondo.features.findings.results import read_findings
-from tondo.training.metric_names import parse_top_k
+from tondo.training.definition.metric_names import parse_top_k
 
 if TYPE_CHECKING:
     from tondo.app.runs.results import FinishedRun, TrainingResult

@@ -13,14 +13,14 @@ from tondo.features.errors import TondoError
 from tondo.features.findings import Finding
 from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Call, Expr
+from tondo.features.offline.checks.text_constants import LiteralCheck
+from tondo.features.offline.checks.value_origins import NameScope, TableScanner
 from tondo.features.offline.events import EventTable, open_event_table
 from tondo.features.offline.lake import Lake
-from tondo.features.offline.text_constants import LiteralCheck
 from tondo.features.offline.training_set import load_training_set
-from tondo.features.offline.value_origins import NameScope, TableScanner
 from tondo.features.values.dtypes import from_arrow
 from tondo.training.canvas import CanvasModel
-from tondo.training.spine import spine_table
+from tondo.training.rows.spine import spine_table
 
 
 def model_constant_remarks(

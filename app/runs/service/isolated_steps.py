@@ -36,8 +36,8 @@ from tondo.features.system.project_folders import find_import_roots
 from tondo.training import steps
 from tondo.training.caching.cache import StepCache
 from tondo.training.canvas import STEPS, Resources
+from tondo.training.definition.gpus import call_step
 from tondo.training.errors import TrainingError
-from tondo.training.gpus import call_step
 from tondo.training.progress import ignore_progress
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import LazyTrainer

@@ -18,7 +18,7 @@ from tondo.app.runs.service.spine_sources import resolve_spine_sources
 from tondo.app.runs.service.user_errors import locate_user_errors
 from tondo.features.system.project_folders import DEFINITIONS_FILE, find_import_roots
 from tondo.training.canvas import CanvasModel
-from tondo.training.definition_digests import definition_digests
+from tondo.training.definition.digests import definition_digests
 from tondo.training.provenance import CodeState, code_state
 
 

@@ -101,7 +101,7 @@ class RunRequest:
                 "Remove --promote, or remove --to and --sample.",
             )
         if self.sample:
-            from tondo.training.sampling import sample_fraction  # which loads pandas
+            from tondo.training.rows.sampling import sample_fraction  # which loads pandas
 
             sample_fraction(self.sample, 1)
 

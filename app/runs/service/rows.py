@@ -37,23 +37,23 @@ from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.join import Join, create_local_join, resolve_snapshots
 from tondo.features.offline.training_set import build_training_set, staging_folder
-from tondo.training import comparison
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import TrainingFrame, read_split_columns
 from tondo.training.gallery import Gallery
-from tondo.training.labeled_spine import (
+from tondo.training.gates import comparison
+from tondo.training.package import Package
+from tondo.training.progress import Progress, ProgressReporter
+from tondo.training.rows.labeled_spine import (
     LabeledSpine,
     read_labeled_spine,
     read_times,
     was_covered,
     with_applied_sources,
 )
-from tondo.training.learnable_rows import check_rows, drop_rows_outside_splits
-from tondo.training.package import Package
-from tondo.training.progress import Progress, ProgressReporter
-from tondo.training.sampling import sample_spine
-from tondo.training.segments import external_segments, resolve_segment_plan
-from tondo.training.spine import read_spine, spine_columns, spine_table
+from tondo.training.rows.learnable_rows import check_rows, drop_rows_outside_splits
+from tondo.training.rows.sampling import sample_spine
+from tondo.training.rows.spine import read_spine, spine_columns, spine_table
+from tondo.training.scoring.segments import external_segments, resolve_segment_plan
 
 
 @dataclass(frozen=True, slots=True)

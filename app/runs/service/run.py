@@ -49,10 +49,10 @@ from tondo.features.batch.bad_value_remarks import bad_value_remarks, without_tr
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.findings import Finding
 from tondo.features.findings.results import read_findings, set_findings
-from tondo.features.offline.column_history import spine_history_remarks
-from tondo.features.offline.column_periods import column_period_remarks
+from tondo.features.offline.checks.column_history import spine_history_remarks
+from tondo.features.offline.checks.column_periods import column_period_remarks
+from tondo.features.offline.checks.stored_review import stored_data_remarks
 from tondo.features.offline.join import pin_snapshots
-from tondo.features.offline.stored_review import stored_data_remarks
 from tondo.features.offline.training_set import load_training_set, read_bad_values
 from tondo.features.outside.table import open_external
 from tondo.features.system.progress import ProgressCallback
@@ -61,24 +61,24 @@ from tondo.features.values.number_text import format_score
 from tondo.training.caching.cache import StepCache
 from tondo.training.caching.keys import Project
 from tondo.training.canvas import STEPS, CanvasModel
-from tondo.training.comparison import frame_for_service
+from tondo.training.checks.narrowed_rows import narrowed_row_remarks
+from tondo.training.definition.gpus import check_gpu_requests
+from tondo.training.definition.parameters import check_parameters
 from tondo.training.gallery import Gallery, ModelVersion, aliases_of
-from tondo.training.gpus import check_gpu_requests
-from tondo.training.import_leakage import IMPORTED_KEY
-from tondo.training.label_change import VersionLabel, describe_label_change
-from tondo.training.label_gaps import split_with_gaps
-from tondo.training.labeled_spine import LabeledSpine
-from tondo.training.learnable_rows import check_excluded_columns, with_fixed_split
-from tondo.training.learned_rows import load_seen_rows
-from tondo.training.narrowed_rows import narrowed_row_remarks
+from tondo.training.gates.comparison import frame_for_service
+from tondo.training.gates.import_leakage import IMPORTED_KEY
+from tondo.training.gates.label_change import VersionLabel, describe_label_change
+from tondo.training.gates.learned_rows import load_seen_rows
+from tondo.training.gates.promotion import Decision, Promote
 from tondo.training.package import Package, load_package
 from tondo.training.package.mlflow import unpack_model
-from tondo.training.parameters import check_parameters
 from tondo.training.progress import Progress
-from tondo.training.promotion import Decision, Promote
 from tondo.training.provenance import CodeState
+from tondo.training.rows.label_gaps import split_with_gaps
+from tondo.training.rows.labeled_spine import LabeledSpine
+from tondo.training.rows.learnable_rows import check_excluded_columns, with_fixed_split
+from tondo.training.rows.spine import spine_columns
 from tondo.training.run import RunInputs, RunPorts, run_model, run_steps
-from tondo.training.spine import spine_columns
 from tondo.training.stepping import CacheContext
 from tondo.training.trainers.port import LazyTrainer, Trainer
 from tondo.training.tuning.trial import add_to_report

@@ -14,7 +14,7 @@ from tondo.features.definitions.serial import to_canonical_json
 from tondo.features.findings.results import with_findings
 from tondo.training.caching.keys import frame_digest, model_for_step, serialize_definition
 from tondo.training.canvas import STEPS, CanvasModel
-from tondo.training.promotion import Hold, Promote
+from tondo.training.gates.promotion import Hold, Promote
 from tondo.training.run import RunInputs, RunResult
 from tondo.training.stepping import Stepper
 

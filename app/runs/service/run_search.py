@@ -59,7 +59,7 @@ def parse_condition(text: str) -> tuple[str, str, str]:
 def sort_runs(runs: Sequence[ListedRun], name: str) -> list[ListedRun]:
     """Sorts runs by a field, best metric first. Runs without the field come last."""
     _check_field_name(runs, name)
-    from tondo.training.metrics import HIGHER_IS_BETTER
+    from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 
     sortable_runs = [run for run in runs if get_run_value(run, name) is not None]
     keys = _to_comparable(name, *(get_run_value(run, name) for run in sortable_runs))

@@ -34,8 +34,8 @@ from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import TrainingFrame, refit_mask
 from tondo.training.gallery import Gallery, having
-from tondo.training.labeled_spine import LabeledSpine
-from tondo.training.spine import read_spine, spine_table
+from tondo.training.rows.labeled_spine import LabeledSpine
+from tondo.training.rows.spine import read_spine, spine_table
 
 SERVED_AT_COLUMN, SERVED_BY_COLUMN = "__served_at", "__served_by"
 """Column names for the request timestamp and the model version that served the request."""

@@ -8,7 +8,7 @@ from tondo.app.data.service.origins import RowLineage
 from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Col
 from tondo.training.canvas import CanvasModel
-from tondo.training.spine import KNOWN_AT, LABEL
+from tondo.training.rows.spine import KNOWN_AT, LABEL
 
 _SELECTING_KINDS = ("first", "last", "max", "min", "mode", "top_k")
 """The aggregations that return values of their input."""

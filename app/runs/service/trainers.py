@@ -18,8 +18,8 @@ from tondo.features.errors import DamagedData
 from tondo.features.findings import Finding
 from tondo.features.language.expressions import col
 from tondo.training.canvas import CanvasModel
-from tondo.training.gpus import without_train_resources
-from tondo.training.import_leakage import CUTOFF_KEY, IMPORTED_KEY
+from tondo.training.definition.gpus import without_train_resources
+from tondo.training.gates.import_leakage import CUTOFF_KEY, IMPORTED_KEY
 from tondo.training.package import MatrixColumn, matrix_columns
 from tondo.training.package.answer import SCALAR_KINDS, Answer
 from tondo.training.package.columns import LIST_DTYPES, NUMERIC_DTYPES, STRING_DTYPE, output_types
@@ -119,7 +119,7 @@ def with_import_step(
 def _import_step(
     file: Path, options: ImportOptions, context: RunContext, dataset: Dataset
 ) -> FittedModel:
-    from tondo.training.spine import invalid_label_error
+    from tondo.training.rows.spine import invalid_label_error
     from tondo.training.trainers.importing import import_model_file
 
     labels = np.concatenate([split.label for split in dataset.splits().values()])

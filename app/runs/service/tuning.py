@@ -20,7 +20,7 @@ from tondo.app.runs.service.trainers import in_process_trainer
 from tondo.features.durations import SECOND
 from tondo.features.system.ray_internals import start_private_ray
 from tondo.training.canvas import CanvasModel, Resources
-from tondo.training.parameters import check_parameters
+from tondo.training.definition.parameters import check_parameters
 from tondo.training.run import RunInputs, RunPorts
 from tondo.training.tuning.search import SearchPlan, check_plan
 from tondo.training.tuning.space import boundary_settings, read_space

@@ -26,9 +26,9 @@ from tondo.features import col, last
 from tondo.features.durations import DAY
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import Condition, source_table_spec
+from tondo.features.online.loading.tail_cells import IN_MEMORY_ROWS
 from tondo.features.online.materialize import materialize
 from tondo.features.online.store import OnlineStore
-from tondo.features.online.tail_cells import IN_MEMORY_ROWS
 from tondo.features.system.compute_time import total_worker_time
 
 _FEAST_SCRIPT = Path(__file__).parents[1] / "arms" / "feast_refresh.py"

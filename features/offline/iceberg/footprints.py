@@ -12,9 +12,9 @@ from dataclasses import replace
 
 import orjson
 
-from tondo.features.offline.footprint import Footprint
 from tondo.features.offline.iceberg.metadata import build_snapshot, parse_expired_snapshots
 from tondo.features.offline.lake import SnapshotHistory
+from tondo.features.offline.tables.footprint import Footprint
 
 _SNAPSHOTS_PREFIX = b'"snapshots":['
 

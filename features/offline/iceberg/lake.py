@@ -27,7 +27,6 @@ from pyiceberg.manifest import DataFile
 from pyiceberg.table import FileScanTask, Table
 from sqlalchemy import delete, insert, select
 
-from tondo.features.offline.footprint import Footprint
 from tondo.features.offline.iceberg.damage import check_readable
 from tondo.features.offline.iceberg.erasure import RowEraser
 from tondo.features.offline.iceberg.files import (
@@ -76,21 +75,22 @@ from tondo.features.offline.lake import (
     snapshot_not_found_error,
     table_not_found_error,
 )
-from tondo.features.offline.lake_location import LakeLocation
-from tondo.features.offline.maintenance import (
+from tondo.features.offline.tables.footprint import Footprint
+from tondo.features.offline.tables.lake_location import LakeLocation
+from tondo.features.offline.tables.maintenance import (
     CleanupResult,
     ColumnSpan,
     CompactionResult,
     ReplaceResult,
     RetentionPlan,
 )
-from tondo.features.offline.null_counts import NullCounts
+from tondo.features.offline.tables.null_counts import NullCounts
 from tondo.features.system.clock import Clock, SystemClock
 from tondo.features.system.lake_files import is_local, resolve_file_system
 from tondo.features.system.storage import copy_recursive
 
 if TYPE_CHECKING:
-    from tondo.features.offline.data_files import FileLayout, WrittenFile
+    from tondo.features.offline.tables.data_files import FileLayout, WrittenFile
 
 COMMIT_TIMEOUT_S = 60.0
 """The time limit, in seconds, for retrying a commit after conflicts."""

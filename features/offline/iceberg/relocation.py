@@ -28,7 +28,7 @@ from tondo.features.offline.iceberg.avro_paths import (
 from tondo.features.offline.iceberg.copies import PUBLISHED_FOLDER
 from tondo.features.offline.iceberg.files import LakeIO, list_files_recursively, remove_files
 from tondo.features.offline.iceberg.locks import TableLocks
-from tondo.features.offline.lake_location import (
+from tondo.features.offline.tables.lake_location import (
     LakeLocation,
     extract_previous_locations,
     previous_location,

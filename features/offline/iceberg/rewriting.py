@@ -23,7 +23,7 @@ from tondo.features.offline.lake import (
     StepCallback,
     exclude_rows,
 )
-from tondo.features.offline.maintenance import CompactionResult, ReplaceResult
+from tondo.features.offline.tables.maintenance import CompactionResult, ReplaceResult
 
 if TYPE_CHECKING:
     from tondo.features.offline.iceberg.lake import IcebergLake

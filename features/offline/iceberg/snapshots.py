@@ -28,7 +28,7 @@ from tondo.features.offline.iceberg.metadata import (
 )
 from tondo.features.offline.iceberg.metadata_store import MetadataStore
 from tondo.features.offline.lake import StepCallback, summary_digests
-from tondo.features.offline.maintenance import CleanupResult, RetentionPlan
+from tondo.features.offline.tables.maintenance import CleanupResult, RetentionPlan
 from tondo.features.system.lake_files import fsync_files
 
 _MAX_ATTEMPTS = 20

@@ -11,7 +11,7 @@ from pyiceberg.catalog.sql import SqlCatalog
 from sqlalchemy import event
 
 from tondo.features.offline.iceberg.files import LakeIO, unwrap_database_error
-from tondo.features.offline.lake_location import CATALOG_FILE, LakeLocation
+from tondo.features.offline.tables.lake_location import CATALOG_FILE, LakeLocation
 
 
 class _Catalog(SqlCatalog):  # type: ignore[misc]

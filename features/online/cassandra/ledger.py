@@ -20,8 +20,8 @@ from tondo.features.online.catalog import (
     encode_entries,
     get_entry,
 )
+from tondo.features.online.loading.tail_layers import TailUpdate
 from tondo.features.online.sealing import seal_cell, unseal_cell
-from tondo.features.online.tail_layers import TailUpdate
 
 ABANDONED_AFTER_US = 86_400_000_000
 """The age (µs) at which an unfinished tail is considered abandoned."""

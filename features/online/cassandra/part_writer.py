@@ -13,8 +13,8 @@ from tondo.features.online.cassandra.ledger import VersionPart
 from tondo.features.online.cassandra.ledgers import Ledgers
 from tondo.features.online.cassandra.parts import PartStore, chunk_cells
 from tondo.features.online.cassandra.positions import NO_POSITION
+from tondo.features.online.loading.tail_parts import TailPart
 from tondo.features.online.store import Cell
-from tondo.features.online.tail_parts import TailPart
 from tondo.features.system.clock import SystemClock
 
 

@@ -7,14 +7,14 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.online.outage import FallbackPolicy
 from tondo.features.online.reader import FeatureReader
+from tondo.features.online.reads.outage import FallbackPolicy
+from tondo.features.online.reads.views import Row
 from tondo.features.online.served import Served
 from tondo.features.online.store import OnlineReads
-from tondo.features.online.views import Row
 
 if TYPE_CHECKING:
-    from tondo.features.online.function_calls import FunctionRunner
+    from tondo.features.online.reads.function_calls import FunctionRunner
 
 
 class AgingReader(FeatureReader):

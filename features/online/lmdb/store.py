@@ -36,6 +36,7 @@ from tondo.features.online.lmdb.cells import (
     to_lmdb_key,
     write_to_head,
 )
+from tondo.features.online.loading.tail_layers import TailUpdate
 from tondo.features.online.scanning import ScannableStore
 from tondo.features.online.sealing import damaged_data_error, seal_cell
 from tondo.features.online.store import (
@@ -48,7 +49,6 @@ from tondo.features.online.store import (
     Version,
     view_file_prefix,
 )
-from tondo.features.online.tail_layers import TailUpdate
 from tondo.features.system.file_locks import is_locked, open_locked
 from tondo.features.system.files import sync_folder
 

@@ -21,6 +21,7 @@ from typing import NamedTuple, cast
 
 from tondo.features.errors import Conflict, DamagedData, Unavailable
 from tondo.features.online.catalog import TailFile, VersionEntry
+from tondo.features.online.loading.tail_parts import PartWriter, SupportsTailParts, TailPart
 from tondo.features.online.placement import markers
 from tondo.features.online.placement.locator import Location, Placement, unconfigured_store_error
 from tondo.features.online.placement.markers import Destination
@@ -35,7 +36,6 @@ from tondo.features.online.store import (
     TailSummary,
     Version,
 )
-from tondo.features.online.tail_parts import PartWriter, SupportsTailParts, TailPart
 
 _log = logging.getLogger("tondo.features")
 

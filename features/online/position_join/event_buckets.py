@@ -21,12 +21,12 @@ from tondo.features.algebra.view import (
 from tondo.features.batch.queries import Mask
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.buckets import assign_buckets
-from tondo.features.offline.exchange import write_partitioned
-from tondo.features.offline.join_work import event_partition_key
+from tondo.features.offline.joining.join_work import event_partition_key
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
-from tondo.features.online.backfills import Backfill
-from tondo.features.online.served_events import regroup_by_id, with_duplicates
+from tondo.features.offline.shuffle.buckets import assign_buckets
+from tondo.features.offline.shuffle.exchange import write_partitioned
+from tondo.features.online.recomputing.backfills import Backfill
+from tondo.features.online.recomputing.served_events import regroup_by_id, with_duplicates
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")

@@ -1,4 +1,4 @@
-"""An out-of-core join at served positions, in the stages of ``offline.staged_join``.
+"""An out-of-core join at served positions, in the stages of ``staged_join``.
 
 Memory depends on the size of a part and of a bucket, not on the number of requests.
 """
@@ -26,14 +26,18 @@ from tondo.features.batch.kernel import PointInTimeFeatures
 from tondo.features.batch.queries import Ints
 from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.plan import ServicePlan, ViewPlan, key_inputs_plan, lookup_rounds
-from tondo.features.offline.buckets import assign_buckets
 from tondo.features.offline.events import open_event_table
-from tondo.features.offline.exchange import open_partition, read_partition, write_partitioned
-from tondo.features.offline.external_events import build_scan_conditions
 from tondo.features.offline.join import columns_by_source, pin_snapshots, resolve_snapshots
-from tondo.features.offline.join_work import event_partition_key
+from tondo.features.offline.joining.external_events import build_scan_conditions
+from tondo.features.offline.joining.join_work import event_partition_key
+from tondo.features.offline.joining.staged_join import ROW_COLUMN, choose_bucket_count
 from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake
-from tondo.features.offline.staged_join import ROW_COLUMN, choose_bucket_count
+from tondo.features.offline.shuffle.buckets import assign_buckets
+from tondo.features.offline.shuffle.exchange import (
+    open_partition,
+    read_partition,
+    write_partitioned,
+)
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN
 from tondo.features.online.position_join.event_buckets import (
     Backfills,
@@ -44,8 +48,8 @@ from tondo.features.online.position_join.event_buckets import (
 )
 from tondo.features.online.position_join.kernel import PositionKernel
 from tondo.features.online.position_join.positions import Positions
-from tondo.features.online.rejoined import rejoin_events
-from tondo.features.online.served_events import NEVER
+from tondo.features.online.recomputing.rejoined import rejoin_events
+from tondo.features.online.recomputing.served_events import NEVER
 from tondo.features.reading.piece import row_ranges
 
 TASK_REQUESTS = 131_072

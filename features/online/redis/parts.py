@@ -12,11 +12,11 @@ from dataclasses import dataclass
 from functools import partial
 
 from tondo.features.errors import Unavailable
+from tondo.features.online.loading.tail_parts import TailPart
 from tondo.features.online.redis.connection import RedisOptions, connect, translate_errors
 from tondo.features.online.redis.scripts import STATUS_DATA_LOST, WRITE_PART_SCRIPT
 from tondo.features.online.redis.versions import BatchLimits, lost_write_error, retry_timeouts
 from tondo.features.online.store import Cell
-from tondo.features.online.tail_parts import TailPart
 
 
 @dataclass(frozen=True, slots=True)

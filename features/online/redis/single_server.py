@@ -23,6 +23,8 @@ import redis
 from tondo.features.errors import DamagedData
 from tondo.features.online import catalog
 from tondo.features.online.catalog import TailFile, VersionEntry
+from tondo.features.online.loading.tail_layers import TailUpdate
+from tondo.features.online.loading.tail_parts import PartWriter, TailPart
 from tondo.features.online.redis import versions
 from tondo.features.online.redis.connection import RedisClient, translate_errors
 from tondo.features.online.redis.erasure import UNREACHABLE_COPIES, CellEraser, keys_with_prefix
@@ -48,8 +50,6 @@ from tondo.features.online.store import (
     TailSummary,
     Version,
 )
-from tondo.features.online.tail_layers import TailUpdate
-from tondo.features.online.tail_parts import PartWriter, TailPart
 
 _NO_VERSIONS = StoredVersions()
 _SCAN_BATCH_SIZE = 500

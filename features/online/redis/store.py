@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 import redis
 
 from tondo.features.online.catalog import TailFile, VersionEntry
+from tondo.features.online.loading.tail_parts import PartWriter, SupportsTailParts, TailPart
 from tondo.features.online.redis.cluster.nodes import is_cluster
 from tondo.features.online.redis.cluster.store import ClusterStore
 from tondo.features.online.redis.connection import (
@@ -30,7 +31,6 @@ from tondo.features.online.store import (
     TailSummary,
     Version,
 )
-from tondo.features.online.tail_parts import PartWriter, SupportsTailParts, TailPart
 
 
 class RedisStore(OnlineStore, ScannableStore, SupportsTailParts):

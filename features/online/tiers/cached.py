@@ -17,7 +17,7 @@ from typing import Generic, Protocol, TypeVar
 from tondo.features.durations import SECOND
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online import catalog
-from tondo.features.online.cache import jittered_ttl
+from tondo.features.online.reads.cache import jittered_ttl
 from tondo.features.online.sealing import (
     HEAD_BYTES,
     pack_head,

@@ -10,8 +10,8 @@ import pyarrow as pa
 
 from tondo.app.replay.service.log_json import parse_positions
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.offline.exchange import write_parts
 from tondo.features.offline.lake import Lake
+from tondo.features.offline.shuffle.exchange import write_parts
 from tondo.features.online import NOWHERE
 from tondo.features.online.consistency import LoggedRows, compare_column
 from tondo.features.online.position_join.join import PositionJoin

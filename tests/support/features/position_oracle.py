@@ -26,14 +26,14 @@ from tondo.features.batch.previous_events import with_previous
 from tondo.features.batch.queries import Ints, Mask, entity_codes, to_int64_array
 from tondo.features.definitions.plan import ServicePlan, ViewPlan, lookup_rounds
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
-from tondo.features.online.backfills import Backfill
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN, LoggedRows, _skip_rejoin
 from tondo.features.online.log_cut import events_for_cut
-from tondo.features.online.rejoined import RejoinFunction
-from tondo.features.online.served import Position
-from tondo.features.online.served_events import (
+from tondo.features.online.recomputing.backfills import Backfill
+from tondo.features.online.recomputing.rejoined import RejoinFunction
+from tondo.features.online.recomputing.served_events import (
     NEVER,
 )
+from tondo.features.online.served import Position
 
 _MIN_TIME = -(1 << 62)
 

@@ -23,7 +23,7 @@ from tondo.features.online.consistency import check_consistency
 from tondo.features.online.materialize import MaterializeOutcome, materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
-from tondo.features.online.rejoined import rejoin_events
+from tondo.features.online.recomputing.rejoined import rejoin_events
 from tondo.features.online.store import Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.processor import StreamProcessor

@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.features.online_promises import FIRST, VIEW, one, published
 from tondo.features.errors import Unavailable
-from tondo.features.online.tail_parts import SupportsTailParts, TailPart
+from tondo.features.online.loading.tail_parts import SupportsTailParts, TailPart
 
 
 class RedisPartsContract:

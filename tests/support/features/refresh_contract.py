@@ -8,9 +8,9 @@ from tests.support.features.refresh_scripts import ENTITIES, RefreshScript
 from tondo.features.errors import Conflict
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.online import event_shuffle, full_load
+from tondo.features.online.loading import event_shuffle, full_load
+from tondo.features.online.loading.tail_parts import SupportsTailParts
 from tondo.features.online.store import TailSummary, Version
-from tondo.features.online.tail_parts import SupportsTailParts
 from tondo.features.values.keys import key_bytes
 
 VIEW = "spending@1"

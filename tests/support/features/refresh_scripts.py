@@ -15,7 +15,7 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import Duration
 from tondo.features.offline.lake import Condition, source_table_spec
-from tondo.features.online.cell_errors import CellErrors
+from tondo.features.online.loading.cell_errors import CellErrors
 from tondo.features.online.materialize import materialize
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.view_ids import view_id

@@ -17,7 +17,7 @@ from tondo.features import Source
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.offline.table_scans import scan_source
+from tondo.features.offline.tables.table_scans import scan_source
 from tondo.features.outside.table import open_external
 
 START = datetime(2025, 11, 2, 7, tzinfo=UTC)

@@ -7,7 +7,7 @@ from typing import Any
 from tests.support.training.learnt import Learnt
 from tondo.training import steps
 from tondo.training.evaluation_page import build_page_data, measured
-from tondo.training.promotion import Promote
+from tondo.training.gates.promotion import Promote
 
 
 def numbers_of(made: Learnt) -> dict[str, Any]:

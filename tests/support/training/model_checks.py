@@ -39,7 +39,7 @@ from tondo.training.package import Package
 from tondo.training.package.class_matching import ClassOptions
 from tondo.training.package.intake import inspect_model_file
 from tondo.training.progress import ignore_progress
-from tondo.training.spine import build_spine
+from tondo.training.rows.spine import build_spine
 from tondo.training.steps import RunContext
 from tondo.training.trainers.estimators.imported import load_in_process
 from tondo.training.trainers.estimators.pickled import import_pickle_in_process, is_pickle

@@ -17,7 +17,7 @@ from tondo.genai_gateway import embedder
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.errors import ConfigurationError
 from tondo.training.package.columns import load_tokenizer
-from tondo.training.pretrained import pretrained_file
+from tondo.training.trainers.pretrained import pretrained_file
 
 CONFIG: Json = {
     "providers": {"local": {"schema": "minilm"}},

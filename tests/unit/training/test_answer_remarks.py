@@ -15,13 +15,13 @@ from tests.support.training.import_cases import OWN, case_of
 from tests.support.training.model_checks import prepared
 from tondo.features.errors import DamagedData
 from tondo.training import steps
-from tondo.training.declared_types import declared_type_remarks
+from tondo.training.checks.declared_types import declared_type_remarks
+from tondo.training.checks.output_remarks import quantile_crossing_remarks, unnamed_result_remarks
 from tondo.training.evaluation_page.answers import output_sections
-from tondo.training.metrics import Outcomes
-from tondo.training.output_remarks import quantile_crossing_remarks, unnamed_result_remarks
 from tondo.training.package.answer import Answer
 from tondo.training.package.mlflow import pack_mlflow_model
 from tondo.training.package.validation import compare_samples
+from tondo.training.scoring.metrics import Outcomes
 from tondo.training.trainers.estimators.pickled import import_pickle_in_process
 
 

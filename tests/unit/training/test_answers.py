@@ -18,14 +18,14 @@ from sklearn.pipeline import make_pipeline
 from tests.support.training.learnable_flights import flights_frame, flights_model, flights_plan
 from tests.support.training.trained import trained
 from tondo.features.errors import DamagedData
-from tondo.training import scores
 from tondo.training.canvas import Spine
 from tondo.training.dataset import TrainingFrame
 from tondo.training.errors import TrainingError
 from tondo.training.package import open_runtime
 from tondo.training.package.answer import Answer
+from tondo.training.rows.spine import LABEL
 from tondo.training.run import RunResult
-from tondo.training.spine import LABEL
+from tondo.training.scoring import scores
 from tondo.training.trainers.sklearn import fit_sklearn
 
 ROWS = 1_500

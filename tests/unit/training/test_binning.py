@@ -6,7 +6,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from tondo.training.binning import fit_binning
+from tondo.training.scoring.binning import fit_binning
 
 RNG = np.random.default_rng(0)
 

@@ -7,9 +7,9 @@ import pytest
 from scipy.special import expit, softmax
 from sklearn.metrics import log_loss
 
-from tondo.training.calibration import calibration_remarks
-from tondo.training.precision import label_precision_warning
-from tondo.training.target_remarks import weak_target_remarks
+from tondo.training.checks.calibration import calibration_remarks
+from tondo.training.checks.precision import label_precision_warning
+from tondo.training.checks.target_remarks import weak_target_remarks
 
 
 @pytest.mark.parametrize("offset", [-3, 0, 2])

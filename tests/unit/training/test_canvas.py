@@ -12,7 +12,7 @@ from tests.support.training.learnable_flights import flights_model, flights_plan
 from tondo.features import col
 from tondo.features.errors import BadInput, DefinitionError, TondoError
 from tondo.training.canvas import Spine, TimeSplit
-from tondo.training.spine import LABEL, build_spine, spine_columns
+from tondo.training.rows.spine import LABEL, build_spine, spine_columns
 
 JANUARY, MARCH, MAY, JUNE, JULY = (
     datetime(2013, month, 1, tzinfo=UTC) for month in (1, 3, 5, 6, 7)

@@ -19,8 +19,8 @@ from tests.support.training.learnable_flights import (
 )
 from tondo.features.errors import BadInput
 from tondo.training.dataset import TrainingFrame, make_dataset, read_split, write_split
-from tondo.training.learnable_rows import check_excluded_columns
-from tondo.training.spine import LABEL
+from tondo.training.rows.learnable_rows import check_excluded_columns
+from tondo.training.rows.spine import LABEL
 
 
 def frame_of(*paths: Path) -> TrainingFrame:

@@ -12,7 +12,7 @@ import tondo.features as f
 from tests.support.features.durations import LATE, NOW, view
 from tondo.training import CanvasModel, RollingSplit, Spine
 from tondo.training.package.columns import compile_table, matrix_columns
-from tondo.training.spine import evaluate_column
+from tondo.training.rows.spine import evaluate_column
 
 
 def test_columns_use_the_units_of_the_features() -> None:

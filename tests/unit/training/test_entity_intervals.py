@@ -13,10 +13,10 @@ from tests.support.training.learnable_flights import flights_model
 from tondo import features as f
 from tondo.training import Spine
 from tondo.training.evaluation_page.numbers import bootstrap_margins, paired_difference
-from tondo.training.jackknife import Predictions
-from tondo.training.metrics import Outcomes
 from tondo.training.package.answer import Answer
-from tondo.training.paired import jackknife_groups, significance_margin, with_entities
+from tondo.training.scoring.jackknife import Predictions
+from tondo.training.scoring.metrics import Outcomes
+from tondo.training.scoring.paired import jackknife_groups, significance_margin, with_entities
 
 VISITS = f.Source(
     "visits", table="lake.visits", event_time="at", schema={"user": int, "at": "time"}

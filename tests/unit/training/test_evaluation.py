@@ -7,14 +7,14 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tondo.training import scores
 from tondo.training.canvas import Gates
-from tondo.training.evaluation import Curves
+from tondo.training.gates.promotion import Hold, Promote, decide
 from tondo.training.package import Bins, bins_of
 from tondo.training.package.baseline import category_bins
-from tondo.training.plots import plot_evaluation
-from tondo.training.promotion import Hold, Promote, decide
-from tondo.training.scores import CalibrationBin, expected_metrics
+from tondo.training.scoring import scores
+from tondo.training.scoring.evaluation import Curves
+from tondo.training.scoring.plots import plot_evaluation
+from tondo.training.scoring.scores import CalibrationBin, expected_metrics
 
 GATES = Gates(min_primary=0.7, max_loss=0.01, max_calibration_error=0.05)
 

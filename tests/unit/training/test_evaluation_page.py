@@ -19,9 +19,9 @@ from tondo.training.evaluation_page.numbers import bootstrap_margins
 from tondo.training.evaluation_page.rendering import render
 from tondo.training.evaluation_page.thresholds import threshold_points, threshold_table
 from tondo.training.gallery import ModelVersion
-from tondo.training.metrics import Outcomes
 from tondo.training.package.answer import PROBABILITY, Answer
-from tondo.training.spine import LABEL
+from tondo.training.rows.spine import LABEL
+from tondo.training.scoring.metrics import Outcomes
 
 ROWS = 1_500
 EVIL = "<script>alert('x')</script><img src=//example.org>"

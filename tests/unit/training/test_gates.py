@@ -25,22 +25,23 @@ from tondo.features import col
 from tondo.features.errors import DamagedData, DefinitionError
 from tondo.features.offline.training_set import TrainingSet
 from tondo.features.testing import ManualClock
-from tondo.training import scores, steps
+from tondo.training import steps
 from tondo.training.artifacts import LocalArtifacts
 from tondo.training.canvas import CanvasModel, Gates, RandomSplit, Spine, TimeSplit
-from tondo.training.comparison import decline_remark
-from tondo.training.constant import ConstantCheck, check_against_constant
+from tondo.training.checks.target_remarks import noisy_metric_remarks
 from tondo.training.dataset import Dataset, Split, TrainingFrame, split_rows
 from tondo.training.gallery import MemoryGallery
-from tondo.training.jackknife import Predictions
-from tondo.training.learned_rows import SeenRows, load_seen_rows
-from tondo.training.metrics import METRIC_FUNCTIONS, Outcomes, compute_metrics
+from tondo.training.gates.comparison import decline_remark
+from tondo.training.gates.constant import ConstantCheck, check_against_constant
+from tondo.training.gates.learned_rows import SeenRows, load_seen_rows
+from tondo.training.gates.promotion import Hold, Promote, decide
 from tondo.training.package.answer import PROBABILITY, Answer
-from tondo.training.paired import jackknife_groups, metric_improvement, significance_margin
-from tondo.training.promotion import Hold, Promote, decide
 from tondo.training.provenance import CodeState
 from tondo.training.run import RunInputs, RunPorts, RunResult, run_model
-from tondo.training.target_remarks import noisy_metric_remarks
+from tondo.training.scoring import scores
+from tondo.training.scoring.jackknife import Predictions
+from tondo.training.scoring.metrics import METRIC_FUNCTIONS, Outcomes, compute_metrics
+from tondo.training.scoring.paired import jackknife_groups, metric_improvement, significance_margin
 from tondo.training.trainers.xgboost import LocalTrainer
 
 pytestmark = pytest.mark.usefixtures("no_plots")

@@ -26,8 +26,13 @@ from tondo.features.testing import ManualClock
 from tondo.training import steps
 from tondo.training.canvas import Resources
 from tondo.training.dataset import TrainingFrame
+from tondo.training.definition.gpus import (
+    call_step,
+    check_gpu_requests,
+    on_cpu,
+    without_train_resources,
+)
 from tondo.training.errors import TrainingError
-from tondo.training.gpus import call_step, check_gpu_requests, on_cpu, without_train_resources
 from tondo.training.package.devices import GpuRefused
 from tondo.training.progress import ignore_progress
 from tondo.training.stepping import Stepper

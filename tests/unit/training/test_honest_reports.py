@@ -21,10 +21,10 @@ from tests.support.training.learnable_flights import (
 from tests.support.training.run import Runner
 from tests.support.training.trained import tried_here
 from tondo.features import ref
+from tondo.training.checks.precision import precision_loss_warning
 from tondo.training.dataset import TrainingFrame
+from tondo.training.gates.promotion import Promote
 from tondo.training.package.columns import compile_table, matrix_columns
-from tondo.training.precision import precision_loss_warning
-from tondo.training.promotion import Promote
 
 pytestmark = pytest.mark.usefixtures("no_plots")
 

@@ -28,7 +28,7 @@ from tests.support.training.output_names import LEVELS, graph
 from tondo.app.runs.service.user_errors import locate_user_errors
 from tondo.features.errors import BadInput, TondoError
 from tondo.training import custom_model, steps
-from tondo.training.missing_predictions import non_finite_prediction_remarks
+from tondo.training.checks.missing_predictions import non_finite_prediction_remarks
 from tondo.training.package.mlflow import pack_mlflow_model, unpack_model
 from tondo.training.package.onnx_models import select_served_outputs
 from tondo.training.package.output_matching import OutputOptions

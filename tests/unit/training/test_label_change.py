@@ -16,8 +16,8 @@ from tondo.features import FeatureService, RequestView, col
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.offline.join import create_local_join
 from tondo.features.offline.training_set import build_training_set
-from tondo.training.label_change import VersionLabel, describe_label_change
-from tondo.training.spine import LABEL
+from tondo.training.gates.label_change import VersionLabel, describe_label_change
+from tondo.training.rows.spine import LABEL
 
 AMOUNTS = np.random.default_rng(0).lognormal(3, 1, 300)
 FLAGS = (AMOUNTS > 30).astype(float)

@@ -19,9 +19,9 @@ from tondo.features.values.timestamps import to_epoch_micros
 from tondo.training import CanvasModel, Label, RandomSplit, RollingSplit, Spine, TimeSplit
 from tondo.training.caching.keys import serialize_definition
 from tondo.training.dataset import split_rows
-from tondo.training.label_gaps import split_with_gaps
-from tondo.training.labeled_spine import LabeledSpine, read_labeled_spine
-from tondo.training.spine import KNOWN_AT, LABEL
+from tondo.training.rows.label_gaps import split_with_gaps
+from tondo.training.rows.labeled_spine import LabeledSpine, read_labeled_spine
+from tondo.training.rows.spine import KNOWN_AT, LABEL
 
 SCHEMA = {"customer_id": int, "at": datetime, "amount": float, "kind": str}
 PURCHASES = f.Source("purchases", table="lake.purchases", event_time="at", schema=SCHEMA)

@@ -18,9 +18,9 @@ from tondo.features.testing import ManualClock
 from tondo.training import steps
 from tondo.training.canvas import Gates, Spine
 from tondo.training.dataset import TrainingFrame, make_dataset
+from tondo.training.gates.promotion import Hold, decide
 from tondo.training.progress import ignore_progress
-from tondo.training.promotion import Hold, decide
-from tondo.training.spine import LABEL, build_spine
+from tondo.training.rows.spine import LABEL, build_spine
 from tondo.training.steps import RunContext
 from tondo.training.trainers.xgboost import LocalTrainer
 

@@ -18,8 +18,8 @@ import pytest
 from tests.support.training.learnable_flights import flights_frame, flights_model, flights_plan
 from tests.support.training.trained import trained
 from tondo.features.definitions.plan import OutputFeature
-from tondo.features.offline.splits import select_split
-from tondo.training import RandomSplit, frame_files, spilling, steps
+from tondo.features.offline.joining.splits import select_split
+from tondo.training import RandomSplit, steps
 from tondo.training.caching.cache import StepCache
 from tondo.training.dataset import (
     Dataset,
@@ -32,7 +32,8 @@ from tondo.training.dataset import (
 from tondo.training.errors import TrainingError
 from tondo.training.package import compile_table, matrix_columns
 from tondo.training.package.manifest import serialize_column
-from tondo.training.spine import LABEL
+from tondo.training.rows import frame_files, spilling
+from tondo.training.rows.spine import LABEL
 from tondo.training.trainers.torch import TorchTrainer
 
 ROWS = 1_000

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 from sklearn import datasets
 
-from tondo.training.leaks import describe_leak
+from tondo.training.checks.leaks import describe_leak
 
 ROWS = 2_000
 RANDOM = np.random.default_rng(3)

@@ -28,8 +28,8 @@ from tondo.features import (
 from tondo.features.definitions.plan import OutputFeature
 from tondo.features.errors import BadInput, DamagedData
 from tondo.training.dataset import Dataset, TrainingFrame
+from tondo.training.gates.promotion import Hold
 from tondo.training.package import Package, compile_rows, compile_table, input_names, matrix_columns
-from tondo.training.promotion import Hold
 from tondo.training.run import RunResult
 from tondo.training.trainers.native_import import ImportOptions, import_native_model
 from tondo.training.trainers.port import FittedModel, Trainer

@@ -28,8 +28,8 @@ from tondo.training.package.parity import check_parity
 from tondo.training.package.runtimes import open_runtime
 from tondo.training.package.structure.tensors import Architecture
 from tondo.training.progress import ignore_progress
+from tondo.training.rows.spine import LABEL
 from tondo.training.run import RunResult
-from tondo.training.spine import LABEL
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.trainers.resumable import Checkpoint
 from tondo.training.trainers.torch import TorchTrainer

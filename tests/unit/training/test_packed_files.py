@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tondo.features.errors import BadInput
-from tondo.training.packed_files import pack_files
+from tondo.training.trainers.packed_files import pack_files
 
 FILES = Path("models/rule/files")
 

@@ -11,7 +11,7 @@ from tests.support.training.learnable_flights import flights_model
 from tondo.app.errors import DefinitionError
 from tondo.app.projects.service.loading.paths import load_path
 from tondo.features.errors import BadInput
-from tondo.training.parameters import check_parameters
+from tondo.training.definition.parameters import check_parameters
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,7 @@ def test_known_parameters_pass(answer: str, framework: str) -> None:
 
 def test_a_project_can_be_applied_without_the_library(monkeypatch: pytest.MonkeyPatch) -> None:
     """Parameters are then checked where the model is trained."""
-    monkeypatch.setattr("tondo.training.parameters.find_spec", lambda name: None)
+    monkeypatch.setattr("tondo.training.definition.parameters.find_spec", lambda name: None)
     check_parameters(flights_model(framework="lightgbm", parameters={"num_leafs": 7}))
 
 

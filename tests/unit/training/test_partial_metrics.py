@@ -6,9 +6,9 @@ import pytest
 from sklearn.metrics import f1_score, roc_auc_score
 
 from tondo.training.dataset import label_values
-from tondo.training.evaluation import segment_metrics
-from tondo.training.metrics import Outcomes, compute_metrics
 from tondo.training.package.answer import Answer
+from tondo.training.scoring.evaluation import segment_metrics
+from tondo.training.scoring.metrics import Outcomes, compute_metrics
 
 
 @pytest.mark.parametrize("classes", ["abc", "abcx", "abcxyz", "axy"])

@@ -16,9 +16,9 @@ from tondo.features import hours, ref
 from tondo.features.errors import DefinitionError
 from tondo.training import Gates, RandomSplit, Spine, steps
 from tondo.training.dataset import Split, TrainingFrame, read_rows, write_split
-from tondo.training.promotion import Hold
+from tondo.training.gates.promotion import Hold
+from tondo.training.rows.training_rows import concat_splits
 from tondo.training.trainers.resumable import local_trainer
-from tondo.training.training_rows import concat_splits
 
 ROWS = 1_000
 AGE = np.arange(ROWS)[::-1]

@@ -13,8 +13,8 @@ from tests.support.training.refits import spoiled_refit, train_with_refit
 from tondo.features.errors import BadInput
 from tondo.training import TimeSplit, steps
 from tondo.training.dataset import TrainingFrame, make_dataset
-from tondo.training.learned_rows import load_seen_rows
-from tondo.training.promotion import Hold
+from tondo.training.gates.learned_rows import load_seen_rows
+from tondo.training.gates.promotion import Hold
 
 
 def test_the_refit_learns_gaps_and_newer_rows_but_the_metrics_do_not(tmp_path):

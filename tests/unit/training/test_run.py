@@ -20,9 +20,9 @@ from tondo.training import steps
 from tondo.training.canvas import CanvasModel, Gates
 from tondo.training.dataset import Dataset
 from tondo.training.errors import TrainingError
+from tondo.training.gates.promotion import Hold, Promote
 from tondo.training.package import load_package
 from tondo.training.progress import ProgressReporter
-from tondo.training.promotion import Hold, Promote
 from tondo.training.provenance import CodeState, code_state
 from tondo.training.run import RunInputs, RunResult, run_model
 from tondo.training.steps import RunContext

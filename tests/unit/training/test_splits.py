@@ -14,13 +14,13 @@ from tests.support.training.learnable_flights import flights_frame, flights_mode
 from tests.unit.conftest import create_table
 from tondo.features import days
 from tondo.features.errors import BadInput, DefinitionError
+from tondo.features.offline.joining.splits import select_split
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.offline.splits import select_split
 from tondo.training import RandomSplit, RollingSplit, Spine
 from tondo.training.dataset import split_rows
-from tondo.training.learnable_rows import check_rows, with_fixed_split
-from tondo.training.sampling import sample_fraction, sample_spine
-from tondo.training.spine import LABEL
+from tondo.training.rows.learnable_rows import check_rows, with_fixed_split
+from tondo.training.rows.sampling import sample_fraction, sample_spine
+from tondo.training.rows.spine import LABEL
 
 JULY = datetime(2013, 7, 1, tzinfo=UTC)
 

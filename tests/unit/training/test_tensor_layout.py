@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tondo.features import col
+from tondo.training.checks.tensor_layout import layout_remarks
 from tondo.training.package.columns import MatrixColumn
-from tondo.training.tensor_layout import layout_remarks
 
 AGE = MatrixColumn("age", col("age"))
 PLAN = MatrixColumn("plan", col("plan"), categories=("basic", "pro"))

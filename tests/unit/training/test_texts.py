@@ -15,9 +15,9 @@ from tests.support.training.trained import trained
 from tondo.features import ref
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.training.dataset import TrainingFrame, make_dataset
+from tondo.training.definition.parameters import check_parameters
 from tondo.training.package.runtimes.transformer import TextNetwork
-from tondo.training.parameters import check_parameters
-from tondo.training.spine import LABEL
+from tondo.training.rows.spine import LABEL
 from tondo.training.trainers.text import TextTrainer, read_arguments, read_tensors
 
 ROWS = 200

@@ -10,7 +10,7 @@ import pytest
 from tests.support.training.learnable_flights import flights_model
 from tests.support.training.run import Runner
 from tondo.features.errors import DamagedData, Unavailable, Unfinished, is_transient
-from tondo.training import parameters
+from tondo.training.definition import parameters
 from tondo.training.package import child
 from tondo.training.package.validation import compare_samples
 
@@ -39,7 +39,7 @@ def test_a_training_retries_a_validation_that_times_out(tmp_path: Path, monkeypa
         runner.run(MODEL, "damaged")
     errors[:] = [Unfinished("too slow")] * 2
     champion = runner.run(MODEL, "patient").package
-    monkeypatch.setattr("tondo.training.comparison.join_champion_features", unreachable)
+    monkeypatch.setattr("tondo.training.gates.comparison.join_champion_features", unreachable)
     with pytest.raises(Unavailable, match="the champion could not be evaluated"):
         runner.run(MODEL, "challenger", champion)
     assert len(runner.ports.gallery.list()) == 1

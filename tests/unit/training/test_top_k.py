@@ -15,10 +15,10 @@ from tests.support.training.learnable_flights import flights_model
 from tondo.features.errors import DefinitionError
 from tondo.training import Spine
 from tondo.training.dataset import Dataset, Split
-from tondo.training.metrics import HIGHER_IS_BETTER, Outcomes, compute_metrics
 from tondo.training.package.answer import Answer
-from tondo.training.popularity import popularity_notes, popularity_scores
-from tondo.training.scores import item_rank_ranges, popularity_ranks, recall
+from tondo.training.scoring.metrics import HIGHER_IS_BETTER, Outcomes, compute_metrics
+from tondo.training.scoring.popularity import popularity_notes, popularity_scores
+from tondo.training.scoring.scores import item_rank_ranges, popularity_ranks, recall
 
 RANKER = flights_model(
     answer="ranking", metric="", spine=Spine("lake.t", time="at", label="y", group="query")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tondo.training.gpus import STEP_HAS_GPU
+from tondo.training.definition.gpus import STEP_HAS_GPU
 from tondo.training.package.devices import CPU, training_refusal
 from tondo.training.trainers.resumable import local_trainer
 

@@ -20,8 +20,8 @@ from tondo.training.package.child import MAX_CHILD_BYTES, StepTimedOut, run_in_s
 from tondo.training.package.mlflow import ARCHIVE_SUFFIX, MLFLOW_CODE_FOLDER
 from tondo.training.package.own_code.archive import with_modules
 from tondo.training.package.reasons import summarize_error
-from tondo.training.packed_files import files_by_name
 from tondo.training.trainers.native_import import ImportOptions
+from tondo.training.trainers.packed_files import files_by_name
 from tondo.training.trainers.port import FittedModel
 
 if TYPE_CHECKING:

@@ -23,9 +23,9 @@ from tondo.training.package.input_remarks import position_warning
 from tondo.training.package.own_code import saved as served
 from tondo.training.package.own_code.rounding import lossy_sample_columns, rounding_warning
 from tondo.training.package.own_code.values import column_kinds
-from tondo.training.packed_files import files_by_name
 from tondo.training.trainers.native_import import family_rows
 from tondo.training.trainers.own_code import pack_code
+from tondo.training.trainers.packed_files import files_by_name
 from tondo.training.trainers.port import FittedModel
 
 if TYPE_CHECKING:

@@ -14,8 +14,8 @@ from ray.tune.schedulers import AsyncHyperBandScheduler, FIFOScheduler, TrialSch
 
 from tondo.features.system.clock import Clock
 from tondo.training.errors import TrainingError
-from tondo.training.metrics import HIGHER_IS_BETTER
 from tondo.training.progress import ProgressReporter
+from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 from tondo.training.trainers.port import Trainer, TrainingJob
 from tondo.training.tuning.fitting import SearchTask, run_trial
 from tondo.training.tuning.journal import Journal

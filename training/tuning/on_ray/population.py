@@ -20,8 +20,8 @@ import orjson
 from ray import tune
 from ray.tune.schedulers import PopulationBasedTraining
 
-from tondo.training.metrics import HIGHER_IS_BETTER
 from tondo.training.package.devices import CPU
+from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 from tondo.training.trainers.settings import parameters_at_round
 from tondo.training.trainers.xgboost import LocalTrainer
 from tondo.training.tuning.fitting import SearchTask, run_trial

@@ -12,8 +12,8 @@ from ray.tune import Stopper
 from ray.tune.search import Searcher
 
 from tondo.features.system.compute_time import ComputeTime, count
-from tondo.training.metrics import HIGHER_IS_BETTER
 from tondo.training.progress import Progress, ProgressReporter
+from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.tuning.journal import Journal
 from tondo.training.tuning.search import SearchPlan

@@ -28,7 +28,7 @@ def check_schedule(schedule: Resource, model: CanvasModel | None) -> list[Findin
 
     Returns a warning instead if ``model`` is None.
     """
-    from tondo.training.parameters import check_parameters
+    from tondo.training.definition.parameters import check_parameters
 
     prefix = f"{location_prefix(schedule, 'spec', 'settings')}{schedule.address}"
     try:
@@ -56,7 +56,7 @@ def model_warnings(
     """Yields warnings about the models' labels, row filters, columns and options."""
     if not models:
         return
-    from tondo.training.spine_checks import split_warnings
+    from tondo.training.definition.spine_checks import split_warnings
 
     unit_checker = UnitChecker((), resources)
     sources = [each.definition for each in resources if each.kind == "Source"]

@@ -78,7 +78,11 @@ def _column_warnings(
 
 
 def _delay_warnings(model: CanvasModel, plan: ServicePlan, library: Library) -> Iterator[Finding]:
-    from tondo.training.spine_checks import check_spine_inputs, row_source, spine_warnings
+    from tondo.training.definition.spine_checks import (
+        check_spine_inputs,
+        row_source,
+        spine_warnings,
+    )
 
     try:
         check_spine_inputs(model, [plan], row_source(model.spine, library.sources()))

@@ -421,7 +421,7 @@ def _module_definitions(module: ModuleType) -> list[Any]:
 
 
 def _family_resource(file: Path, module: ModuleType) -> Resource:
-    from tondo.training.parameters import check_parameters
+    from tondo.training.definition.parameters import check_parameters
 
     model = _extract_model(module, file)
     with locate_errors(file):

@@ -12,10 +12,10 @@ import pyarrow as pa
 
 from tondo.app.errors import Usage
 from tondo.features.definitions.plan import ServicePlan
+from tondo.training.definition.segment_definitions import Segments
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
 from tondo.training.package.contributions import Contributions
-from tondo.training.segment_definitions import Segments
 
 Mask = npt.NDArray[np.bool_]
 Explainer = Callable[[pa.Table], tuple[Sequence[str], Contributions]]

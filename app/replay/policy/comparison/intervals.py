@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterable, Sequence
 import numpy as np
 
 from tondo.app.replay.results.comparison import OutcomeResult, ReplayMetric
-from tondo.training.jackknife import AMPLE_ENTITIES, MIN_GROUPS, margin_of_error
-from tondo.training.metrics import HIGHER_IS_BETTER
 from tondo.training.package.arrays import Floats, Ints
+from tondo.training.scoring.jackknife import AMPLE_ENTITIES, MIN_GROUPS, margin_of_error
+from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 
 GROUPS = 256
 _ROUNDING = 1e-12

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from tondo.training.metric_names import parse_top_k
+from tondo.training.definition.metric_names import parse_top_k
 from tondo.training.package.arrays import Floats, Ints
-from tondo.training.scores import rank_in_groups
+from tondo.training.scoring.scores import rank_in_groups
 
 Terms = dict[str, tuple[Floats, Floats | None]]
 """The terms of each metric's numerator and denominator. None stands for ones."""

@@ -7,8 +7,8 @@ import pyarrow as pa
 from tondo.app.errors import DefinitionError
 from tondo.app.replay.policy.comparison.batch import ComparedBatch
 from tondo.features.language.expressions import Col, Expr, Ref
-from tondo.training.segment_definitions import column_names, feature_refs
-from tondo.training.segments import segment_values
+from tondo.training.definition.segment_definitions import column_names, feature_refs
+from tondo.training.scoring.segments import segment_values
 
 
 def compute_model_segment(

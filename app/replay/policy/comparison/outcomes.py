@@ -22,8 +22,8 @@ from tondo.app.replay.policy.comparison.intervals import (
 )
 from tondo.app.replay.policy.comparison.losses import Terms, ranking_terms, row_terms
 from tondo.app.replay.results.comparison import ReplayMetric, ReplayOutcomes
-from tondo.features.offline.buckets import assign_buckets
-from tondo.training.kinds import OUTPUT_KINDS
+from tondo.features.offline.shuffle.buckets import assign_buckets
+from tondo.training.definition.kinds import OUTPUT_KINDS
 from tondo.training.package.arrays import Floats, Ints
 
 _UNKNOWN_CLASS = "\0"

@@ -17,8 +17,8 @@ from tondo.app.replay.policy.comparison.outcomes import RowLosses, metric_formul
 from tondo.app.replay.policy.comparison.tallies import MAX_VALUES, ColumnTally, Selection
 from tondo.app.replay.results.comparison import ReplaySegment, ReplaySegmentQuality
 from tondo.features.values.naming import did_you_mean
+from tondo.training.definition.segment_definitions import segment_expressions
 from tondo.training.package.arrays import Ints
-from tondo.training.segment_definitions import segment_expressions
 
 _MAX_LISTED_NUMBERS, _RANGES = 32, 5
 

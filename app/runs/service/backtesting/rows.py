@@ -24,19 +24,19 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import to_data
 from tondo.features.errors import DamagedData
 from tondo.features.findings import Finding
+from tondo.features.offline.checks.stored_review import stored_data_remarks
 from tondo.features.offline.join import Join, columns_by_source, resolve_snapshots
+from tondo.features.offline.joining.spine import spine_parts
 from tondo.features.offline.outputs import write_tables
-from tondo.features.offline.spine import spine_parts
-from tondo.features.offline.stored_review import stored_data_remarks
 from tondo.training.backtest.hindsight import check_label_timing
 from tondo.training.caching.cache import StepCache
 from tondo.training.caching.keys import digest_with_environment
 from tondo.training.canvas import CanvasModel
-from tondo.training.frame_files import read_selected_rows
-from tondo.training.labeled_spine import LabeledSpine
+from tondo.training.definition.spine_checks import row_source
 from tondo.training.package.digest import file_digest
-from tondo.training.spine import KNOWN_AT
-from tondo.training.spine_checks import row_source
+from tondo.training.rows.frame_files import read_selected_rows
+from tondo.training.rows.labeled_spine import LabeledSpine
+from tondo.training.rows.spine import KNOWN_AT
 
 
 @dataclass(frozen=True, slots=True)

@@ -36,8 +36,8 @@ from tondo.training.backtest.prediction_file import open_prediction_file
 from tondo.training.backtest.results import BacktestResult
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import TrainingFrame
+from tondo.training.definition.spine_checks import row_source
 from tondo.training.progress import Progress
-from tondo.training.spine_checks import row_source
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import LazyTrainer
 

@@ -14,14 +14,14 @@ from tondo.app.runs.service.language.base_model import BaseModel, check_base_unc
 from tondo.app.runs.service.language.prompts import render_prompts
 from tondo.features.definitions.plan import ServicePlan
 from tondo.training.canvas import CanvasModel
-from tondo.training.comparison import MIN_UNSEEN_ROWS, FeatureJoiner, join_champion_features
+from tondo.training.gates.comparison import MIN_UNSEEN_ROWS, FeatureJoiner, join_champion_features
+from tondo.training.gates.learned_rows import SeenRows, row_identity_keys
 from tondo.training.language.gates import ChampionComparison, Outcomes
 from tondo.training.language.package import CONFIG_FILE, WEIGHTS_FILE, read_adapter_manifest
 from tondo.training.language.scoring import Scores, ScoringJob
 from tondo.training.language.tokens import ChatTokenizer
-from tondo.training.learned_rows import SeenRows, row_identity_keys
 from tondo.training.package.package import read_json
-from tondo.training.spine import LABEL
+from tondo.training.rows.spine import LABEL
 
 Scorer = Callable[[ScoringJob], list[Scores]]
 _EXTRA_TOKENS = 8

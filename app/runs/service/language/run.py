@@ -37,6 +37,8 @@ from tondo.features.values.number_text import format_score
 from tondo.genai_gateway.guardrails.personal import create_pii_detector
 from tondo.training.dataset import TrainingFrame, split_rows
 from tondo.training.gallery import Gallery, Lineage, Metric, ModelVersion, aliases_of
+from tondo.training.gates.learned_rows import load_seen_rows
+from tondo.training.gates.promotion import Hold, Promote
 from tondo.training.language.gates import ChampionComparison, apply_gates
 from tondo.training.language.package import (
     AdapterManifest,
@@ -47,13 +49,11 @@ from tondo.training.language.package import (
 from tondo.training.language.scoring import score_adapter
 from tondo.training.language.settings import FRAMEWORK, LanguageSettings, language_settings
 from tondo.training.language.tokens import ChatTokenizer, Example, Messages, write_examples
-from tondo.training.learned_rows import load_seen_rows
 from tondo.training.package.devices import CPU, GPU
 from tondo.training.progress import Progress
-from tondo.training.promotion import Hold, Promote
 from tondo.training.provenance import library_versions
+from tondo.training.rows.spine import LABEL
 from tondo.training.run import RunInputs
-from tondo.training.spine import LABEL
 from tondo.training.trainers.port import FittedModel, TrainingJob
 
 _MAX_VALIDATION_ROWS = 500

@@ -11,7 +11,7 @@ import numpy as np
 from tondo.app.starter.service.draft.measures import Ints, key_codes, to_floats
 from tondo.app.starter.service.draft.outcomes import Outcome
 from tondo.app.starter.service.draft.tables import DraftColumn, Table
-from tondo.training.leaks import LEAK_THRESHOLD, explained_variance
+from tondo.training.checks.leaks import LEAK_THRESHOLD, explained_variance
 
 _MIN_ROWS, _MAX_ROWS = 30, 50_000
 

@@ -25,7 +25,7 @@ from tondo.app.starter.service.draft.periods import has_room_for_gap
 from tondo.app.starter.service.draft.split_notes import group_split_notes
 from tondo.app.starter.service.draft.tables import Table
 from tondo.features.durations import DAY, HOUR, MILLISECOND, SECOND
-from tondo.training.leaks import explained_variance
+from tondo.training.checks.leaks import explained_variance
 
 _MINUTE = 60 * SECOND
 _UNITS_BY_PATTERN = {

@@ -31,7 +31,7 @@ from tondo.app.starter.service.draft.measures import (
 from tondo.app.starter.service.draft.outcomes import Outcome
 from tondo.app.starter.service.draft.tables import DraftColumn
 from tondo.app.starter.service.draft.trial_model import TrialModel
-from tondo.training.leaks import LEAK_THRESHOLD, describe_leak, explained_variance
+from tondo.training.checks.leaks import LEAK_THRESHOLD, describe_leak, explained_variance
 from tondo.training.package.arrays import Floats
 
 _SAMPLE_SIZE, _FORMULA_SAMPLE_SIZE = 20_000, 3_000

@@ -74,7 +74,7 @@ from tondo.app.starter.service.draft.views import (
 )
 from tondo.features.durations import DAY
 from tondo.features.system.clock import SystemClock
-from tondo.training.leaks import LEAK_THRESHOLD
+from tondo.training.checks.leaks import LEAK_THRESHOLD
 
 _NEGLIGIBLE_FRACTION, _NEAR_TOTAL_FRACTION = 0.02, 0.98
 _MAX_AGGREGATED_COLUMNS, _MAX_ENTITIES = 12, 4

@@ -22,7 +22,7 @@ from tondo.app.starter.service.draft.measures import (
 )
 from tondo.app.starter.service.draft.outcomes import Outcome
 from tondo.app.starter.service.draft.tables import DraftColumn, Table
-from tondo.features.offline.splits import select_split
+from tondo.features.offline.joining.splits import select_split
 from tondo.training.package.arrays import Floats
 from tondo.training.splits import RandomSplit
 

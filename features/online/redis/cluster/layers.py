@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from tondo.features.errors import Unavailable
+from tondo.features.online.loading.tail_parts import TailPart
 from tondo.features.online.redis.cluster import scripts
 from tondo.features.online.redis.cluster.nodes import ClusterNodes, Command
 from tondo.features.online.redis.cluster.shards import SHARD_COUNT, SHARDS, split_by_shard
@@ -21,7 +22,6 @@ from tondo.features.online.redis.versions import (
 )
 from tondo.features.online.sealing import damaged_data_error, unseal_cell
 from tondo.features.online.store import Cell
-from tondo.features.online.tail_parts import TailPart
 
 _SCAN_BATCH_SIZE = 500
 _SCAN_ATTEMPTS = 3

@@ -12,6 +12,8 @@ import redis
 from tondo.features.errors import Conflict
 from tondo.features.online import catalog
 from tondo.features.online.catalog import TailFile, VersionEntry
+from tondo.features.online.loading.tail_layers import TailUpdate
+from tondo.features.online.loading.tail_parts import PartWriter, TailPart
 from tondo.features.online.redis.cluster.erasure import ClusterErasure
 from tondo.features.online.redis.cluster.heads import ShardedHeads
 from tondo.features.online.redis.cluster.layers import ClusterPartWriter, ShardedLayer
@@ -32,8 +34,6 @@ from tondo.features.online.store import (
     TailSummary,
     Version,
 )
-from tondo.features.online.tail_layers import TailUpdate
-from tondo.features.online.tail_parts import PartWriter, TailPart
 
 
 class ClusterStore(OnlineStore, ScannableStore):

@@ -20,7 +20,7 @@ from tondo.app.installation.compose import open_platform
 from tondo.features.definitions.mistakes.units import bare_number_warnings
 from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.language.zones import uses_zones
-from tondo.features.offline.empty_features import expired_features
+from tondo.features.offline.checks.empty_features import expired_features
 
 SCHEMA = {"shop": str, "a": float, "b": float, "paid": bool, "at": "time"}
 SOURCE = f.Source("orders", table="lake.orders", event_time="at", schema=SCHEMA)

@@ -8,7 +8,7 @@ import pytest
 
 import tondo
 from tondo.features.errors import TondoError
-from tondo.features.offline import maintenance
+from tondo.features.offline.tables import maintenance
 
 DEFINITIONS = """
 from datetime import datetime

@@ -12,7 +12,7 @@ import tondo.features as f
 from tondo.app.data.service.newest_events import NewestEvents
 from tondo.app.data.service.old_data import stale_data_warnings
 from tondo.features.durations import DAY
-from tondo.features.offline.empty_features import empty_feature_remarks
+from tondo.features.offline.checks.empty_features import empty_feature_remarks
 from tondo.features.offline.join import join_local
 from tondo.features.offline.lake import Lake, source_table_spec
 from tondo.features.offline.memory import MemoryLake

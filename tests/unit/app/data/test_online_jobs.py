@@ -49,8 +49,8 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library
 from tondo.features.durations import HOUR, MINUTE
 from tondo.features.errors import BadInput
-from tondo.features.offline import row_sample, spill
 from tondo.features.offline.lake import source_table_spec
+from tondo.features.offline.shuffle import row_sample, spill
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import Head
 from tondo.features.online.view_ids import view_id

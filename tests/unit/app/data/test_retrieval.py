@@ -14,8 +14,8 @@ import pytest
 from tests.conftest import Tondo
 from tondo.app.installation.compose import open_platform
 from tondo.features.errors import BadInput
-from tondo.features.offline.dated_spine import DateRange
-from tondo.features.offline.splits import EntitySplit, entity_splits, select_split
+from tondo.features.offline.joining.dated_spine import DateRange
+from tondo.features.offline.joining.splits import EntitySplit, entity_splits, select_split
 
 START = datetime(2026, 3, 1, tzinfo=UTC)
 HOURS = 72

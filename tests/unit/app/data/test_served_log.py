@@ -36,8 +36,8 @@ from tondo.features import (
 )
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.offline import row_sample
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.offline.shuffle import row_sample
 from tondo.features.online import NOWHERE, Position, Served
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN, LoggedRows
 from tondo.serving.inputs.degradation import compute_degradation
@@ -46,7 +46,7 @@ from tondo.serving.models.model import LoadedModel, RespondingVersion, ScoreResu
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.training.canvas import CanvasModel, Spine, TimeSplit
-from tondo.training.spine import LABEL
+from tondo.training.rows.spine import LABEL
 
 SOURCE = Source("src", table="lake.src", stream="src", event_time="at", available_at="known",
                 schema={"k": str, "b": int, "x": float, "s": str, "at": "time",

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from tests.conftest import Tondo
 from tondo.features import Source
-from tondo.features.offline.stored_review import count_unmatched_before_images
+from tondo.features.offline.checks.stored_review import count_unmatched_before_images
 
 DEFINITIONS = """
 import tondo.features as f

@@ -21,7 +21,7 @@ from tondo.serving.inputs.degradation import compute_degradation
 from tondo.serving.inputs.plan import request_shape
 from tondo.serving.models.model import RespondingVersion, ScoreResult
 from tondo.serving.prediction_logs.records import PredictionEntry
-from tondo.training.spine import LABEL
+from tondo.training.rows.spine import LABEL
 from tondo.training.trainers.lightgbm import LightGBMTrainer
 from tondo.training.trainers.torch import TorchTrainer
 from tondo.training.trainers.xgboost import LocalTrainer

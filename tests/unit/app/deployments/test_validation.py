@@ -23,9 +23,9 @@ from tondo.app.errors import DamagedData, Unavailable
 from tondo.features import FeatureService, FeatureView, Library, col, hours, mean
 from tondo.training.artifacts import LocalArtifacts
 from tondo.training.canvas import Gates
-from tondo.training.constant import ConstantCheck
+from tondo.training.gates.constant import ConstantCheck
+from tondo.training.gates.promotion import Hold, decide
 from tondo.training.package.answer import Answer
-from tondo.training.promotion import Hold, decide
 
 
 @pytest.fixture(scope="module")

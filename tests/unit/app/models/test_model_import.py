@@ -25,7 +25,7 @@ from tests.support.training.model_checks import (
 )
 from tests.unit.conftest import create_table, times
 from tondo.app.installation.compose import open_platform
-from tondo.training.scores import auc
+from tondo.training.scoring.scores import auc
 
 pytestmark = pytest.mark.usefixtures("no_plots")
 

@@ -16,9 +16,9 @@ from tests.unit.conftest import create_table, times
 from tondo.app.data.service import log_sample
 from tondo.app.monitoring.service import quality_sample
 from tondo.app.monitoring.service.quality_sample import count_strata, sample_strata
-from tondo.features.offline import row_sample, spill
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import Condition
+from tondo.features.offline.shuffle import row_sample, spill
 
 
 def numbered_batches(sizes: list[int]) -> Iterator[pa.Table]:

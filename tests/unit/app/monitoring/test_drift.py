@@ -56,8 +56,9 @@ from tondo.app.runs.service.training import run_in_process
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.definitions.library import resolve
 from tondo.features.durations import days, hours
-from tondo.features.offline import events, join, row_sample, spill
+from tondo.features.offline import events, join
 from tondo.features.offline.join import join_table
+from tondo.features.offline.shuffle import row_sample, spill
 from tondo.features.online import Served
 from tondo.features.testing import ManualClock
 from tondo.serving import on_ray

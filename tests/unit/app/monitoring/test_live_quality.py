@@ -26,9 +26,9 @@ from tondo.app.monitoring.service import quality_sample
 from tondo.app.monitoring.service.live_quality import EvaluationPeriod, live_quality
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.features.testing import ManualClock
-from tondo.training import scores
 from tondo.training.gallery import Metric, ModelVersion
 from tondo.training.package.answer import PROBABILITY, Answer
+from tondo.training.scoring import scores
 
 FAMILY = "shop.fraud"
 ROWS = 400

@@ -34,7 +34,7 @@ from tondo.features import Expect, Source, col
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import Condition, TableSpec
-from tondo.features.offline.maintenance import Retention, plan_retention
+from tondo.features.offline.tables.maintenance import Retention, plan_retention
 from tondo.features.testing import ManualClock
 from tondo.serving.errors import OverQuota
 from tondo.serving.web.problem import error_headers, error_status

@@ -18,7 +18,7 @@ from tondo.app.regions.service import must_be_told, next_record
 from tondo.features.durations import SECOND
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import TableSpec
-from tondo.features.offline.lake_location import LakeLocation
+from tondo.features.offline.tables.lake_location import LakeLocation
 from tondo.features.online.fence import (
     LEASE,
     TAKEOVER_DELAY,

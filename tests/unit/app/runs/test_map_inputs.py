@@ -26,11 +26,11 @@ from tondo.features.values.dtypes import to_arrow
 from tondo.serving.models.desired import DesiredModel
 from tondo.serving.models.loader import ReplicaLoader
 from tondo.serving.monitoring.input_counts import select_monitored_columns
+from tondo.training.checks.tensor_layout import layout_remarks
 from tondo.training.package import load_package
 from tondo.training.package.columns import compile_rows, compile_table, matrix_columns
 from tondo.training.package.map_inputs import client_input_names
 from tondo.training.package.own_code.values import compile_value_rows, compile_value_table
-from tondo.training.tensor_layout import layout_remarks
 
 pytestmark = pytest.mark.usefixtures("no_plots")
 X = f.col("x")

@@ -47,13 +47,13 @@ from tondo.serving.prediction_logs.spool import SpoolCommitter
 from tondo.training import steps
 from tondo.training.canvas import CanvasModel, Spine, TimeSplit
 from tondo.training.dataset import Dataset, TrainingFrame
-from tondo.training.evaluation import evaluate
 from tondo.training.gallery import ModelVersion
 from tondo.training.package import Package, load_package, tree_digest
 from tondo.training.package.validation import compare_samples
 from tondo.training.progress import ignore_progress
-from tondo.training.retrieval import evaluation_runtime, retrieval_items
-from tondo.training.spine import LABEL
+from tondo.training.rows.spine import LABEL
+from tondo.training.scoring.evaluation import evaluate
+from tondo.training.scoring.retrieval import evaluation_runtime, retrieval_items
 from tondo.training.steps import SAMPLE_ROWS, RunContext
 from tondo.training.trainers.torch import TorchTrainer
 

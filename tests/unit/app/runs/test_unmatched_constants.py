@@ -13,9 +13,9 @@ import pytest
 
 import tondo
 from tondo.features import col, first, last, ref
+from tondo.features.offline.checks.text_constants import LiteralCheck
+from tondo.features.offline.checks.value_origins import NameScope, TableScanner
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.offline.text_constants import LiteralCheck
-from tondo.features.offline.value_origins import NameScope, TableScanner
 
 START = datetime(2025, 3, 1, tzinfo=UTC)
 DEFINITIONS = """

@@ -21,7 +21,7 @@ from tondo.features.offline.ingest import ingest, replace_range
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.testing import ManualClock
 from tondo.training.canvas import CanvasModel, RandomSplit, Spine, TimeSplit
-from tondo.training.spine import build_spine, spine_table
+from tondo.training.rows.spine import build_spine, spine_table
 
 DEFINITIONS = """
 import tondo.features as f

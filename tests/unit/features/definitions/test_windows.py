@@ -7,9 +7,9 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.durations import DAY, HOUR
 from tondo.features.errors import DefinitionError
-from tondo.features.offline.external_events import build_scan_conditions
-from tondo.features.online.tail_cells import tail_cells
-from tondo.features.online.views import ViewReader
+from tondo.features.offline.joining.external_events import build_scan_conditions
+from tondo.features.online.loading.tail_cells import tail_cells
+from tondo.features.online.reads.views import ViewReader
 
 X = f.col("x")
 SCHEMA = {"k": str, "x": int, "shop": str, "undo": bool, "at": "time"}

@@ -19,8 +19,8 @@ from tondo.features import col, days, ref
 from tondo.features.definitions.mistakes.features import feature_problems
 from tondo.features.language.functions.registry import FUNCTIONS
 from tondo.features.language.units import Units
-from tondo.features.offline.constant_search import ConstantSearch, run_searches
-from tondo.features.offline.value_origins import TableScanner, ValueOrigin
+from tondo.features.offline.checks.constant_search import ConstantSearch, run_searches
+from tondo.features.offline.checks.value_origins import TableScanner, ValueOrigin
 
 DAY_S = 86_400
 LATE_BY_N = f.sum(LATE).by("n")

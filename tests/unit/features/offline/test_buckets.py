@@ -6,8 +6,8 @@ import pyarrow as pa
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tondo.features.offline.buckets import assign_buckets
 from tondo.features.offline.iceberg import iceberg_bucket
+from tondo.features.offline.shuffle.buckets import assign_buckets
 
 TEXTS = st.lists(st.text(max_size=20), min_size=1, max_size=20)
 NUMBERS = st.lists(st.integers(-(2**63), 2**63 - 1), min_size=1, max_size=20)

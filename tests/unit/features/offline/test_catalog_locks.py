@@ -9,7 +9,7 @@ from sqlalchemy import Engine, event
 
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import TableSpec
-from tondo.features.offline.lake_location import CATALOG_FILE
+from tondo.features.offline.tables.lake_location import CATALOG_FILE
 
 ROWS = pa.table({"n": [1, 2]})
 OPERATIONS = {

@@ -15,17 +15,17 @@ from tondo.features import BadInput, Entity, FeatureView, Source, col, count, da
 from tondo.features import sum as total
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import DAY
+from tondo.features.offline.checks.load_review import added_rows_reader, find_conflicts
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest, replace_range
 from tondo.features.offline.join import join_local
-from tondo.features.offline.load_review import added_rows_reader, find_conflicts
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.testing import ManualClock
 from tondo.training.canvas import CanvasModel, RandomSplit, Spine
-from tondo.training.spine import LABEL, read_spine
+from tondo.training.rows.spine import LABEL, read_spine
 
 Row = dict[str, Any]
 TIME, NOW = pa.timestamp("us", tz="UTC"), 100 * DAY

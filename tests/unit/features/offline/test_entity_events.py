@@ -13,7 +13,7 @@ from tests.support.features.materialize import SOURCE, VIEW, lake_of
 from tests.support.features.staged_tail import KEYS, events
 from tondo.features import Entity
 from tondo.features.algebra.view import valid_events
-from tondo.features.online.full_load import chunks_before_cut
+from tondo.features.online.loading.full_load import chunks_before_cut
 from tondo.features.online.materialize import entity_events
 
 CUT = 80_000

@@ -11,10 +11,10 @@ import pyarrow.compute as pc
 import pytest
 
 from tondo.features.durations import HOUR
-from tondo.features.offline.footprint import Footprint
 from tondo.features.offline.iceberg import IcebergLake, footprints
 from tondo.features.offline.lake import MARK_PREFIX, Condition, TableSpec
-from tondo.features.offline.maintenance import RetentionPlan
+from tondo.features.offline.tables.footprint import Footprint
+from tondo.features.offline.tables.maintenance import RetentionPlan
 from tondo.features.testing import ManualClock
 
 TABLE = "lake.numbers"

@@ -13,8 +13,8 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN
 from tondo.features.durations import DAY
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.known_rows import open_duplicate_checker
 from tondo.features.offline.lake import OFFSET_COLUMN, source_table_spec
+from tondo.features.offline.loading.known_rows import open_duplicate_checker
 from tondo.features.offline.memory import MemoryLake
 
 SCHEMA = {"order": str, "price": float, "at": "time"}

@@ -28,8 +28,8 @@ from tondo.features.offline.iceberg.manifests import (
     read_manifest_list,
 )
 from tondo.features.offline.lake import TableSpec
-from tondo.features.offline.lake_location import previous_locations
-from tondo.features.offline.maintenance import Retention, plan_retention
+from tondo.features.offline.tables.lake_location import previous_locations
+from tondo.features.offline.tables.maintenance import Retention, plan_retention
 from tondo.features.testing import ManualClock
 
 NOW = 20_000 * DAY

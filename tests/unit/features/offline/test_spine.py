@@ -14,15 +14,15 @@ import pyarrow.csv as csv
 import pyarrow.parquet as pq
 import pytest
 
-import tondo.features.offline.spine as spine_module
+import tondo.features.offline.joining.spine as spine_module
 from tondo.features import Entity, FeatureView, Library, RequestView, Source, count, hours, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.views import FeatureService
 from tondo.features.errors import BadInput, NotFound, Unavailable
 from tondo.features.language.expressions import col
-from tondo.features.offline.exchange import read_partition, write_partitioned, write_parts
+from tondo.features.offline.joining.spine import spine_parts
 from tondo.features.offline.outputs import write_tables
-from tondo.features.offline.spine import spine_parts
+from tondo.features.offline.shuffle.exchange import read_partition, write_partitioned, write_parts
 from tondo.features.reading.format import Format
 
 PURCHASES = Source(

@@ -18,7 +18,7 @@ from tondo.features.durations import DAY
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.iceberg.files import ReferencedFileCollector
 from tondo.features.offline.lake import Condition, TableSpec
-from tondo.features.offline.maintenance import (
+from tondo.features.offline.tables.maintenance import (
     Retention,
     RetentionRules,
     maintain_table,

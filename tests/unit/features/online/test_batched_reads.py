@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from tests.support.features.online_world import CUT, LIFE, VIEW, Store, World, plan
 from tondo.features.errors import DamagedData, DeadlinePassed
-from tondo.features.online.erasure_mask import StaleView, ViewMask
 from tondo.features.online.reader import FeatureReader
+from tondo.features.online.reads.erasure_mask import StaleView, ViewMask
 from tondo.features.online.store import Version
 from tondo.features.online.tiers import (
     BatchedReads,

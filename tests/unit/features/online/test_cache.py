@@ -18,9 +18,9 @@ from tondo.features.algebra.state import OpenCell
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.features.online import Position
-from tondo.features.online.cache import CacheBudget, CachedEntity, CellCache
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
+from tondo.features.online.reads.cache import CacheBudget, CachedEntity, CellCache
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
 from tondo.serving.inputs.degradation import compute_degradation

@@ -13,13 +13,14 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.facts import with_fact_timestamps
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import Condition, source_table_spec
-from tondo.features.offline.maintenance import RetentionPlan
-from tondo.features.online import catalog, incremental
+from tondo.features.offline.tables.maintenance import RetentionPlan
+from tondo.features.online import catalog
 from tondo.features.online.lmdb import LmdbStore
+from tondo.features.online.loading import incremental
+from tondo.features.online.loading.tail_layers import MAX_LAYERS, TailUpdate
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import Version
-from tondo.features.online.tail_layers import MAX_LAYERS, TailUpdate
 from tondo.features.online.view_ids import view_id
 from tondo.features.values.keys import key_bytes
 

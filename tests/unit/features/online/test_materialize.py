@@ -138,7 +138,7 @@ def test_a_failure_before_the_flip_changes_nothing() -> None:
 @pytest.mark.thorough
 def test_progress_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """In events, after each block of whole entities."""
-    monkeypatch.setattr("tondo.features.online.tail_cells._PACK_EVENTS", 10_000)
+    monkeypatch.setattr("tondo.features.online.loading.tail_cells._PACK_EVENTS", 10_000)
     told: list[tuple[str, int, int]] = []
     events = [event(f"{i % 5}", 1.0, i) for i in range(25_000)]
     bring(lake_of(*events), MemoryStore(), 25_000, progress=lambda *args: told.append(args))

@@ -17,14 +17,14 @@ from tondo.features.batch.hashing import hash_rows
 from tondo.features.batch.view_test import events_table
 from tondo.features.durations import Duration
 from tondo.features.errors import DamagedData, Unavailable
-from tondo.features.offline.exchange import open_exchange
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import source_table_spec
-from tondo.features.online import event_shuffle, full_load
-from tondo.features.online.cell_tasks import compute_cells_with_spill
+from tondo.features.offline.shuffle.exchange import open_exchange
+from tondo.features.online.loading import event_shuffle, full_load
+from tondo.features.online.loading.cell_tasks import compute_cells_with_spill
+from tondo.features.online.loading.tail_cells import tail_cells
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
-from tondo.features.online.tail_cells import tail_cells
 
 CUT = 80_000
 EVENTS = events(4_000)

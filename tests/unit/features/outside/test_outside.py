@@ -44,7 +44,6 @@ from tondo.features.errors import (
     Unavailable,
 )
 from tondo.features.offline import join as joining
-from tondo.features.offline.dated_spine import DateRange, write_dated_spine
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import (
@@ -53,13 +52,14 @@ from tondo.features.offline.join import (
     resolve_snapshots,
     snapshots_as_of,
 )
+from tondo.features.offline.joining.dated_spine import DateRange, write_dated_spine
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.statistics import view_statistics
 from tondo.features.offline.training_set import build_training_set, rebuild_training_set
-from tondo.features.online.full_load import chunks_before_cut
+from tondo.features.online.loading.full_load import chunks_before_cut
+from tondo.features.online.loading.tail_cells import tail_cells
 from tondo.features.online.materialize import entity_events
-from tondo.features.online.tail_cells import tail_cells
 from tondo.features.outside.places import ExternalLocation
 from tondo.features.outside.table import open_external
 from tondo.features.system.clock import SystemClock

@@ -15,8 +15,8 @@ from tondo.features.durations import DAY
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest, replace_range
-from tondo.features.offline.maintenance import MaintainedLake
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.offline.tables.maintenance import MaintainedLake
 from tondo.features.testing import ManualClock
 
 FIRST = datetime(2025, 1, 1, tzinfo=UTC)

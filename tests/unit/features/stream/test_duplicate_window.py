@@ -22,9 +22,9 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.serial import from_data, to_canonical_json, to_data
 from tondo.features.durations import DAY
 from tondo.features.errors import DefinitionError
+from tondo.features.offline.checks.stored_review import count_unmatched_before_images
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import source_table_spec
-from tondo.features.offline.stored_review import count_unmatched_before_images
 from tondo.features.online.materialize import materialize
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id

@@ -15,9 +15,9 @@ from hypothesis import strategies as st
 from tests.support.features.memory_log import MemoryLog
 from tondo.features import Source
 from tondo.features.errors import BadInput, Conflict, Unavailable
-from tondo.features.offline.buckets import assign_buckets
 from tondo.features.offline.ingest import open_rows
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.stream import intake
 from tondo.features.stream.intake import ORIGIN_FIELD, AppendResult, assign_partitions
 from tondo.features.testing import ManualClock

@@ -7,9 +7,9 @@ import pyarrow as pa
 import pytest
 
 from tondo.training.backtest.intervals import assign_groups, to_estimate, weighted_mean
-from tondo.training.jackknife import GROUPS, Predictions, jackknife
-from tondo.training.metrics import Outcomes
 from tondo.training.package.answer import PROBABILITY
+from tondo.training.scoring.jackknife import GROUPS, Predictions, jackknife
+from tondo.training.scoring.metrics import Outcomes
 
 
 def test_auc_replicates_equal_a_count_of_pairs() -> None:

@@ -14,7 +14,7 @@ from tondo.app.starter.service.draft.measures import (
 from tondo.app.starter.service.draft.preparing import select_columns
 from tondo.app.starter.service.draft.screening import Screening
 from tondo.app.starter.service.draft.views import LookupView
-from tondo.training.leaks import explained_variance
+from tondo.training.checks.leaks import explained_variance
 
 _MIN_ENTITIES = 30
 _MIN_EXCESS = 0.3

@@ -1,0 +1,1 @@
+"""Findings about loaded rows, stored rows and the results of joins."""

@@ -1,0 +1,140 @@
+"""Warnings about a join's label, such as conflicting or entirely missing values."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.features.algebra.view import to_micros_array
+from tondo.features.batch.join import spine_column
+from tondo.features.durations import DAY, duration
+from tondo.features.errors import NotFound, Unavailable
+from tondo.features.findings import Finding
+from tondo.features.labels.timeline import Timeline, format_time
+from tondo.features.offline.checks.empty_features import is_always_null, read_result_batches
+from tondo.features.offline.checks.load_review import (
+    find_conflicts,
+    format_row_count,
+    read_on_time_rows,
+)
+from tondo.features.offline.events import open_event_table
+from tondo.features.offline.joining.labels import Label
+from tondo.features.offline.joining.splits import Split, reaches_later_split
+from tondo.features.offline.lake import Condition, Lake
+
+_TIMESTAMP_SAMPLE_SIZE = 30
+
+
+def label_remarks(
+    label: Label, result_path: Path, lake: Lake, snapshots: Mapping[str, int]
+) -> Iterator[Finding]:
+    """Warns if the label in a join result is always null or has conflicting values."""
+    if is_always_null(result_path, label.name):
+        timing_clause = "" if label.is_id else "occur at or after the row's timestamp and "
+        yield Finding(
+            "missing-labels",
+            f"The label is empty in every row. A label event must match the row's "
+            f"{', '.join(label.on)}. It must also {timing_clause}become available within "
+            f"{duration(label.horizon)} after the row.",
+            subject=label.name,
+        )
+        return
+    with suppress(NotFound, Unavailable):  # an external table may have changed since
+        yield from _conflict_remarks(label, lake, snapshots[label.source.table])
+
+
+def horizon_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[Finding]:
+    """Warns if date-only label timestamps cause the horizon's last day to be excluded."""
+    time_column = label.source.available_at
+    if label.horizon % DAY or label.source.has_facts:
+        return
+    times = np.empty(0, np.int64)
+    with suppress(NotFound, Unavailable):  # an external table may have changed since
+        for rows in open_event_table(label.source, lake).pieces(snapshot, [time_column]):
+            times = np.union1d(times, to_micros_array(rows[time_column].drop_null()))
+            if len(times) >= _TIMESTAMP_SAMPLE_SIZE:
+                break
+    # Local midnight is two different times of day in UTC.
+    if len(np.unique(times % DAY)) <= 2 < len(times):
+        days = label.horizon // DAY  # two more hours also cover a clock change
+        yield Finding(
+            "label-boundary",
+            f"{time_column} always has the same time of day",
+            f"If the spine uses that time of day too, labels that arrive exactly {days}d "
+            f"later are excluded. To include them, use --within {days * 24 + 2}h.",
+            subject=label.name,
+        )
+
+
+def maturity_remarks(
+    label: Label,
+    spine: Path,
+    time_column: str,
+    splits: Mapping[str, Split],
+    lake: Lake,
+    snapshot: int,
+    now: int,
+) -> Iterator[Finding]:
+    """Warns about rows whose horizon reaches beyond the data, or into a later split."""
+    source, arrivals = label.source, Timeline()
+    if source.has_facts:
+        return
+    with suppress(NotFound, Unavailable):  # an external table may have changed since
+        is_known = [Condition(source.available_at, "<=", now)]
+        for rows in open_event_table(source, lake).pieces(
+            snapshot, [source.available_at], is_known
+        ):
+            arrivals.add(to_micros_array(rows[source.available_at]))
+    if not len(arrivals.counts):
+        return
+    until, immature, overlapping = arrivals.end(), 0, 0
+    for batch in read_result_batches(spine, [time_column]):
+        times = spine_column(pa.table(batch), time_column, "time").drop_null()
+        ends, rows = to_micros_array(times) + label.horizon, pa.table({time_column: times})
+        immature += int((ends > until).sum())
+        overlapping += int(reaches_later_split(rows, time_column, ends, splits).sum())
+    if immature:
+        yield Finding(
+            "immature-labels",
+            f"The label is immature in {format_row_count(immature)}: {source.name} ends at "
+            f"{format_time(until)}, so rows after {format_time(until - label.horizon)} have "
+            "only the labels that came early",
+            "Omit them for training.",
+            subject=label.name,
+        )
+    if overlapping:
+        yield Finding(
+            "label-leak",
+            f"In {format_row_count(overlapping)}, the label can come from the period of a "
+            "later split",
+            f"Leave a gap of {duration(label.horizon)} between the splits.",
+            subject=label.name,
+        )
+
+
+def _conflict_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[Finding]:
+    """Warns if label events have the same key and timestamp but different values."""
+    source = replace(label.source, lateness=None)  # late events are labels too
+    order_columns = (source.event_time, source.available_at, *filter(None, [source.sequence]))
+    names = list(dict.fromkeys((*label.on, *order_columns)))
+    value_columns = [name for name in label.value.names() if name not in names]
+    if not value_columns:
+        return
+    read = partial(
+        read_on_time_rows, partial(open_event_table(source, lake).pieces, snapshot), source
+    )
+    if count := find_conflicts(read, source, names, value_columns).ids:
+        yield Finding(
+            "conflicting-rows",
+            f"{source.table} has labels with the same {', '.join(names)} that differ in "
+            f"{', '.join(value_columns)} ({count:,} case{'s' * (count > 1)}). The "
+            f"{'largest' if label.is_id else 'smallest'} value is used",
+            "Correct the rows, or set sequence= in the source to break ties.",
+            subject=source.name,
+        )

@@ -1,0 +1,1 @@
+"""The inputs and stages of a point-in-time join."""

@@ -1,0 +1,193 @@
+"""Copies external tables and joined events into a join's scratch space.
+
+Only the required columns and time range are read, and only once. A join therefore sees a consistent
+state of each table, even if a database changes while it runs.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TypeAlias
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from tondo.features.batch.join import spine_column
+from tondo.features.batch.order import run_starts
+from tondo.features.definitions.joined import join_plan
+from tondo.features.definitions.plan import ServicePlan, ViewPlan
+from tondo.features.definitions.sources import Source
+from tondo.features.language.previous import uses_previous
+from tondo.features.offline.events import EventFile, EventFiles, open_event_table
+from tondo.features.offline.joining.spine import spine_parts
+from tondo.features.offline.joining.staged_join import StageRunner
+from tondo.features.offline.lake import Condition, Lake
+from tondo.features.offline.shuffle.buckets import assign_buckets
+from tondo.features.offline.shuffle.exchange import ExchangePath
+from tondo.features.outside.table import open_external
+from tondo.features.system.lake_files import is_local, resolve_file_system
+
+TimeSpan: TypeAlias = tuple[int, int]
+"""The earliest and latest time, in UTC µs."""
+_ROWS_PER_FILE = 500_000
+"""The approximate number of rows per file. A join task loads a whole file."""
+
+
+@dataclass(frozen=True, slots=True)
+class ExternalCopyTask:
+    """The rows and columns to copy from an external table, and the target folder."""
+
+    source: Source
+    snapshot: int
+    columns: tuple[str, ...]
+    where: tuple[Condition, ...]
+    folder: str
+
+
+def copy_external_events(
+    plan: ServicePlan,
+    lake: Lake,
+    snapshots: Mapping[str, int],
+    spine: pa.Table | str | Path,
+    time_column: str,
+    inclusive: bool,
+    runner: StageRunner,
+    get_scratch: Callable[[], ExchangePath],
+) -> dict[str, EventFiles]:
+    """Copies external and joined events to ``get_scratch()``. Returns the files by source."""
+    external_tasks, joined_tasks = list[ExternalCopyTask](), list[ExternalCopyTask]()
+    sources = {view.view.source.name: view.view.source for view in plan.views}
+    for name, source in sources.items():
+        views = plan.views_of(name)
+        columns = tuple(dict.fromkeys(c for view in views for c in view.source_columns))
+        is_joined = join_plan(source, columns) is not None
+        if is_joined or source.at is not None:
+            span = query_time_span(spine, plan, time_column, plan.lag)
+            conditions = tuple(build_scan_conditions(views, span, inclusive))
+            folder, snapshot = f"{get_scratch()}/{name}", snapshots[source.table]
+            task = ExternalCopyTask(source, snapshot, columns, conditions, folder)
+            (joined_tasks if is_joined else external_tasks).append(task)
+    copies = (
+        runner("read tables outside", copy_external_table, external_tasks) if external_tasks else []
+    )
+    for task in joined_tasks:  # here, because only this process has the lake
+        read_batches = open_event_table(task.source, lake, snapshots).pieces
+        batches = read_batches(task.snapshot, task.columns, task.where)
+        spec = lake.describe(task.source.table).spec if task.source.at is None else None
+        if spec is not None and spec.bucket_by in task.columns:
+            copies.append(write_files(batches, task.folder, spec.bucket_by, spec.buckets))
+        else:
+            copies.append(write_files(batches, task.folder))
+    return dict(
+        zip([task.source.name for task in (*external_tasks, *joined_tasks)], copies, strict=True)
+    )
+
+
+def copy_external_table(task: ExternalCopyTask) -> EventFiles:
+    """Copies the selected part of an external table to Parquet files."""
+    batches = open_external(task.source).pieces(task.snapshot, task.columns, task.where)
+    return write_files(batches, task.folder)
+
+
+def write_files(
+    batches: Iterable[pa.Table], location: str, bucket_by: str | None = None, buckets: int = 0
+) -> EventFiles:
+    """Streams batches into Parquet files under ``location``.
+
+    With ``bucket_by``, each file holds a single bucket, so that a join can read it in place.
+    """
+    filesystem, folder = resolve_file_system(location)
+    filesystem.create_dir(folder)
+    files, writer = list[EventFile](), None
+    try:
+        for bucket, rows in _split_by_bucket(batches, bucket_by, buckets):
+            if writer is None or files[-1].rows >= _ROWS_PER_FILE or files[-1].bucket != bucket:
+                if writer is not None:
+                    writer.close()
+                name = f"{len(files)}.parquet"
+                writer = pq.ParquetWriter(
+                    f"{folder}/{name}",
+                    rows.schema,
+                    compression=_choose_compression(rows.schema, location),
+                    filesystem=filesystem,
+                    use_dictionary=False,  # not worth it for a file that is read once
+                    write_statistics=False,
+                )
+                files.append(EventFile(f"{location}/{name}", 0, bucket))
+            writer.write_table(rows)
+            files[-1] = EventFile(files[-1].path, files[-1].rows + rows.num_rows, bucket)
+    finally:
+        if writer is not None:
+            writer.close()
+    return EventFiles(tuple(files), bucket_by, buckets)
+
+
+def _choose_compression(schema: pa.Schema, location: str) -> str:
+    """Skips compression for numbers on a local disk, where it costs more time than it saves."""
+    has_only_numbers = all(pa.types.is_primitive(field.type) for field in schema)
+    return "none" if has_only_numbers and is_local(location) else "lz4"
+
+
+def _split_by_bucket(
+    batches: Iterable[pa.Table], bucket_by: str | None, buckets: int
+) -> Iterator[tuple[int | None, pa.Table]]:
+    for rows in batches:
+        if bucket_by is None or not rows.num_rows:
+            yield None, rows
+            continue
+        bucket_ids = assign_buckets(rows.select([bucket_by]), buckets)
+        starts = run_starts(bucket_ids).tolist()
+        if len(starts) <= buckets:  # as usual, since a table is read bucket by bucket
+            for start, end in itertools.pairwise([*starts, rows.num_rows]):
+                yield int(bucket_ids[start]), rows.slice(start, end - start)
+        else:
+            for bucket in np.unique(bucket_ids).tolist():
+                yield bucket, rows.filter(pa.array(bucket_ids == bucket))
+
+
+def query_time_span(
+    spine: pa.Table | str | Path, plan: ServicePlan, time_column: str, lag: int = 0
+) -> TimeSpan | None:
+    """Returns the range of a spine's query times minus ``lag`` µs, or None if it has none."""
+    minimums, maximums = [], []
+    for part in spine_parts(spine, plan, time_column):
+        bounds = pc.min_max(spine_column(part, time_column, "time").cast(pa.int64())).as_py()
+        if bounds["min"] is not None:
+            minimums.append(bounds["min"])
+            maximums.append(bounds["max"])
+    return (min(minimums) - lag, max(maximums) - lag) if minimums else None
+
+
+def build_scan_conditions(
+    views: Iterable[ViewPlan], span: TimeSpan | None, inclusive: bool
+) -> list[Condition]:
+    """Returns scan conditions that select every event needed by one source's views.
+
+    Rows that share an event id all have to be read up to the last query time, because the first of
+    them decides whether the others count. So do rows that may be another's previous event.
+    """
+    views = list(views)
+    source, operator = views[0].view.source, "<=" if inclusive else "<"
+    if span is None:
+        return [Condition(source.event_time, "in", [])]
+    start, end = span
+    availability_filter = Condition(source.available_at, operator, end)
+    if source.event_id is not None or any(uses_previous(*v.aggregations.values()) for v in views):
+        return [availability_filter]
+    conditions = [availability_filter]
+    if source.event_time != source.available_at:
+        conditions.append(Condition(source.event_time, operator, end))
+    starts = [
+        each.earliest_event_time(start, view.view.hop)
+        for view in views
+        for each in view.aggregations.values()
+    ]
+    window_starts = [time for time in starts if time is not None]
+    if window_starts and len(window_starts) == len(starts):
+        conditions.append(Condition(source.event_time, ">=", min(window_starts)))
+    return conditions

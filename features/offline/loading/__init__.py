@@ -1,0 +1,1 @@
+"""The steps of a load: which files and rows are new, and what a replacement removes."""

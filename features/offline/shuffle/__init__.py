@@ -1,0 +1,1 @@
+"""Regroups and samples rows that do not fit in memory."""

@@ -1,0 +1,1 @@
+"""The steps of an online read: keys, cached cells, and the values computed from them."""

@@ -1,0 +1,196 @@
+"""Computes ``including_request()`` online, by adding the request to the cached partials."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pyarrow as pa
+
+from tondo.features.algebra.compiled import FAILED, CompiledAggregation
+from tondo.features.algebra.finishing import ValueAndState
+from tondo.features.algebra.kinds import Partial
+from tondo.features.algebra.lists import pack_lists
+from tondo.features.algebra.newest_events import NULL_EVENT
+from tondo.features.algebra.pairs import input_dtypes, pack_pair
+from tondo.features.algebra.state import NEVER, newest_event_time
+from tondo.features.algebra.values import finish_partial, merge_partials
+from tondo.features.definitions.plan import ViewPlan
+from tondo.features.definitions.request_events import (
+    RECENT_IDS,
+    id_text,
+    own_columns,
+    previous_columns,
+    previous_names,
+)
+from tondo.features.errors import DamagedData, ValueStateError
+from tondo.features.language.compile_row import RowFunction, compile_row
+from tondo.features.language.expressions import Col, Expr
+from tondo.features.language.previous import hidden_column
+from tondo.features.online.reads.cache import CachedEntity
+from tondo.features.online.reads.views import DerivedEvaluator, Row, ViewReader, request_dependents
+from tondo.features.values.dtypes import DType, is_list, to_arrow
+from tondo.features.values.windows import window_start
+
+
+def create_view_reader(plan: ViewPlan) -> ViewReader:
+    """Returns the reader for a view, which includes the request if a feature asks for that."""
+    return RequestEventReader(plan) if plan.request_aggregations else ViewReader(plan)
+
+
+class RequestEventReader(ViewReader):
+    """Reads a view in which the request counts as an event."""
+
+    includes_request = True
+
+    def __init__(self, plan: ViewPlan) -> None:
+        super().__init__(plan)
+        self.entity = lambda row: object()  # rows of one entity have different values
+        source, aggregations = plan.view.source, plan.request_aggregations
+        slots = {slot.name: slot for slot in self._slots}
+        positions = {name: position for position, name in enumerate(self.names)}
+        self._time_columns = (source.event_time, source.available_at)
+        columns = [*own_columns(*aggregations.values()), *source.id_columns]
+        self._fields = {name: plan.request_field(name) for name in columns}
+        self._previous_columns, schema = [], dict(source.view_columns)
+        for name in previous_columns(source, aggregations.values()):
+            value_slot, null_slot = (slots[each] for each in previous_names(name))
+            self._previous_columns.append((hidden_column(name, ()), value_slot, null_slot))
+            schema[hidden_column(name, ())] = schema[name]
+        self._included = [
+            (positions[name], slots[name], _compile_input(slots[name], schema))
+            for name in aggregations
+        ]
+        places = (self._slots.places[self._slots.index_by_name[name]] for name in aggregations)
+        self._member_count = 1 + max(member for _, member in places)
+        self._recent_ids = None
+        if source.id_columns:
+            read_id = compile_row(id_text(source), schema)
+            self._recent_ids = _RecentIds(slots[RECENT_IDS], read_id)
+        self._dependents = [
+            (positions[name], DerivedEvaluator(expr, plan.schema, positions))
+            for name, expr in request_dependents(plan).items()
+        ]
+        for spec in (slots[name].spec for name in aggregations):
+            inputs = (spec.of, spec.against, spec.group, spec.condition)
+            self.expressions += [(expr, schema) for expr in inputs if isinstance(expr, Expr)]
+        self._cache_partials(len(aggregations))
+
+    def with_request(
+        self, values: list[ValueAndState], entry: CachedEntity, row: Row, as_of: int, now: int
+    ) -> list[ValueAndState]:
+        if values is self.unknown:
+            return values
+        event = {column: row.get(field) for column, field in self._fields.items()}
+        try:
+            stored_at = (
+                None if self._recent_ids is None else self._recent_ids.find(entry, event, now)
+            )
+            partials, previous_event = self._stored_state(entry, as_of)
+        except DamagedData:
+            return self.unknown
+        event.update(previous_event)
+        for name in self._time_columns:
+            event[name] = now
+        values, order = list(values), (now, now, None)
+        for (position, slot, read_input), partial in zip(self._included, partials, strict=True):
+            if stored_at is not None and (
+                slot.window is None or stored_at >= window_start(as_of, slot.window, slot.hop or 1)
+            ):
+                continue
+            if (value := read_input(event)) is None:
+                continue
+            is_expired = values[position][1] == "expired"
+            if is_expired and newest_event_time(slot, NEVER, value, order) == NEVER:
+                continue
+            result, state = finish_partial(slot.algebra, slot.algebra.add(partial, value, order))
+            values[position] = (slot.decay(result, now) if slot.decay else result), state
+        for position, evaluator in self._dependents:
+            values[position] = evaluator.value(values, {}, now)
+        return values
+
+    def _stored_state(self, entry: CachedEntity, query_time: int) -> tuple[list[Partial], Row]:
+        """Returns the partials without the request, and the columns of the event before it."""
+        memo, cached = entry.memo, entry.partials
+        if cached is not None and cached[0] <= query_time < cached[1]:
+            return cached[2], cached[3]
+
+        def finish(slot: CompiledAggregation) -> Any:
+            return slot.algebra.finish(_read_partial(slot, entry, query_time))
+
+        count = self._member_count if entry.layout in self._own_layouts else None
+        partials = [_read_partial(slot, entry, query_time, count) for _, slot, _ in self._included]
+        previous_event = {
+            column: None if finish(null_slot) else finish(value_slot)
+            for column, value_slot, null_slot in self._previous_columns
+        }
+        if memo is not None and memo.begins <= query_time < memo.ends:
+            entry.partials = memo.begins, memo.ends, partials, previous_event
+        return partials, previous_event
+
+
+class _RecentIds:
+    """Looks for a request's id among an entity's newest events."""
+
+    def __init__(self, slot: CompiledAggregation, read_id: RowFunction) -> None:
+        self._slot, self._read_id = slot, read_id
+
+    def find(self, entry: CachedEntity, event: Row, query_time: int) -> int | None:
+        """Returns the event time (µs) of the stored event with this event's id, if there is one."""
+        text = self._read_id(event, 0)
+        if text is None or not entry.cells:
+            return None
+        # Searching the bytes is far cheaper than decoding them, and most requests are new.
+        encoded, slots = text.encode(errors="replace"), entry.cells[0].slots
+        group, _ = slots.places[slots.index_by_name[RECENT_IDS]]
+        if not any(cell.waiting or encoded in cell.block(group) for cell in entry.cells):
+            return None
+        partial = _read_partial(self._slot, entry, query_time)
+        events = partial[1] if self._slot.can_fail else partial
+        return next((time for time, _, _, stored_id in events if stored_id == text), None)
+
+
+def _read_partial(
+    slot: CompiledAggregation, entry: CachedEntity, query_time: int, count: int | None = None
+) -> Partial:
+    if not entry.cells:
+        return slot.algebra.empty()
+    index = entry.cells[0].slots.index_by_name[slot.name]  # the stored order may differ
+    return merge_partials(index, slot, entry.cells, query_time, count)[0]
+
+
+def _compile_input(slot: CompiledAggregation, schema: dict[str, DType]) -> Callable[[Row], Any]:
+    """Compiles what ``take`` and ``to_input_values`` compute, for a single event."""
+    spec, read_value = slot.spec, _compile_value(slot, schema)
+    group = Col(spec.group) if isinstance(spec.group, str) else spec.group
+    read_group = None if group is None else compile_row(group, schema)
+    is_selected = None if spec.condition is None else compile_row(spec.condition, schema)
+    no_value = None if spec.event_count is None else NULL_EVENT
+
+    def read_input(event: Row) -> Any:
+        try:
+            if is_selected is not None and not is_selected(event, 0):
+                return None
+            if read_group is None:
+                value = read_value(event)
+                return no_value if value is None else value
+            key = read_group(event, 0)
+            return no_value if key is None else (key, read_value(event))
+        except ValueStateError:
+            return FAILED
+
+    return read_input
+
+
+def _compile_value(slot: CompiledAggregation, schema: dict[str, DType]) -> Callable[[Row], Any]:
+    if slot.spec.of is None:
+        return lambda event: 1
+    read, dtype = compile_row(slot.spec.of, schema), slot.dtype
+    if slot.spec.against is not None:
+        read_other, dtypes = compile_row(slot.spec.against, schema), input_dtypes(dtype)
+        return lambda event: pack_pair(read(event, 0), read_other(event, 0), dtypes)
+    if is_list(dtype):
+        return lambda event: pack_lists(pa.array([read(event, 0)], to_arrow(dtype)))[0]
+    if dtype == "float":
+        return lambda event: None if (value := read(event, 0)) is None else value + 0.0
+    return lambda event: read(event, 0)

@@ -1,0 +1,1 @@
+"""Recomputes served values from the lake, for consistency checks and replays."""

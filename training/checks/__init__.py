@@ -1,0 +1,1 @@
+"""Findings about a trained model. ``candidate`` lists the checks."""

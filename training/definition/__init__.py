@@ -1,0 +1,1 @@
+"""Validates and identifies a model's definition, without reading data."""

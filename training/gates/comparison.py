@@ -1,0 +1,300 @@
+"""Evaluates baselines and the champion on the candidate's test rows."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.features.definitions.fingerprint import plan_covers
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.errors import BadInput, TondoError, Unavailable
+from tondo.features.findings import Finding
+from tondo.features.values.naming import did_you_mean
+from tondo.features.values.number_text import format_score
+from tondo.training import steps
+from tondo.training.canvas import CanvasModel
+from tondo.training.checks.target_remarks import CHAMPION_TOLERANCE, weak_target_remarks
+from tondo.training.dataset import Dataset, Split, TrainingFrame, label_values
+from tondo.training.gates.learned_rows import SeenRows
+from tondo.training.gates.promotion import MarginFunction, MetricValues, no_margin
+from tondo.training.package import Package
+from tondo.training.package.answer import Answer
+from tondo.training.package.arrays import Floats, Ints
+from tondo.training.package.own_code.process import CodeFailed
+from tondo.training.progress import Progress
+from tondo.training.rows.spine import LABEL
+from tondo.training.scoring.evaluation import Evaluation, outcomes
+from tondo.training.scoring.jackknife import Predictions
+from tondo.training.scoring.metrics import HIGHER_IS_BETTER, Outcomes, compute_metrics
+from tondo.training.scoring.paired import jackknife_groups, significance_margin
+from tondo.training.scoring.retrieval import evaluation_runtime, retrieval_items
+from tondo.training.steps import RunContext
+
+FeatureJoiner = Callable[[ServicePlan, pa.Table], pa.Table]
+"""A function that joins a plan's features to spine rows, preserving row order."""
+MIN_UNSEEN_ROWS = 30
+"""The minimum number of test rows unseen by the champion for a meaningful comparison."""
+_AUC_NOISE = 0.1
+
+
+def frame_for_service(
+    service: str, frames: Mapping[str, TrainingFrame], plans: Mapping[str, ServicePlan]
+) -> TrainingFrame:
+    """Returns a service's training frame, or another frame that contains all its columns.
+
+    Raises BadInput if there is none.
+    """
+    if service in frames:
+        return frames[service]
+    if service not in plans:
+        raise BadInput(
+            f"the run has no training frame for service {service!r}",
+            did_you_mean(service, [*frames, *plans], "services"),
+        )
+    for frame in frames.values():
+        if plan_covers(frame.plan, plans[service]):
+            return replace(frame, plan=plans[service])
+    raise BadInput(
+        f"no training frame has all columns of service {service!r}",
+        "Join a training set for this service as well.",
+    )
+
+
+def evaluate_baseline(context: RunContext, service: str, frame: TrainingFrame) -> Evaluation:
+    """Trains the same model on another service and evaluates it, without registering it."""
+    context.report(Progress(f"baseline {service}"))
+    model = replace(context.model, service=service, columns=None, segments=(), without=())
+    folder = context.folder / "baselines" / service
+    folder.mkdir(parents=True, exist_ok=True)
+    run_id = f"{context.run_id}-{service}"
+    baseline_context = replace(context, model=model, frame=frame, folder=folder, run_id=run_id)
+    dataset = steps.prepare(baseline_context)
+    package = steps.assemble(baseline_context, dataset, steps.train(baseline_context, dataset))
+    return steps.evaluate(baseline_context, dataset, package)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Comparison:
+    """The result of evaluating the champion on the candidate's test rows.
+
+    All fields are empty if no champion exists.
+
+    Attributes:
+        champion: The champion's metrics on the test rows that it was not trained on.
+        problem: The reason those metrics are unavailable.
+        candidate: The candidate's metrics on the same rows, if some were excluded.
+        note: A description of that subset.
+        flattered: The champion's possibly inflated metrics, if it may have seen the test
+            rows. A candidate that matches them passes, but a worse score proves nothing.
+        margin: Returns the margin of error for a metric difference.
+    """
+
+    champion: MetricValues | None = None
+    problem: str = ""
+    candidate: MetricValues | None = None
+    note: str = ""
+    flattered: MetricValues | None = None
+    margin: MarginFunction = no_margin
+    remarks: tuple[Finding, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Champion:
+    """The current champion's package and the rows it was trained on.
+
+    If ``learned`` is None, all test rows are assumed to be unseen.
+    """
+
+    package: Package
+    learned: SeenRows | None = None
+    join: FeatureJoiner | None = None
+
+
+def compare_with_champion(
+    model: CanvasModel, dataset: Dataset, scores: Floats, champion: Champion
+) -> Comparison:
+    """Evaluates the champion on the candidate's test rows, using the champion's features.
+
+    ``scores`` contains the candidate's predictions. A timeout or outage raises Unavailable, so that
+    transient failures never determine the gate result.
+
+    A champion that was refitted on all rows is represented by its held-out model. The refit knows
+    most of the test rows, and on the rest it has the advantage of newer data than the candidate.
+    """
+    package = champion.package.held_out()
+    answer, champion_answer = dataset.answer, package.manifest.answer
+    # Classes may differ, other parts may not.
+    if answer != champion_answer and not answer.kind == champion_answer.kind == "classes":
+        return Comparison(
+            problem=f"it predicts {_describe_output(champion_answer)}, not "
+            f"{_describe_output(answer)}"
+        )
+    test, row_count = dataset.test, len(dataset.test.label)
+    unseen_indexes, is_certain = unseen_rows(model, test, champion.learned)
+    candidate = Predictions(outcomes(test, scores).take(unseen_indexes), answer)
+    problem = ""
+    if len(unseen_indexes) < row_count and (
+        len(unseen_indexes) < MIN_UNSEEN_ROWS or candidate.metric(model.metric) is None
+    ):
+        count_text = f"{row_count - len(unseen_indexes):,} of the" if len(unseen_indexes) else "all"
+        verb = "was trained" if is_certain else "may have been trained"
+        problem = f"it {verb} on {count_text} {row_count:,} test rows or on later data"
+        if is_certain:
+            return Comparison(problem=f"{problem}; test on newer rows, or use the champion's split")
+    try:
+        champion_outcomes = predict_test_rows(dataset, package, champion.join)
+    except Unavailable as error:
+        raise type(error)(
+            f"the champion could not be evaluated: {error.what}", error.hint
+        ) from error
+    except TondoError as error:
+        return Comparison(problem=error.what)
+    except CodeFailed as error:
+        return Comparison(problem=str(error).partition("\n")[0])
+    if problem:
+        return Comparison(
+            problem=problem,
+            flattered=compute_metrics(champion_outcomes, champion_answer, model.top_k_metrics),
+        )
+    champion_predictions = Predictions(champion_outcomes.take(unseen_indexes), champion_answer)
+
+    return _compare_predictions(model, dataset, candidate, champion_predictions, unseen_indexes)
+
+
+def _compare_predictions(
+    model: CanvasModel,
+    dataset: Dataset,
+    candidate: Predictions,
+    champion_predictions: Predictions,
+    unseen_indexes: Ints,
+) -> Comparison:
+    """Compares two models on the test rows that the champion was not trained on."""
+    answer, test, row_count = dataset.answer, dataset.test, len(dataset.test.label)
+
+    def compute_margin(metric: str) -> float:
+        if (level := model.gates.significance) is None:
+            return 0.0
+        groups = jackknife_groups(model, test.table)[unseen_indexes]
+        return significance_margin(metric, candidate, champion_predictions, groups, level)
+
+    comparison = Comparison(
+        compute_metrics(
+            champion_predictions.outcomes, champion_predictions.answer, model.top_k_metrics
+        ),
+        margin=compute_margin,
+    )
+    if answer.kind == "values":
+        rows, champion_scores = candidate.outcomes, champion_predictions.outcomes.score
+        remarks = weak_target_remarks(
+            answer.names,
+            rows.label,
+            rows.score,
+            "the champion",
+            champion_scores,
+            CHAMPION_TOLERANCE,
+        )
+        comparison = replace(comparison, remarks=tuple(remarks))
+    if len(unseen_indexes) == row_count:
+        return comparison
+    note = (
+        f"the {len(unseen_indexes):,} of {row_count:,} test rows "
+        "that the champion was not trained on"
+    )
+    return replace(
+        comparison,
+        candidate=compute_metrics(candidate.outcomes, answer, model.top_k_metrics),
+        note=note,
+    )
+
+
+def decline_remark(
+    primary_metric: str, current_metrics: MetricValues, recorded_metrics: MetricValues
+) -> Finding | None:
+    """Returns a warning if the champion scores so badly that the label may have changed, or None.
+
+    ``current_metrics`` contains the champion's metrics on the candidate's test rows, and
+    ``recorded_metrics`` contains its original test metrics.
+    """
+    for metric in ("auc", primary_metric):
+        value, old_value = current_metrics.get(metric), recorded_metrics.get(metric)
+        if value is not None and _has_collapsed(metric, value, old_value):
+            detail = (
+                "worse than chance"
+                if old_value is None
+                else f"but was {format_score(old_value)} on its own test set"
+            )
+            return Finding(
+                "champion-declined",
+                f"The champion's {metric} is {format_score(value)} on these test rows, {detail}. "
+                "The label or the data may have changed since it was trained",
+                "If the label changed, this comparison is unreliable, and the new version's "
+                "predictions will mean something different to callers.",
+                subject=metric,
+            )
+    return None
+
+
+def _has_collapsed(metric: str, value: float, old_value: float | None) -> bool:
+    """Returns whether a score's lead over chance has halved, or an error metric has doubled."""
+    if metric == "auc":
+        if old_value is None:
+            return value < 0.5 - _AUC_NOISE
+        return value < min((old_value + 0.5) / 2, old_value - _AUC_NOISE)
+    if old_value is None:
+        return False
+    return value < old_value / 2 if metric in HIGHER_IS_BETTER else value > 2 * old_value
+
+
+def unseen_rows(model: CanvasModel, test: Split, seen_rows: SeenRows | None) -> tuple[Ints, bool]:
+    """Returns the indexes of test rows the champion has not seen, and whether that is certain.
+
+    For a version that was refitted on all rows, this applies to its held-out model.
+    """
+    if seen_rows is None:
+        return np.arange(len(test.label)), True
+    is_seen, is_certain = (seen_rows.held_out or seen_rows).seen_mask(model, test.table)
+    if test.group is not None:  # a query is ranked as a whole
+        is_seen = np.isin(test.group, test.group[is_seen])
+    return np.flatnonzero(~is_seen), is_certain
+
+
+def predict_test_rows(
+    dataset: Dataset, package: Package, join: FeatureJoiner | None = None
+) -> Outcomes:
+    """Returns any package's predictions for all test rows. Prediction errors propagate."""
+    test, answer = dataset.test, package.manifest.answer
+    rows = join_champion_features(test.table, dataset.plan, package.plan, join)
+    items = retrieval_items(dataset)
+    if items is not None:
+        items = join_champion_features(items, dataset.plan, package.plan, join)
+    scores = evaluation_runtime(package, items).predict(package.prepare_table(rows))
+    answer.check(scores)
+    if answer != dataset.answer:  # the classes of other training rows
+        test = replace(test, label=label_values(answer, test.table.column(LABEL)))
+    return outcomes(test, scores)
+
+
+def _describe_output(answer: Answer) -> str:
+    return " ".join([answer.kind, ", ".join(answer.names)]).strip()
+
+
+def join_champion_features(
+    rows: pa.Table,
+    candidate_plan: ServicePlan,
+    champion_plan: ServicePlan,
+    join: FeatureJoiner | None,
+) -> pa.Table:
+    """Returns the candidate's rows with the champion's features, in the same order."""
+    if plan_covers(candidate_plan, champion_plan):
+        return rows
+    if join is None:
+        raise BadInput(
+            f"the features of service {champion_plan.name!r} have changed since the champion "
+            "was trained"
+        )
+    outputs = {output.column for output in candidate_plan.outputs}
+    spine = rows.select([name for name in rows.column_names if name not in outputs])
+    return join(replace(champion_plan, lag=candidate_plan.lag), spine)

@@ -1,0 +1,200 @@
+"""Compares a model with a constant prediction, which any useful model must beat."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+
+from tondo.features.values.number_text import format_score
+from tondo.training.canvas import CanvasModel, Gates
+from tondo.training.dataset import Dataset, Split
+from tondo.training.package.answer import Answer
+from tondo.training.package.arrays import Floats, Ints
+from tondo.training.rows.training_rows import concat_splits, recency_weights
+from tondo.training.scoring.jackknife import Predictions
+from tondo.training.scoring.metrics import Outcomes, quantile_levels
+from tondo.training.scoring.paired import (
+    jackknife_groups,
+    metric_improvement,
+    resampled_entity,
+    significance_margin,
+)
+from tondo.training.scoring.scores import popularity_ranks
+
+_SIGNIFICANCE_LEVEL = 0.05
+"""The significance level for the comparison with a constant."""
+_RELATIVE_TOLERANCE = 1e-6
+
+
+@dataclass(frozen=True, slots=True)
+class ConstantCheck:
+    """The result of the constant baseline check: a failure (``problem``) or warning (``doubt``)."""
+
+    problem: str = ""
+    doubt: str = ""
+
+    def hold_reason(self, gates: Gates) -> str:
+        """Returns the reason that the gates block promotion, or "" if the model passes."""
+        return self.problem or (self.doubt if gates.significance else "")
+
+
+class RandomBaseline(Predictions):
+    """A stratified random baseline, which has the best macro F1 possible without features."""
+
+    def metric(self, name: str, rows: Ints | None = None) -> float | None:
+        """Returns the expected macro F1, computed analytically to avoid sampling noise."""
+        labels = self.outcomes.label if rows is None else self.outcomes.label[rows]
+        valid_labels = labels[labels >= 0]
+        fraction = len(valid_labels) / len(labels)
+        return 2 * fraction / (1 + fraction) / len(np.unique(labels))
+
+
+def check_against_constant(
+    model: CanvasModel,
+    dataset: Dataset,
+    test_scores: Floats,
+    score_validation: Callable[[], Floats | None],
+) -> ConstantCheck:
+    """Compares a model's primary test metric with the best constant baseline.
+
+    The baseline is the best of three constants, fitted to the training rows, the validation rows,
+    and the weighted rows that the model was trained on. For macro F1, the baseline is random
+    guessing, which beats any constant.
+
+    ``test_scores`` contains the model's test scores. ``score_validation`` returns its validation
+    scores, or None if it was trained on those rows, and is called only if the test result is not
+    significant.
+    """
+    metric, answer = model.metric, dataset.answer
+    candidate = _combine_predictions(answer, [dataset.test], test_scores)
+    value = candidate.metric(metric)
+    if value is None or not np.isfinite(test_scores).any() or not np.isfinite(value):
+        return ConstantCheck()  # the gates give the reason
+
+    def predict_constant(
+        fit_split: Split, score_split: Split, *, is_weighted: bool = False
+    ) -> Floats:
+        weights = recency_weights(model, fit_split) if is_weighted else None
+        return constant_scores(answer, metric, fit_split.label, score_split.label, weights)
+
+    def build_baseline(splits: Sequence[Split], scores: Floats) -> Predictions:
+        constant_predictions = _combine_predictions(answer, splits, scores)
+        return (
+            RandomBaseline(constant_predictions.outcomes, answer)
+            if metric == "f1"
+            else constant_predictions
+        )
+
+    training_rows = (
+        concat_splits(dataset.train, dataset.validate) if model.refit is True else dataset.train
+    )
+    weighted_scores = predict_constant(training_rows, dataset.test, is_weighted=True)
+    unweighted_scores = (
+        predict_constant(fit_split, dataset.test) for fit_split in (dataset.train, dataset.validate)
+    )
+    baselines = [
+        build_baseline([dataset.test], scores) for scores in (*unweighted_scores, weighted_scores)
+    ]
+    best_constant = min(baselines, key=lambda baseline: _compute_lead(metric, candidate, baseline))
+    baseline_score = best_constant.metric(metric) or 0.0
+    baseline_name = (
+        "random guessing" if isinstance(best_constant, RandomBaseline) else "a constant prediction"
+    )
+    if _compute_lead(metric, candidate, best_constant) <= _RELATIVE_TOLERANCE * abs(baseline_score):
+        return ConstantCheck(
+            f"{metric} {format_score(value)} is no better than {baseline_name} "
+            f"({format_score(baseline_score)})"
+        )
+    if (
+        len(test_scores) > 1
+        and answer.kind != "retrieval"
+        and (test_scores == test_scores[0]).all()
+    ):
+        return ConstantCheck("the model makes the same constant prediction for every test row")
+    if _is_significant(
+        metric, candidate, best_constant, jackknife_groups(model, dataset.test.table)
+    ):
+        return ConstantCheck()
+    splits = [dataset.validate, dataset.test]
+    pre_refit_scores = predict_constant(dataset.train, dataset.validate, is_weighted=True)
+    if (validation_scores := score_validation()) is not None and _is_significant(
+        metric,
+        _combine_predictions(answer, splits, np.concatenate([validation_scores, test_scores])),
+        build_baseline(splits, np.concatenate([pre_refit_scores, weighted_scores])),
+        _groups_of_both_splits(model, dataset),
+    ):
+        return ConstantCheck()
+    return ConstantCheck(
+        doubt=f"{metric} {format_score(value)} is not significantly better than {baseline_name} "
+        f"({format_score(baseline_score)})"
+    )
+
+
+def constant_scores(
+    answer: Answer, metric: str, train_labels: Floats, labels: Floats, weights: Floats | None = None
+) -> Floats:
+    """Fits the best constant to the ``train_labels`` labels and returns one prediction per label.
+
+    For retrieval, the constant is a ranking of items by popularity, shared by all queries.
+    """
+    if answer.kind == "retrieval":
+        return popularity_ranks(train_labels, labels, weights)
+    if answer.kind == "classes":
+        # Classes that training does not have are -1.
+        counts = np.bincount(
+            np.maximum(train_labels.astype(np.int64) + 1, 0), weights, len(answer.names) + 1
+        )[1:]
+        value = (counts + 0.5) / (counts + 0.5).sum()  # so that no class is impossible
+    elif answer.kind == "quantiles":
+        value = _quantiles(train_labels, quantile_levels(answer), weights)
+    elif metric == "mae":
+        value = _quantiles(train_labels, [0.5], weights)[0]
+    else:
+        value = np.average(train_labels, axis=0, weights=weights)
+    return np.full(answer.shape(len(labels)), value, np.float64)
+
+
+def _quantiles(values: Floats, fractions: npt.ArrayLike, weights: Floats | None) -> Floats:
+    points = np.asarray(fractions, np.float64)
+    if weights is None:
+        return np.asarray(np.quantile(values, points, axis=0))
+    return np.asarray(np.quantile(values, points, axis=0, weights=weights, method="inverted_cdf"))
+
+
+def _combine_predictions(answer: Answer, splits: Sequence[Split], scores: Floats) -> Predictions:
+    """Combines the predictions for several splits, keeping their query groups separate."""
+    queries = [
+        split.group * len(splits) + index
+        for index, split in enumerate(splits)
+        if split.group is not None
+    ]
+    labels = np.concatenate([split.label for split in splits])
+    return Predictions(
+        Outcomes(labels, scores, np.concatenate(queries) if queries else None), answer
+    )
+
+
+def _compute_lead(metric: str, predictions: Predictions, other: Predictions) -> float:
+    return metric_improvement(
+        metric, predictions.metric(metric) or 0.0, other.metric(metric) or 0.0
+    )
+
+
+def _is_significant(
+    metric: str, predictions: Predictions, other: Predictions, groups: Ints
+) -> bool:
+    return _compute_lead(metric, predictions, other) > significance_margin(
+        metric, predictions, other, groups, _SIGNIFICANCE_LEVEL
+    )
+
+
+def _groups_of_both_splits(model: CanvasModel, dataset: Dataset) -> Ints:
+    tables = [dataset.validate.table, dataset.test.table]
+    if resampled_entity(model, dataset.test.table):  # the same entities recur in both splits
+        return jackknife_groups(model, pa.concat_tables(tables))
+    validation_groups, test_groups = (jackknife_groups(model, table) for table in tables)
+    return np.concatenate([validation_groups + test_groups.max() + 1, test_groups])

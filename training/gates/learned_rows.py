@@ -1,0 +1,179 @@
+"""Finds the test rows that a champion was trained on, which comparisons must exclude.
+
+Validation rows count as training rows, because early stopping and tuning fit a model to them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from tondo.features.definitions.facts import ARRIVAL_COLUMN
+from tondo.features.errors import DamagedData, NotFound
+from tondo.features.offline.joining.splits import EntitySplit, is_in_split
+from tondo.features.offline.training_set import TrainingSet, load_training_set
+from tondo.features.values.timestamps import to_epoch_micros
+from tondo.training.canvas import CanvasModel
+from tondo.training.dataset import Dataset
+from tondo.training.gallery import ModelVersion
+from tondo.training.gates.import_leakage import version_training_cutoff
+from tondo.training.results import ModelInputs
+from tondo.training.rows.spine import KNOWN_AT, LABEL
+
+Mask = npt.NDArray[np.bool_]
+TRAINING_CUTOFF_KEY: Final = "learned_until"
+"""The key for the training cutoff (UTC µs), recorded if it is after the validation period."""
+_TIMESTAMP_TYPE = pa.timestamp("us", tz="UTC")
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class SeenRows:
+    """Identifies the rows that a model version was trained on.
+
+    If both ``until`` and ``training_set`` are None, any row may have been used.
+
+    Attributes:
+        until: The exclusive training cutoff, in UTC µs.
+        training_set: The training set whose train and validate splits were used.
+        is_imported: Whether the version was trained outside Tondo.
+        held_out: The held-out model's rows, if the version was refitted on all rows.
+    """
+
+    until: int | None = None
+    training_set: TrainingSet | None = None
+    is_imported: bool = False
+    held_out: SeenRows | None = None
+
+    def seen_mask(self, model: CanvasModel, rows: pa.Table) -> tuple[Mask, bool]:
+        """Returns a mask of the rows used in training, and whether the mask is certain."""
+        training_set, time_column = self.training_set, model.spine.time
+        if training_set is not None:
+            time_column = training_set.time_column
+        # Arrival times cannot be compared with the periods of a time split.
+        has_time = time_column in rows.column_names and (
+            time_column != ARRIVAL_COLUMN or self.is_imported
+        )
+        if self.until is not None and has_time:
+            # Rows before the training period count too, since the model has seen their future.
+            return _timestamps(rows, time_column) < self.until, not self.is_imported
+        if (
+            training_set is not None
+            and self.held_out is None
+            and (overlap := _in_training_set(training_set, model, rows)) is not None
+        ):
+            return overlap
+        return np.ones(rows.num_rows, np.bool_), False
+
+
+def load_seen_rows(version: ModelVersion, training_sets: Path) -> SeenRows:
+    """Determines a version's training rows from its lineage and stored training set."""
+    if (cutoff := version_training_cutoff(version)) is not None:
+        return SeenRows(to_epoch_micros(cutoff) + 1, is_imported=True)
+    training_set, declared_end = None, version.lineage.parameters.get("validate_until")
+    if version.lineage.training_set:
+        with suppress(NotFound, DamagedData):
+            training_set = load_training_set(training_sets / version.lineage.training_set)
+    refit = version.inputs.get("refit")
+    held_out = SeenRows(refit.get("held_out_until", declared_end), training_set) if refit else None
+    end_time = version.inputs.get(TRAINING_CUTOFF_KEY, None if refit else declared_end)
+    return SeenRows(end_time, training_set, held_out=held_out)
+
+
+def training_cutoff_override(model: CanvasModel, dataset: Dataset) -> ModelInputs:
+    """Returns the actual training cutoff if it is later than the split's declared cutoff."""
+    if (declared_end := model.split.ends().get("validate_until")) is None:
+        return {}
+    end = knowledge_cutoff(model, [dataset.train.table, dataset.validate.table])
+    return {TRAINING_CUTOFF_KEY: end} if end is not None and end > declared_end else {}
+
+
+def knowledge_cutoff(model: CanvasModel, tables: Sequence[pa.Table]) -> int | None:
+    """Returns the time (UTC µs) up to which rows and their labels reach; None if it is unknown."""
+    time_column, ends = model.spine.time, []
+    for table in tables:
+        if time_column not in table.column_names:
+            return None
+        ends.append(int(_timestamps(table, time_column).max(initial=0)) + 1)
+        if KNOWN_AT in table.column_names:
+            ends.append(int(_timestamps(table, KNOWN_AT).max(initial=0)))
+    return max(ends)
+
+
+def _in_training_set(
+    training_set: TrainingSet, model: CanvasModel, rows: pa.Table
+) -> tuple[Mask, bool] | None:
+    """Returns a mask of the rows used for training or validation, and whether it is certain.
+
+    Returns None if the rows cannot be matched to the training set.
+    """
+    try:
+        spine = pq.read_table(training_set.spine)
+        splits = [training_set.splits[name] for name in ("train", "validate")]
+    except (OSError, KeyError, pa.ArrowInvalid):
+        return None
+    key_columns, time_column = identity_columns(spine, rows), training_set.time_column
+    if not key_columns:
+        return None
+    is_used = np.logical_or(*(is_in_split(spine, time_column, split) for split in splits))
+    seen_rows = spine.filter(is_used)
+    split_columns = splits[0].columns if isinstance(splits[0], EntitySplit) else ()
+    if split_columns and set(split_columns) <= set(key_columns):
+        # Other columns may have been corrected since, which does not make a row new.
+        is_seen = _match_rows(
+            rows, seen_rows, [name for name in key_columns if name in (*split_columns, time_column)]
+        )
+        is_certain = True
+    else:
+        # Without the split columns, test rows may be indistinguishable from training rows.
+        is_seen = _match_rows(rows, seen_rows, key_columns)
+        is_certain = not (is_seen & _match_rows(rows, spine.filter(~is_used), key_columns)).any()
+    # A split by entity tests on unseen entities, so they must be new to the champion as well.
+    entity_columns = model.split.columns
+    if split_columns and entity_columns and set(entity_columns) <= set(rows.column_names):
+        is_seen = _match_rows(rows, rows.filter(is_seen), entity_columns)
+        if set(entity_columns) <= set(key_columns):
+            return is_seen | _match_rows(rows, seen_rows, entity_columns), True
+    return is_seen, is_certain
+
+
+def _match_rows(rows: pa.Table, other_rows: pa.Table, columns: Sequence[str]) -> Mask:
+    """Returns a mask of the rows that match any row of ``other_rows`` on the given columns."""
+    return np.asarray(
+        pc.is_in(row_identity_keys(rows, columns), row_identity_keys(other_rows, columns)), np.bool_
+    )
+
+
+def identity_columns(spine: pa.Table, rows: pa.Table) -> list[str]:
+    """Returns the columns that can be used to match a spine's rows to ``rows``."""
+    return [
+        field.name
+        for field in spine.schema
+        if field.name in rows.column_names
+        and field.name not in (LABEL, KNOWN_AT, ARRIVAL_COLUMN)
+        and not pa.types.is_nested(field.type)
+    ]
+
+
+def row_identity_keys(rows: pa.Table, columns: Sequence[str]) -> Any:
+    """Returns a string key for each row, built from the given columns."""
+    key_parts = []
+    for column in rows.select(columns).columns:
+        is_time = pa.types.is_timestamp(column.type)
+        values = column.cast(_TIMESTAMP_TYPE, safe=False).cast(pa.int64()) if is_time else column
+        key_parts.append(values.cast(pa.large_string()).fill_null("\x00"))
+    return pc.binary_join_element_wise(*key_parts, pa.scalar("\x1f", pa.large_string()))
+
+
+def _timestamps(rows: pa.Table, column: str) -> npt.NDArray[np.int64]:
+    """Returns a column's timestamps in UTC µs, with nulls mapped to the minimum int64."""
+    times = rows.column(column).cast(_TIMESTAMP_TYPE, safe=False).cast(pa.int64())
+    return np.asarray(times.fill_null(np.iinfo(np.int64).min), np.int64)

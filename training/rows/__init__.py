@@ -1,0 +1,1 @@
+"""Reads, labels, samples and weights the rows that a model learns from."""

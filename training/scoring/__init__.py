@@ -1,0 +1,1 @@
+"""Metrics of a model, by split and segment, with their margins of error."""

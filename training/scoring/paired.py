@@ -1,0 +1,81 @@
+"""Tests whether two models' predictions for the same rows differ significantly."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.features.offline.shuffle.buckets import assign_buckets
+from tondo.training.canvas import CanvasModel
+from tondo.training.package.arrays import Ints
+from tondo.training.scoring.jackknife import GROUPS, Predictions, jackknife, margin_of_error
+from tondo.training.scoring.metrics import HIGHER_IS_BETTER, Outcomes
+
+
+def count_distinct(rows: pa.Table, columns: Sequence[str]) -> int:
+    """Counts the distinct combinations of values in some columns."""
+    return int(rows.group_by([*dict.fromkeys(columns)]).aggregate([]).num_rows)
+
+
+def resampled_entity(model: CanvasModel, rows: pa.Table) -> tuple[str, ...]:
+    """Returns the key of the entities whose rows are resampled together, or () if there is none.
+
+    An entity's labels depend on each other, most of all if their windows overlap.
+    """
+    entity = tuple(model.spine.entity_columns)
+    unit = (model.spine.group,) if model.spine.group else model.split.columns
+    if not entity or not {*entity, *unit} <= {*rows.column_names}:
+        return ()
+    if unit and count_distinct(rows, [*unit, *entity]) > (unit_count := count_distinct(rows, unit)):
+        # A query must stay whole: of a user and an item, only the user can be resampled.
+        entity = tuple(key for key in entity if count_distinct(rows, [*unit, key]) == unit_count)
+        entity = entity or unit
+    return entity if count_distinct(rows, entity) > 1 else ()
+
+
+def entity_ids(model: CanvasModel, rows: pa.Table) -> Ints | None:
+    """Returns a hash of each row's ``resampled_entity``, or None if there is none."""
+    columns = resampled_entity(model, rows)
+    return assign_buckets(rows.select(columns), 2**31 - 1) if columns else None
+
+
+def with_entities(model: CanvasModel, rows: pa.Table, outcomes: Outcomes) -> Outcomes:
+    """Marks the outcomes of ``rows`` with their entities, so that intervals resample those."""
+    return replace(outcomes, entity=entity_ids(model, rows))
+
+
+def jackknife_groups(model: CanvasModel, rows: pa.Table) -> Ints:
+    """Assigns each row to a jackknife group, by entity, query or time span."""
+    if (entities := entity_ids(model, rows)) is not None:
+        return np.unique(entities, return_inverse=True)[1] % GROUPS
+    columns = (model.spine.group,) if model.spine.group else model.split.columns
+    if columns and set(columns) <= set(rows.column_names):
+        return np.asarray(assign_buckets(rows.select(columns), 2**31 - 1) % GROUPS, np.int64)
+    ranks = np.arange(rows.num_rows)
+    if model.spine.time in rows.column_names:
+        order = np.argsort(rows.column(model.spine.time).to_numpy(), kind="stable")
+        ranks = np.argsort(order)
+    return np.asarray(ranks * GROUPS // rows.num_rows, np.int64)
+
+
+def metric_improvement(metric: str, candidate: float, reference: float) -> float:
+    """Returns how much better ``candidate`` is than ``reference``; negative if it is worse."""
+    return candidate - reference if metric in HIGHER_IS_BETTER else reference - candidate
+
+
+def significance_margin(
+    metric: str, candidate: Predictions, reference: Predictions, groups: Ints, level: float
+) -> float:
+    """Returns the smallest metric difference that is significant at ``level`` (one-sided).
+
+    It is 0 if there are too few groups to estimate it.
+    """
+    first, second = (jackknife(each, metric, groups) for each in (candidate, reference))
+    if first is None or second is None:
+        return 0.0
+    replicates = (first - second).replicates[first.has_rows]
+    replicates = replicates[np.isfinite(replicates)]
+    return margin_of_error(replicates, level) if len(replicates) > 1 else 0.0
