@@ -165,26 +165,24 @@ def _drop_superseded(
             "CREATE TEMP TABLE withdrawn AS SELECT *, hash(*COLUMNS(*)) AS __id FROM candidates"
         )
         for key in keys:
-            # A successor that waited for a late input row is judged by that row's event time.
+            # A successor that waited for a late input row is judged by that row's event time. So
+            # the first row with the key to arrive may be too late, while a later one is not.
             db.execute(
                 f"""CREATE OR REPLACE TEMP TABLE successors AS
-                SELECT a.__id, a.__available + {grace} AS deadline, min(b.__available) AS arrival
-                FROM withdrawn a JOIN output b ON {equal_in(key)}
+                SELECT a.__id, min(b.__available - a.__available) AS wait
+                FROM withdrawn a JOIN (
+                    SELECT * FROM output LEFT JOIN (
+                        SELECT __available, min(__event) AS __happened
+                        FROM {all_input_times(inputs)} GROUP BY 1
+                    ) USING (__available)
+                ) b ON {equal_in(key)}
                     AND b.__available > a.__cut AND abs(b.__event - a.__event) <= {grace}
+                    AND least(b.__available, coalesce(b.__happened, b.__available - {max_delay}))
+                        <= a.__available + {grace}
                 GROUP BY ALL;
-                DELETE FROM withdrawn WHERE __id IN (
-                    SELECT __id FROM successors LEFT JOIN (
-                        SELECT __available AS arrival, min(__event) AS happened
-                        FROM {all_input_times(inputs)}
-                        WHERE __available IN (SELECT arrival FROM successors) GROUP BY 1
-                    ) USING (arrival)
-                    WHERE least(arrival, coalesce(happened, arrival - {max_delay})) <= deadline)"""
+                DELETE FROM withdrawn WHERE __id IN (SELECT __id FROM successors)"""
             )
-            wait = fetch_value(
-                db,
-                f"""SELECT max(arrival - deadline) + {grace}
-                FROM successors ANTI JOIN withdrawn USING (__id)""",
-            )
+            wait = fetch_value(db, "SELECT max(wait) FROM successors")
             longest_wait = max(longest_wait, wait or 0)
         remaining = fetch_table(
             db, "SELECT * EXCLUDE (__id) FROM withdrawn ORDER BY __available - __cut, __cut, __id"
