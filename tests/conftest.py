@@ -143,6 +143,16 @@ def tondo_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return home
 
 
+@pytest.fixture
+def reported() -> Iterator[list[Any]]:
+    """The findings that are reported outside of commands."""
+    from tondo.features.findings.reporting import collected_findings
+
+    token = collected_findings.set(findings := [])
+    yield findings
+    collected_findings.reset(token)
+
+
 @pytest.fixture(scope="session", autouse=True)
 def _shared_tls_contexts() -> Iterator[None]:
     """httpx loads all root certificates for each new client, even one for plain HTTP."""

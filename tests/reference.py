@@ -20,6 +20,7 @@ from tondo.app.api.application import build_app
 from tondo.app.cli import app
 from tondo.app.installation.compose import platform_at
 from tondo.app.installation.settings import CONFIG_DIR
+from tondo.features.findings.codes import NOTES, WARNINGS
 from tondo.features.language.functions.registry import (
     FUNCTIONS,
     SCALARS,
@@ -170,6 +171,13 @@ def _metrics() -> Iterator[str]:
         yield _table(title, ("metric", "main labels", "meaning"), rows)
 
 
+def _findings() -> Iterator[str]:
+    for title, meanings in {**WARNINGS, "Notes": NOTES}.items():
+        yield _table(
+            title, ("code", "meaning"), [(f"`{code}`", text) for code, text in meanings.items()]
+        )
+
+
 def _summary(text: str | None) -> str:
     """The first paragraph as one line."""
     return " ".join((text or "").partition("\n\n")[0].replace("``", "`").split())
@@ -185,6 +193,7 @@ def _table(title: str, head: Sequence[str], rows: Iterable[Sequence[str]]) -> st
 PAGES: dict[str, Callable[[], Iterator[str]]] = {
     "commands": _commands,
     "control-api": _routes,
+    "findings": _findings,
     "functions": _functions,
     "metrics": _metrics,
     "python": _python,

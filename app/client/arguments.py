@@ -15,8 +15,9 @@ from tondo.app.errors import BadInput
 from tondo.app.times import check_microseconds
 from tondo.app.times import format_time as written_time
 from tondo.features.durations import MILLISECOND, is_duration
+from tondo.features.findings.reporting import warn_once_about_nan
 from tondo.features.values.checks import duration_hint, lacks_unit
-from tondo.features.values.rows import not_a_row_error, warn_once_about_nan
+from tondo.features.values.rows import not_a_row_error
 from tondo.features.values.timestamps import to_epoch_micros
 
 _PLAIN_TYPES = (type(None), bool, int, float, str, date, datetime, timedelta, UUID)

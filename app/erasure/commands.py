@@ -143,7 +143,7 @@ def erase(
     _show_finished(result, output)
 
 
-def _show_finished(result: ErasureRecord, output: Output) -> None:
+def _show_finished(result: ErasureResult, output: Output) -> None:
     show_result(result, output, lambda: _format_result(result))
     if followers := result.get("unconfirmedFollowers"):
         print_note(

@@ -7,6 +7,7 @@ import traceback
 import warnings
 from collections.abc import Iterable
 from contextvars import ContextVar
+from functools import lru_cache
 
 from tondo.features.errors import TondoError
 from tondo.features.findings.finding import Finding
@@ -53,6 +54,14 @@ def raise_errors(findings: Iterable[Finding], outcome: str = "the work was done,
             "\n".join([f"{outcome} the project treats findings as errors: {codes}", *details]),
             "Fix them, or list them under findings.acknowledge in project.yaml and apply it.",
         )
+
+
+@lru_cache(maxsize=1_024)
+def warn_once_about_nan(name: str, column: str) -> None:
+    """Warns that NaN in a dictionary is not a missing value."""
+    message = f"{name}[{column!r}] is NaN, which in a dictionary is a float and not null"
+    hint = "For a missing number, pass None, or the pandas row itself instead of row.to_dict()."
+    report_findings([Finding("nan-values", message, hint, column)])
 
 
 def _caller_level() -> int:

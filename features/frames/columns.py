@@ -6,7 +6,6 @@ timestamps as UTC, truncates timestamps to dates, and interprets numbers as time
 
 from __future__ import annotations
 
-import logging
 import reprlib
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -22,6 +21,8 @@ import pyarrow.parquet as pq
 
 from tondo.features.durations import Duration, ScaledDuration
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
+from tondo.features.findings.reporting import report_findings
 from tondo.features.frames.values import (
     PLAIN_TYPES,
     classify_value,
@@ -199,11 +200,9 @@ def _from_python(name: str, values: list[Any]) -> FrameColumn:
         with suppress(*CONVERSION_ERRORS):
             return _from_arrow(name, pa.array(values))
     if types & {Duration, ScaledDuration} and not has_microsecond_suffix(name):
-        logging.getLogger("tondo").warning(
-            "column %r contains durations, which are converted to microseconds. To use another "
-            "unit, divide by that unit, as in days(7) / seconds(1).",
-            name,
-        )
+        message = f"column {name!r} contains durations, which are converted to microseconds"
+        hint = "To use another unit, divide by that unit, as in days(7) / seconds(1)."
+        report_findings([Finding("converted-values", message, hint, name)])
     values = [python_value(value) for value in values]
     kinds = _value_kinds(values)
     if not kinds <= _NUMERIC_KINDS:

@@ -11,11 +11,12 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.errors import BadInput, TondoError
+from tondo.features.findings.reporting import warn_once_about_nan
 from tondo.features.frames.columns import FrameColumn, read_column
 from tondo.features.frames.values import is_library_instance, is_nan, python_value
 from tondo.features.reading.names import duplicate_names, is_pandas_index
 from tondo.features.system.boundary import is_from_user_code, summarize_exception
-from tondo.features.values.rows import ROW_HINT, not_a_row_error, warn_once_about_nan
+from tondo.features.values.rows import ROW_HINT, not_a_row_error
 
 _TABLE_HINT = "Pass a pandas or Polars frame, an Arrow table, or a list of dictionaries."
 

@@ -61,6 +61,8 @@ ONLY_HERE_MAY = {
     "features/reading/workbook": {"python_calamine"},
     "features/language/patterns": {"re2"},
     "features/language/zones": {"tzdata"},
+    "features/findings/finding": {"typing_extensions"},
+    "features/values/project_file": {"yaml"},
     "features/durations": {"yaml"},
     "features/online/cassandra": {"cassandra"},
     "features/online/lmdb": {"lmdb"},

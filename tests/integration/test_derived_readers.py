@@ -33,17 +33,15 @@ STREAM = 's = f.Source("s", table="lake.s", stream="s", event_time="t", schema={
 SHOP, GARDEN = (Identity("ann", {name: Role.DEVELOPER}) for name in ("shop", "garden"))
 
 
-def test_readers_warn_of_old_rows_and_refuse_those_of_old_code(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_readers_warn_of_old_rows_and_refuse_those_of_old_code(tmp_path: Path, reported) -> None:
     """Naming the table instead of the source makes no difference."""
     shop = DerivedShop(tmp_path)
     shop.store.derive("sales")
     shop.load(range(6, 7))
     for table in ("lake.sales", shop.platform.library().source("sales")):
-        caplog.clear()
+        reported.clear()
         plan_scan(shop.platform, table, RowSelection())
-        assert "is behind its inputs" in caplog.text
+        assert "is behind its inputs" in "\n".join(reported)
     assert "is behind its inputs" in str(shop.store.stats("selling")["remarks"])
     shop.apply(("sum(price)", "2 * sum(price)"))
     library = shop.platform.library()

@@ -81,7 +81,9 @@ def test_onnx_runtime_reports_nothing(attempts_of, user_home, program):
     assert list(user_home.iterdir()) == []
 
 
-@pytest.mark.parametrize("module", ["training.pretrained", "genai_gateway.hosting.sources"])
+@pytest.mark.parametrize(
+    "module", ["training.trainers.pretrained", "genai_gateway.hosting.sources"]
+)
 def test_downloads_do_not_describe_the_machine(attempts_of, module):
     check = "from huggingface_hub import constants; assert constants.HF_HUB_DISABLE_TELEMETRY"
     assert attempts_of(sys.executable, "-c", f"import tondo.{module}; {check}") == []

@@ -30,13 +30,13 @@ def _functions(tmp_path: Path) -> Iterator[None]:
 @pytest.mark.parametrize(
     ("source", "container", "refusals"),
     [
-        (ZERO_IF("a == 217"), "numpy", ["batch"]),
-        (ZERO_IF("a == 0"), "numpy", ["batch"]),
-        (ZERO_IF("a < 0") + ".astype(float)", "numpy", ["batch"]),
-        ("x.where(x.map(x.value_counts()) < 50, 0)", "pandas", ["batch"]),
+        (ZERO_IF("a == 217"), "numpy", ["function-batch"]),
+        (ZERO_IF("a == 0"), "numpy", ["function-batch"]),
+        (ZERO_IF("a < 0") + ".astype(float)", "numpy", ["function-batch"]),
+        ("x.where(x.map(x.value_counts()) < 50, 0)", "pandas", ["function-batch"]),
         ("np.vectorize(lambda a: a / 7 if a else 0, otypes=[float])(x)", "numpy", []),
-        ("x.mask(x == 47.125).ffill()", "pandas", ["batch"]),
-        ("x.mask(x == -9999).bfill()", "pandas", ["batch"]),
+        ("x.mask(x == 47.125).ffill()", "pandas", ["function-batch"]),
+        ("x.mask(x == -9999).bfill()", "pandas", ["function-batch"]),
         ("[1 / v for v in x]", "list", []),
         ("os._exit(1) if min(x) < 0 or len(x) > 99 else x", "list", []),
     ],
@@ -44,7 +44,7 @@ def _functions(tmp_path: Path) -> Iterator[None]:
 def test_trial_of_unusual_batches(source: str, container: str, refusals: list[str]) -> None:
     spec = spec_from_source(source, "float", container)
     report = try_function(spec, FLOAT, [pa.array(range(200, 230))])
-    assert ([each.kind for each in report.refusals], report.warnings) == (refusals, [])
+    assert ([each.code for each in report.refusals], report.warnings) == (refusals, [])
 
 
 def test_every_call_outside_of_streams_is_checked() -> None:

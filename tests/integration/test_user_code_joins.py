@@ -162,14 +162,14 @@ def test_function_is_called_once_for_each_argument_that_counts(capfd: Any) -> No
     assert sorted(capfd.readouterr().err.splitlines()) == ["called with a", "called with bb"]
 
 
-def test_view_tests_and_materialization_show_the_traceback(caplog: Any) -> None:
+def test_view_tests_and_materialization_show_the_traceback(reported) -> None:
     view, notes = view_of(n=f.sum(parse(TEXT))), [note("bad", 1)]
     assert view.test(notes, at="2025-01-01T00:00Z") == {"n": None}
-    assert_explains_failure(caplog.messages)
-    caplog.clear()
+    assert_explains_failure(reported)
+    reported.clear()
     (request,) = views_by_case(parse)["request"]
     assert request.test({"text": "bad"}, at="2025-01-01T00:00Z") == {"n": None}
-    assert_explains_failure(caplog.messages)
+    assert_explains_failure(reported)
     for each in (view, *views_by_case(parse)["event key"]):
         outcome = materialize(each, lake_with(notes), MemoryStore(), 2 * HOUR, now=2 * HOUR)
         assert_explains_failure(outcome.remarks)

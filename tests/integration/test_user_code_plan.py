@@ -190,7 +190,7 @@ def test_generated_rows_count_only_if_they_depend_on_their_batch(store, project)
         store.plan(project(code("ord(s[0][0])"), ON_REQUESTS("g(text)")))
 
 
-def test_a_spine_is_tried_and_an_applied_function_only_gets_a_warning(store, project, caplog):
+def test_a_spine_is_tried_and_an_applied_function_only_gets_a_warning(store, project, reported):
     store.apply(project())
     folder = project(RANDOM_FOR_SKUS(""), ON_REQUESTS("g(text)"))
     draft = run_file(folder / "definitions.py").usage
@@ -199,7 +199,7 @@ def test_a_spine_is_tried_and_an_applied_function_only_gets_a_warning(store, pro
         store.join(spine, draft)
     store.apply(folder)
     store.join(spine, draft)
-    assert "not deterministic" in caplog.text
+    assert "not deterministic" in "\n".join(reported)
 
 
 def test_a_join_stops_if_a_row_that_the_trial_missed_depends_on_its_batch(store, project):

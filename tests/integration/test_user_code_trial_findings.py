@@ -11,6 +11,7 @@ import pyarrow as pa
 import pytest
 
 from tests.support.features.function_sources import spec_from_source, temporary_functions
+from tondo.features.user_code.findings import HINTS
 from tondo.features.user_code.trial import TrialReport, try_function
 
 pytestmark = pytest.mark.thorough
@@ -30,7 +31,12 @@ def trial(
 
 
 def kinds(report: TrialReport) -> tuple[list[str], list[str]]:
-    return [each.kind for each in report.refusals], [each.kind for each in report.warnings]
+    """A code covers several kinds of problems, each with its own hint."""
+    by_hint = {hint: kind for kind, hint in HINTS.items()}
+    return tuple(
+        [by_hint.get(each.hint, "load") for each in findings]
+        for findings in (report.refusals, report.warnings)
+    )
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ import tondo.features as f
 from tests.support.app.manual import blocks
 from tests.support.features.pandas_comparison import assert_matches, create_lake, join, read_online
 from tests.support.features.published.project import DAY, Random, distance_km, latest, ratio, total
+from tondo.features.definitions.mistakes.drafts import draft_warnings
 
 CUSTOMERS = ["ada", "ben", "cy"]
 COLUMNS = {
@@ -46,6 +47,7 @@ def test_every_recipe_agrees_with_pandas(tmp_path: Path) -> None:
         **COLUMNS,
     )
     plan = f.resolve(f.Library.from_definitions([page["risk"]]), "risk")
+    assert draft_warnings([each.view for each in (*plan.views, *plan.requests)]) == []
     lake = create_lake({page["purchases"]: purchases})
     joined, served = join(plan, lake, spine, tmp_path), read_online(plan, lake, spine)
     expected = [

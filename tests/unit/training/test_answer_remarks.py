@@ -66,7 +66,7 @@ def test_a_single_quantile_is_imported(tmp_path: Path, loss: str) -> None:
     context, dataset, options = prepared(case, tmp_path)
     dataset = replace(dataset, answer=Answer("quantiles", ("0.9",)))
     fitted = import_pickle_in_process(case.file, dataset, options)
-    assert ("assumed to be 0.9" in fitted.remark) == (loss != "quantile")
+    assert ("assumed to be 0.9" in "; ".join(fitted.remarks)) == (loss != "quantile")
     assert steps.assemble(context, dataset, fitted).manifest.answer == dataset.answer
 
 

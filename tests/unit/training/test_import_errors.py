@@ -212,7 +212,7 @@ def import_remark(model: Any, folder: Path, fields: list[str]) -> str:
     """The remark with which a pickle is imported."""
     case = case_of(model, folder / "m.joblib", fields, "value")
     _, dataset, options = prepared(case, folder)
-    return import_model_file(case.file, dataset, options).remark
+    return "; ".join(import_model_file(case.file, dataset, options).remarks)
 
 
 def test_inputs_that_are_matched_by_position_are_listed(tmp_path: Path) -> None:

@@ -50,8 +50,8 @@ def remark_of(model: Any, file: Path, fields: list[str]) -> str:
     """The remark with which a model is imported."""
     _, dataset, options = prepared(case_of(model, file, fields, "value"), file.parent)
     if is_pickle(file):
-        return import_pickle_in_process(file, dataset, options).remark
-    return import_native_model(file, dataset, options, load=load_in_process).remark
+        return "; ".join(import_pickle_in_process(file, dataset, options).remarks)
+    return "; ".join(import_native_model(file, dataset, options, load=load_in_process).remarks)
 
 
 def trees(suffix: str, rows: Any) -> Any:
@@ -154,7 +154,7 @@ def test_a_class_gets_no_rounded_integer_without_a_warning(
     column = col("form__items").cast(str) if is_text else col("form__items")
     dataset = make_dataset(replace(context.model, columns={"id": column}), context.frame)
     fitted = custom_model(runpy.run_path(str(tmp_path / "rule.py"))["Rule"], dataset)
-    assert ("2**53 in id" in fitted.remark) == (first > 0 and not is_text)
+    assert ("2**53 in id" in "; ".join(fitted.remarks)) == (first > 0 and not is_text)
     package = steps.assemble(context, dataset, fitted)
     caplog.clear()
     answers = in_a_batch(

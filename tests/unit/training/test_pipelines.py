@@ -182,7 +182,7 @@ def test_missing_numbers_are_filled_with_medians_only_where_needed(
         make_column_transformer((preprocessing.StandardScaler(), columns)), logistic()
     )
     fitted = fit_sklearn(estimator, dataset)
-    assert LATE in fitted.remark
+    assert LATE in "; ".join(fitted.remarks)
     package = packaged(tmp_path, dataset, fitted)
     scores = package.open_runtime().predict(package.prepare_table(many))
     rows = build_model_frame(dataset.plan, dataset.inputs, many)[NUMBERS].fillna(numbers.median())
@@ -200,6 +200,6 @@ def test_a_given_pipeline_without_an_imputer_gets_medians_too(
     estimator = make_pipeline(columns, logistic()).fit(rows, rows[DISTANCE] > 900)
     joblib.dump(estimator, tmp_path / "given.pkl")
     fitted = import_pickle(tmp_path / "given.pkl", dataset)
-    assert (fitted.framework, LATE in fitted.remark) == ("onnx", True)
+    assert (fitted.framework, LATE in "; ".join(fitted.remarks)) == ("onnx", True)
     package = packaged(tmp_path, dataset, fitted)
     assert np.isfinite(package.open_runtime().predict(package.prepare_table(many))).all()

@@ -1,4 +1,4 @@
-"""Splits the metrics of ``training.scores`` into terms that can be summed across batches."""
+"""Splits training's metrics into terms that can be summed across batches."""
 
 from __future__ import annotations
 

@@ -31,7 +31,7 @@ def test_a_key_from_a_file_works_and_is_never_shown(sent):
     assert "secret" not in str(error.value)
 
 
-def test_nan_and_infinity_are_sent_as_by_a_local_client(sent, caplog):
+def test_nan_and_infinity_are_sent_as_by_a_local_client(sent, reported):
     tondo.connect(URL, "key").predict("m", request={"remote_nan": math.nan, "b": math.inf})
     assert repr(json.loads(sent["content"])["request"]) == "{'remote_nan': nan, 'b': inf}"
-    assert "is NaN" in caplog.text
+    assert "is NaN" in "\n".join(reported)

@@ -91,19 +91,17 @@ days = f.Source("days", table="lake.days", event_time="at", schema={"who": str, 
 """
 
 
-def test_rows_that_count_twice_are_warned_of(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_rows_that_count_twice_are_warned_of(tmp_path: Path, reported) -> None:
     """An export that has grown is loaded again, and nothing identifies its rows."""
     (tmp_path / "definitions.py").write_text(DAYS)
     store = tondo.open(tmp_path / "home")
     store.apply(tmp_path / "definitions.py")
     rows = [{"who": "ann", "at": f"2026-01-{day:02}T00:00:00Z"} for day in range(1, 11)]
     assert store.ingest("days", rows[:9])["remarks"] == []
-    assert caplog.messages == []
+    assert reported == []
     (remark,) = store.ingest("days", rows)["remarks"]
     assert remark.startswith("9 of these rows were already in lake.days and now count twice.")
-    assert caplog.messages == [remark]
+    assert reported == [remark]
 
 
 def test_online_values_equal_the_joined_ones(store: tondo.Store) -> None:

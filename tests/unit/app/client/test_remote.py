@@ -261,7 +261,7 @@ def test_the_code_of_a_model_is_sent(
     ],
 )
 def test_training_other_code_than_the_folders_is_reported(
-    remote, tondo, shop, monkeypatch, caplog, is_remote, folder, project, warns
+    remote, tondo, shop, monkeypatch, reported, is_remote, folder, project, warns
 ) -> None:
     """Edits in a copy of an applied project are not trained unless ``project`` names it."""
     assert tondo("apply", shop, "--yes").code == 0
@@ -271,7 +271,7 @@ def test_training_other_code_than_the_folders_is_reported(
     monkeypatch.setattr(type(installation), "start_training", lambda *_: "run")
     monkeypatch.setattr(type(installation), "await_training", lambda *_: {})
     installation.train("shop.fraud", project=project, local=False)
-    assert ("not the code in this folder" in caplog.text) == warns
+    assert ("not the code in this folder" in "\n".join(reported)) == warns
 
 
 def test_a_shared_view_can_be_used_by_an_owner_elsewhere(

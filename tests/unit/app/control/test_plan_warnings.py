@@ -48,9 +48,7 @@ EXPECTED = (
 
 
 @pytest.mark.thorough
-def test_every_caller_gets_every_warning(
-    shop: Path, tondo: Tondo, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_every_caller_gets_every_warning(shop: Path, tondo: Tondo, reported) -> None:
     """From plan, diff and apply, also when nothing changes; Python logs each once."""
     add(shop, "rule.yaml", resource("Rule", RULE))
     add(shop, "monitor.yaml.txt", MONITOR)
@@ -65,9 +63,9 @@ def test_every_caller_gets_every_warning(
         key = platform.keys().create("me", role="operator")
         for caller in (python_api.connect(f"http://127.0.0.1:{port}", key), python_api.open()):
             for method in (caller.plan, caller.diff, caller.apply):
-                caplog.clear()
+                reported.clear()
                 warnings = method(shop)["warnings"]
-                assert [r.getMessage() for r in caplog.records if r.name == "tondo"] == warnings
+                assert reported == warnings
                 assert [sum(text in w for w in warnings) for text in EXPECTED] == [1] * 8
                 assert len(warnings) == 8
                 assert not any(warning.startswith(".") for warning in warnings)
@@ -319,16 +317,14 @@ def test_columns_of_models_and_monitors_are_checked(shop: Path, typo: str, count
     assert ["no declared column" in each for each in load_paths([shop])[2]] == [True] * count
 
 
-def test_python_methods_take_times_and_durations(
-    applied: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_python_methods_take_times_and_durations(applied: Path, reported) -> None:
     """In rows, a duration is a number of microseconds, which gets a warning."""
     store, now = python_api.open(), datetime.now(UTC)
     for since in (now - timedelta(1), timedelta(1), days(1)):
         assert len(store.audit(since=since)) == len(store.audit(since="1d")) > 0
     assert list(store.logs(since=timedelta(1))) == list(store.logs())
     store.ingest("payments", [{"card": "a", "paid_at": now, "amount": days(7)}])
-    assert "'amount' contains durations" in caplog.text
+    assert "'amount' contains durations" in "\n".join(reported)
     assert "no path was given" in store.plan()["warnings"][0]
 
 

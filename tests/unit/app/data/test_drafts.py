@@ -192,14 +192,14 @@ def test_a_draft_without_a_schema_gives_the_same_values_in_a_join_and_in_a_test(
     assert draft.test(frame, NOON, key="a", request={"amount": 10.0}) == expected
 
 
-def test_a_draft_on_a_single_file_logs_unit_warnings(store, tmp_path, caplog):
+def test_a_draft_on_a_single_file_logs_unit_warnings(store, tmp_path, reported):
     pq.write_table(pa.Table.from_pylist(payments()), tmp_path / "a.parquet")
     file = f.Source("file", at=f.Parquet(tmp_path / "a.parquet"), event_time="paid_at")
     request = f.RequestView("asked", {}, {"long": f.ref("spending:mean_3h") > f.days(1)})
     row = joined(store, [view(source=file, late=f.last(AMOUNT) < f.days(1)), request])
     assert row["draft__late"] is True
-    assert "late combines a duration with a number from an aggregation" in caplog.text
-    assert "long combines a duration with a number from" in caplog.text
+    assert "late combines a duration with a number from an aggregation" in "\n".join(reported)
+    assert "long combines a duration with a number from" in "\n".join(reported)
 
 
 def test_materializing_reports_an_error_once_under_its_public_name(store, tmp_path):

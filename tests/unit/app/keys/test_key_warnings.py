@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 import tondo as python_api
 from tests.conftest import Tondo
 from tondo.app.catalog.changes import Put
@@ -11,7 +9,7 @@ from tondo.app.catalog.resources import make
 from tondo.app.installation.compose import open_platform
 
 
-def test_an_unknown_project_is_a_warning(tondo: Tondo, caplog: pytest.LogCaptureFixture) -> None:
+def test_an_unknown_project_is_a_warning(tondo: Tondo, reported) -> None:
     """It may be named by the option or by the key's name, in a command or from Python."""
     warning = 'Project "shpo" does not exist yet. Did you mean shop?'
     assert tondo("keys", "create", "early", "--role", "owner", "--project", "shop").code == 0
@@ -22,4 +20,4 @@ def test_an_unknown_project_is_a_warning(tondo: Tondo, caplog: pytest.LogCapture
         assert (ran.code, ran.err.count("warning"), warning in ran.err) == (0, 1, True)
     assert "warning" not in tondo("keys", "create", "shop/c").err
     python_api.open().create_key("d", role="viewer", projects=["shpo"])
-    assert warning in caplog.text
+    assert warning in "\n".join(reported)

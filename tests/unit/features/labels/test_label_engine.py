@@ -67,7 +67,7 @@ def test_definition_survives_serialization():
 
 
 @pytest.mark.parametrize("sales", [SALES, source(schema=None)])
-def test_outcome_reads_the_row_and_its_time(sales, caplog):
+def test_outcome_reads_the_row_and_its_time(sales, reported):
     events = daily([0, 3, 4, 9], shop=5)
     spends_more = label(f.sum(X) > X, sales, on={"store": "shop"})
     assert spends_more.test(events, day(1), request={"x": 1.5}) is True
@@ -78,7 +78,7 @@ def test_outcome_reads_the_row_and_its_time(sales, caplog):
     assert (
         label(f.max(f.col("at") - f.previous(f.col("at"))), sales).test(events, day(1)) == 259_200
     )
-    assert not caplog.text
+    assert not reported
 
 
 def test_rows_that_are_events_need_a_closed_side():

@@ -54,10 +54,10 @@ def test_errors_have_hints(code: str, hint: str) -> None:
         (f"f.count().by({MIDNIGHT}).get(now.truncate('day'))", "not truncated like"),
     ],
 )
-def test_testing_a_view_warns(code: str, warning: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_testing_a_view_warns(code: str, warning: str, reported) -> None:
     value(code)
-    assert warning in caplog.text
-    assert "#" not in caplog.text
+    assert warning in "\n".join(reported)
+    assert "#" not in "\n".join(reported)
 
 
 @pytest.mark.parametrize(
@@ -75,9 +75,9 @@ def test_testing_a_view_warns(code: str, warning: str, caplog: pytest.LogCapture
         ),
     ],
 )
-def test_corrections_work(code: str, expected: Any, caplog: pytest.LogCaptureFixture) -> None:
+def test_corrections_work(code: str, expected: Any, reported) -> None:
     assert value(code) == expected
-    assert not caplog.text
+    assert not reported
 
 
 @pytest.mark.parametrize("source", [SOURCE, f.Source("e", table="lake.e", event_time="t")])

@@ -88,12 +88,12 @@ def test_impossible_combinations_are_refused(feature, message):
 
 
 @pytest.mark.parametrize("event_id", [None, "id"])
-def test_a_stream_without_ids_gets_a_warning(event_id, caplog):
+def test_a_stream_without_ids_gets_a_warning(event_id, reported):
     source = f.Source(
         "s", table="lake.s", stream="s", event_time="at", event_id=event_id, schema=SCHEMA
     )
     replace(VIEW, source=source).test(ROWS, NOW, request={"x": 1})
-    assert ("counts an event twice" in caplog.text) == (event_id is None)
+    assert ("counts an event twice" in "\n".join(reported)) == (event_id is None)
 
 
 def test_including_request_applies_to_each_aggregation_of_an_expression():

@@ -47,14 +47,14 @@ def rows(values):
         (f.median(X), [np.nan] * 150, False),
     ],
 )
-def test_coarse_quantiles_are_reported(caplog, feature, values, is_coarse):
+def test_coarse_quantiles_are_reported(reported, feature, values, is_coarse):
     tested, counts, totals = view(a=feature, n=f.count()), BadValueCounts(), BadValueCounts()
     tested.test(rows(values), NOW)
     plan = f.resolve(f.Library(), f.FeatureService("service", [tested]))
     spine = pa.table({"k": ["a"], "at": [NOW]})
     join_in_memory(plan, {"s": pa.Table.from_pylist(rows(values))}, spine, "at", False, counts)
     totals.update(counts)
-    for text in (caplog.text, str(bad_value_remarks(plan, totals, 1))):
+    for text in ("\n".join(reported), str(bad_value_remarks(plan, totals, 1))):
         assert ("variation in v:a. " in text) == is_coarse
 
 
@@ -87,17 +87,17 @@ def test_maps_are_multiplied_by_key(a, b):
         (f.mode(AT.hour()) == Q.hour(), ""),
     ],
 )
-def test_mismatched_keys_and_zones_are_reported(caplog, feature, warning):
+def test_mismatched_keys_and_zones_are_reported(reported, feature, warning):
     view(a=feature, usual=f.mode(HOUR)).test(rows([1, 2]), NOW)
-    assert warning in caplog.text if warning else not caplog.text
+    assert warning in "\n".join(reported) if warning else not reported
 
 
 @pytest.mark.parametrize("strict", [True, False])
-def test_a_key_is_cast_back_to_a_time(caplog, strict):
+def test_a_key_is_cast_back_to_a_time(reported, strict):
     best_day = view(a=BY_DAY.arg_max().cast(datetime, strict=strict))
     assert best_day.test(rows([1, 5, 2]), NOW) == {"a": NOW - timedelta(2)}
     assert replace(best_day).fingerprint == best_day.fingerprint
-    assert not caplog.text
+    assert not reported
 
 
 @pytest.mark.parametrize(

@@ -54,9 +54,9 @@ def test_other_path_syntax_is_refused(path: str) -> None:
         ("f.last((t.strftime('%Y ') + 'Feb 29').parse_time('%Y %b %d')).day()", 29),
     ],
 )
-def test_values(code: str, expected: object, caplog: pytest.LogCaptureFixture) -> None:
+def test_values(code: str, expected: object, reported) -> None:
     assert value(code) == expected
-    assert not caplog.text
+    assert not reported
 
 
 @pytest.mark.parametrize(
@@ -99,9 +99,9 @@ def test_refusals(code: str, text: str) -> None:
         ("f.last(s, k=2).cast(list[int])", "strict=False"),
     ],
 )
-def test_warnings(code: str, warning: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_warnings(code: str, warning: str, reported) -> None:
     value(code)
-    assert warning in caplog.text
+    assert warning in "\n".join(reported)
 
 
 @pytest.mark.parametrize(
@@ -112,19 +112,17 @@ def test_warnings(code: str, warning: str, caplog: pytest.LogCaptureFixture) -> 
         *((f"s.cast({to})", "cast()") for to in ("int", "float", "datetime")),
     ],
 )
-def test_requests_have_no_events_to_filter(
-    code: str, hint: str, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_requests_have_no_events_to_filter(code: str, hint: str, reported) -> None:
     assert request_value(parse(code), "True") is None
-    assert hint in caplog.text
-    assert "strict=False" in caplog.text
-    assert ".where()" not in caplog.text
+    assert hint in "\n".join(reported)
+    assert "strict=False" in "\n".join(reported)
+    assert ".where()" not in "\n".join(reported)
 
 
-def test_too_many_groups_suggest_a_shorter_window(caplog: pytest.LogCaptureFixture) -> None:
+def test_too_many_groups_suggest_a_shorter_window(reported) -> None:
     view(r="f.count().by('n').length()").test([ROWS[0] | {"n": n} for n in range(1_001)], AT)
-    assert "shorter window" in caplog.text
-    assert "Correct the data" not in caplog.text
+    assert "shorter window" in "\n".join(reported)
+    assert "Correct the data" not in "\n".join(reported)
 
 
 def test_the_same_hour_last_year() -> None:

@@ -38,9 +38,9 @@ DATE = "datetime(2024, 3, 10).date()"
         ("f.sum(x).by('n').values().sort()[-1]", 11),
     ],
 )
-def test_values(code: str, expected: object, caplog: pytest.LogCaptureFixture) -> None:
+def test_values(code: str, expected: object, reported) -> None:
     assert value(code) == pytest.approx(expected)
-    assert not caplog.text
+    assert not reported
 
 
 @pytest.mark.parametrize(
@@ -86,9 +86,9 @@ def test_refusals(code: str, hint: str) -> None:
         ("f.sum(x) * (1 / hours(1))", "per microsecond"),
     ],
 )
-def test_warnings(code: str, warning: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_warnings(code: str, warning: str, reported) -> None:
     value(code)
-    assert warning in caplog.text
+    assert warning in "\n".join(reported)
 
 
 def test_powers_keep_their_unit_in_python() -> None:
@@ -115,15 +115,15 @@ def test_units_are_converted_for_an_open_schema() -> None:
     assert view(source, r="f.last(gap ** 2) / hours(12) ** 2").test(ROWS, AT) == {"r": 4}
 
 
-def test_requests_log_errors_and_nan(caplog: pytest.LogCaptureFixture) -> None:
+def test_requests_log_errors_and_nan(reported) -> None:
     features = {"a": f.col("gauge").cast(int), "b": f.ref("a") + 1, "c": f.ref("v:day") > date.min}
     request = f.RequestView("r", {"gauge": float}, features)
     row = {"gauge": math.nan, "v:day": AT}
     request.test(pd.Series(row), AT)
-    assert not caplog.text
+    assert not reported
     assert request.test(row, AT) == {"a": None, "b": None, "c": True}
-    assert "r:a in 1, r:b in 1" in caplog.text
-    assert "row['gauge'] is NaN" in caplog.text
+    assert "r:a in 1, r:b in 1" in "\n".join(reported)
+    assert "row['gauge'] is NaN" in "\n".join(reported)
 
 
 def test_a_pandas_offset_points_to_offset_by() -> None:
@@ -142,8 +142,8 @@ def test_functions_still_behave_like_functions() -> None:
 
 
 @pytest.mark.parametrize("entity", ["user", "users", "user_id", "everyone"])
-def test_a_forgotten_entity_key_is_reported(entity: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_forgotten_entity_key_is_reported(entity: str, reported) -> None:
     source = f.Source("s", table="lake.s", event_time="at", schema={"user_id": str, "at": "time"})
     counts = f.FeatureView("v", entity=f.Entity(entity), source=source, features={"n": f.count()})
     counts.test([{"user_id": "a", "at": AT}], AT)
-    assert ("Set key='user_id'" in caplog.text) == (entity != "everyone")
+    assert ("Set key='user_id'" in "\n".join(reported)) == (entity != "everyone")

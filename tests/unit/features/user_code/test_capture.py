@@ -3,7 +3,7 @@
 import importlib
 import linecache
 import sys
-from textwrap import dedent, indent
+from textwrap import dedent
 from types import ModuleType
 
 import pytest
@@ -266,71 +266,3 @@ def test_nan_keeps_its_identity_and_a_dispatcher_its_variants(define):
         def run(x): return [*map(find, (np.nan, math.nan, NAN, float("nan"), x))]
     """)
     assert restore(capture(run))("") == run("")
-
-
-def with_setup(setup, result):
-    """Setup is found in the text, so it need not run and change the process of the tests."""
-    imports = "import calendar, decimal, locale, logging, os, random, sys, warnings, numpy as np"
-    return f"{imports}\nif len(''):\n{indent(setup, ' ')}\ndef run(x):\n {result}"
-
-
-SETTINGS = """import calendar
-K, RULES = 1, []
-def configure(): calendar.setfirstweekday(6)
-def set_k(k):
-    global K
-    K = k
-def rule(function): RULES.append(function)
-"""
-
-
-@pytest.mark.parametrize(
-    ("setup", "result", "location"),
-    [
-        ("decimal.getcontext().prec = 3", "decimal.Decimal(x)", "code.py:3"),
-        ("from decimal import *\nc = getcontext()\nc.prec = 3", "import decimal", "code.py:5"),
-        ("def s(c): c.prec = 3\ns(decimal.getcontext())", "decimal.Decimal(x)", "code.py:3"),
-        ("from shop_helpers import configure as c\nc()", "calendar.month(x, 1)", "helpers.py:3"),
-        ("old = np.seterr(all='raise')", "np.log(x)", "code.py:3"),
-        ("warnings.simplefilter('error')", "np.log(x)", "code.py:3"),
-        (
-            "import pandas as p\np.set_option('future.infer_string', 0)",
-            "import pandas",
-            "code.py:4",
-        ),
-        ("from urllib.parse import uses_params as u\nu.append('a')", "import urllib", "code.py:4"),
-        ("setattr(np, 'log', abs)", "np.log(x)", "code.py:3"),
-        ("locale.setlocale(locale.LC_ALL, 'de_DE')", "f'{x:%B}'", "code.py:3"),
-        ("os.environ['TZ'] = 'Asia/Tokyo'", "x.astimezone()", "code.py:3"),
-        ("os.environ.setdefault('K', '2')", "os.getenv('K', '1')", "code.py:3"),
-        ("import shop_helpers as h\nh.K = 2", "import shop_helpers", "code.py:4"),
-        ("import shop_helpers as h\nh.set_k(2)", "import shop_helpers", "helpers.py:6"),
-        ("import shop_helpers as h\n@h.rule\ndef a(): 1", "import shop_helpers", "helpers.py:7"),
-    ],
-)
-def test_a_setting_that_would_be_lost_is_refused(define, setup, result, location):
-    with pytest.raises(DefinitionError, match=f"shop_{location}: "):
-        capture(define(with_setup(setup, result), SETTINGS))
-    capture(define(with_setup(setup, "return x"), SETTINGS))
-
-
-def test_ordinary_script_work_is_accepted(define):
-    setup = dedent("""
-        import pandas as pd
-        logging.basicConfig(); logging.getLogger().setLevel(10); print(1); sys.path.insert(0, ".")
-        warnings.filterwarnings("ignore"); np.seterr(all="ignore"); np.set_printoptions(2)
-        random.seed(1); np.random.seed(1); np.append([], 1); np.setdiff1d([], []); np.add(1, 2)
-        pd.set_option("display.width", 9); pd.options.mode.chained_assignment = None
-        frame = pd.read_csv("a"); frame["b"] = 1; frame.set_index("b"); frame.loc[0] = 1
-        os.remove("a"); os.makedirs("b"); os.environ["TONDO_HOME"] = "b"
-        with decimal.localcontext(): decimal.getcontext().prec = 3
-        def never_called(): decimal.getcontext().prec = 3
-        if __name__ == "__main__": never_called()
-    """)
-    result = "import pandas; decimal, logging, np, os.environ, random, sys, warnings"
-    capture(define(with_setup(setup, result)))
-
-
-def test_a_setting_is_accepted_if_load_repeats_it(define):
-    text = "import shop_helpers\n" + with_setup("shop_helpers.configure()", "calendar.month(x, 1)")
-    capture(define(text, SETTINGS), load=sys.modules["shop_helpers"].configure)

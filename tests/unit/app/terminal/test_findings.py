@@ -1,0 +1,123 @@
+"""How findings reach the user: in a terminal, in JSON and in Python, and what a project changes."""
+
+import copy
+import json
+import pickle
+import warnings
+
+import pytest
+import yaml
+
+from tests.support.findings.cases import Lab, row
+from tondo.app.installation import entry_point
+from tondo.app.terminal.findings import MAX_SHOWN
+from tondo.features.findings import Finding, FindingError, TondoWarning
+
+MISTAKE = "count(col('x') > 1)"
+
+
+@pytest.fixture
+def lab(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    return Lab(tmp_path)
+
+
+def test_a_finding_survives_copies_and_json():
+    finding = Finding("old-data", "It is old", "Load more.", "v", "error")
+    for other in (
+        copy.deepcopy(finding),
+        pickle.loads(pickle.dumps(finding)),
+        Finding(**finding.data()),
+    ):
+        assert (other, other.data()) == ("It is old. Load more.", finding.data())
+
+
+def test_json_has_findings_beside_the_same_text(lab, tondo):
+    data = tondo("plan", lab.write(MISTAKE), "-o", "json").data
+    (finding,) = data["findings"]
+    assert [finding[key] for key in ("code", "severity", "subject")] == [
+        "count-of-condition",
+        "warning",
+        "y",
+    ]
+    assert data["warnings"] == [f"{finding['message']}. {finding['hint']}"]
+
+
+def test_python_gets_a_warning_at_its_own_line_and_can_filter_by_code(lab):
+    with pytest.warns(TondoWarning) as caught:
+        result = lab.store.plan(lab.write(MISTAKE))
+    assert [(each.filename, each.message.finding.code) for each in caught] == [
+        (__file__, "count-of-condition")
+    ]
+    assert yaml.safe_load(yaml.safe_dump(result["warnings"])) == result["warnings"]
+    with warnings.catch_warnings(action="error"):
+        warnings.filterwarnings("ignore", "count-of-condition")
+        lab.store.plan(lab.project)
+
+
+@pytest.mark.parametrize("can_save", [True, False])
+def test_many_findings_of_one_code_hide_no_other(lab, tondo, can_save):
+    if not can_save:
+        lab.file("cache", "not a folder")
+    features = f"features={{f'y{{n}}': {MISTAKE} for n in range(9)}}"
+    text = tondo("plan", lab.write(view=features, spec="shared: [nothing]")).out
+    assert "[unknown-name]" in text
+    assert text.count("\n! ") == (MAX_SHOWN if can_save else 10)
+    assert ("Not shown: 4 count-of-condition. Run: tondo findings" in text) == can_save
+    assert len(tondo("findings", "-o", "json").data) == 10 * can_save
+
+
+def test_a_warning_is_repeated_only_by_the_command_that_showed_it(lab, tondo):
+    for _ in range(2):
+        assert "[count-of-condition]" in tondo("plan", lab.write(MISTAKE)).out
+    applied = tondo("apply", lab.project, "--yes")
+    assert (applied.out + applied.err).count("count-of-condition") == 1
+    assert "Not shown: 1 count-of-condition" in applied.out
+
+
+def test_a_note_is_shown_once(lab, tondo):
+    lab.apply()
+    files = [lab.file(f"{n}.json", json.dumps([row(n, extra=1)])) for n in (1, 2)]
+    assert [
+        "[skipped-columns]" in tondo("features", "ingest", "events", file).err for file in files
+    ] == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("setting", "severity"),
+    [
+        ("acknowledge: [count-of-condition]", "acknowledged"),
+        ("acknowledge: ['count-of-condition:y*'], error: [all]", "acknowledged"),
+        ("acknowledge: ['count-of-condition:z']", "warning"),
+        ("error: [count-of-condition]", "error"),
+        ("error: [all]", "error"),
+        ("error: [old-data]", "warning"),
+    ],
+)
+def test_a_project_sets_the_severity_and_an_error_prevents_the_apply(lab, tondo, setting, severity):
+    planned = tondo("plan", lab.write(MISTAKE, spec=f"findings: {{{setting}}}"), "-o", "json")
+    assert [each["severity"] for each in json.loads(planned.out)["findings"]] == [severity]
+    assert ("count-of-condition" in planned.err) == (severity != "acknowledged")
+    assert planned.code == tondo("apply", lab.project, "--yes").code == (severity == "error")
+    assert bool(lab.store.resources("FeatureView")) == (severity != "error")
+
+
+def test_the_applied_setting_holds_outside_the_project_but_not_for_its_jobs(
+    lab, tondo, monkeypatch
+):
+    lab.apply("count().over(days(1))", spec="findings: {error: [all]}").load(
+        row(extra="only a note")
+    )
+    with pytest.raises(FindingError, match="key-spelling"):
+        lab.load(row(k="7.0"))
+    with pytest.raises(FindingError, match="empty-features"):
+        lab.join()
+    assert tondo("features", "materialize", "v").code == 1
+    monkeypatch.setattr(entry_point, "is_background", True)
+    assert tondo("features", "materialize", "v").code == 0
+
+
+def test_an_unknown_code_is_refused_with_a_suggestion(lab, tondo):
+    refused = tondo("plan", lab.write(spec="findings: {error: [old-date]}"))
+    assert refused.code
+    assert "old-data" in refused.err

@@ -1,0 +1,33 @@
+"""Every code of a finding is listed, has a case that raises it, and a near miss that does not."""
+
+import re
+from importlib import import_module
+
+import pytest
+
+from tests.support.findings.cases import CASES, Lab
+from tests.support.paths import ROOT
+from tondo.features.findings.codes import CODES
+from tondo.features.user_code.findings import HINTS, finding
+
+
+def test_the_list_has_exactly_the_codes_in_the_source():
+    files = (
+        file for name in ("app", "features", "training") for file in (ROOT / name).rglob("*.py")
+    )
+    used = {
+        code for file in files for code in re.findall(r'\bFinding\(\s*"([\w-]+)"', file.read_text())
+    }
+    assert used | {finding(kind, "").code for kind in HINTS} == CODES
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("no_plots")
+@pytest.mark.parametrize("is_wrong", [True, False], ids=["mistake", "near miss"])
+@pytest.mark.parametrize("code", sorted(CODES))
+def test_only_the_mistake_raises_the_code(tmp_path, reported, code, is_wrong):
+    for name in ("models", "projects", "tables"):  # here, because they are slow to import
+        import_module(f"tests.support.findings.{name}")
+    returned = list(CASES[code](Lab(tmp_path, is_wrong)) or ())
+    findings = [*reported, *returned]
+    assert (code in {each.code for each in findings}) == is_wrong, findings
