@@ -143,6 +143,14 @@ def tondo_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return home
 
 
+@pytest.fixture(autouse=True)
+def _repeated_findings(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Commands in this process print a finding each time, so that tests see which ones have it."""
+    from tondo.app.terminal.finding_history import FindingHistory
+
+    monkeypatch.setattr(FindingHistory, "is_repeat", lambda *_: False)
+
+
 @pytest.fixture
 def reported() -> Iterator[list[Any]]:
     """The findings that are reported outside of commands."""

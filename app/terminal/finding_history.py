@@ -32,9 +32,13 @@ class FindingHistory:
 
         A command repeats its own warnings, because running it again is how users check a fix.
         """
+        if (
+            finding.severity == "error" or finding.code == "retroactive-change"
+        ):  # it can delete rows
+            return False
         command, shown_at = self._state["shown"].get(_digest(finding), ("", 0))
         is_due = finding.severity == "warning" and command == self._command
-        return self._now - shown_at < _MEMORY_S and not (is_due or finding.severity == "error")
+        return self._now - shown_at < _MEMORY_S and not is_due
 
     def save(self, findings: Iterable[Finding], shown: Iterable[Finding]) -> bool:
         """Records this command's findings. Returns False if the cache cannot be written."""

@@ -282,7 +282,7 @@ class FeatureView(Computed, SuggestsAttributes):
     ) -> dict[str, Any]:
         """Computes the features from in-memory rows, using the same code as batch joins.
 
-        It logs the warnings that a plan would show.
+        It issues the warnings that a plan would show.
 
         Args:
             rows: Source rows: a pandas or Polars frame, an Arrow table, or a list of dicts.

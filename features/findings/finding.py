@@ -47,7 +47,7 @@ class Finding(str):
         subject: str = "",
         severity: Severity | None = None,
     ) -> Self:
-        self = super().__new__(cls, f"{message.rstrip('.')}. {hint}" if hint else message)
+        self = super().__new__(cls, f"{message.removesuffix('.')}. {hint}" if hint else message)
         self.code, self.message, self.hint, self.subject = code, message, hint, subject
         self.severity = severity or ("note" if code in NOTES else "warning")
         return self

@@ -49,7 +49,7 @@ def raise_errors(findings: Iterable[Finding], outcome: str = "the work was done,
     """Raises FindingError if any finding is an error. ``outcome`` begins its message."""
     if errors := [finding for finding in findings if finding.severity == "error"]:
         codes = ", ".join(sorted({finding.code for finding in errors}))
-        details = errors if collected_findings.get() is None else []
+        details = [each for each in errors if each not in (collected_findings.get() or ())]
         raise FindingError(
             "\n".join([f"{outcome} the project treats findings as errors: {codes}", *details]),
             "Fix them, or list them under findings.acknowledge in project.yaml and apply it.",

@@ -99,8 +99,8 @@ def describe_extra_rows(file: str, rows: Sequence[ExtraRow]) -> Iterator[Finding
             yield Finding(
                 "non-data-rows",
                 f"{file}: kept {first_row.place}, which looks like "
-                f"{_KIND_DESCRIPTIONS[kind]}{label}{suffix}; "
-                "remove it from the file if it is not data",
+                f"{_KIND_DESCRIPTIONS[kind]}{label}{suffix}",
+                "Remove it from the file if it is not data",
                 subject=file,
             )
         else:

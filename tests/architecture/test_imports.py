@@ -63,6 +63,7 @@ ONLY_HERE_MAY = {
     "features/language/zones": {"tzdata"},
     "features/findings/finding": {"typing_extensions"},
     "features/values/project_file": {"yaml"},
+    "features/system/child_process": {"psutil"},
     "features/durations": {"yaml"},
     "features/online/cassandra": {"cassandra"},
     "features/online/lmdb": {"lmdb"},

@@ -76,4 +76,4 @@ def import_leakage_warning(model: CanvasModel, dataset: Dataset) -> Finding | No
             "test-overlap",
             reason or f"{message}, which have no timestamps to compare with --learned-until",
         )
-    return Finding("test-overlap", f"{message}; if it was not, import it with --learned-until")
+    return Finding("test-overlap", message, "If it was not, import it with --learned-until")

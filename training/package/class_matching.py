@@ -128,7 +128,7 @@ def _confirm_positive(match: ClassMatch, scores: Floats, labels: Floats) -> Find
             "Specify the positive class with --positive-class 0 or --positive-class 1.",
         )
     return Finding(
-        "assumed-outputs", f"{message}; if its classes are swapped, import it with --positive-class"
+        "assumed-outputs", message, "If its classes are swapped, import it with --positive-class"
     )
 
 

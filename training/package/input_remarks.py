@@ -64,8 +64,9 @@ def unknown_categories_warning(
         return None
     return Finding(
         "input-values",
-        f"{100 * unseen_counts.total() / counts.total():.3g}% of the values in {column.name} "
-        "are not among the model's categories; check that their spelling matches the training data",
+        f"{100 * unseen_counts.total() / counts.total():.3g}% of the values in {column.name} are "
+        "not among the model's categories",
+        "Check that their spelling matches the training data",
         subject=column.name,
     )
 

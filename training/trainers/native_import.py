@@ -160,8 +160,8 @@ def import_native_model(
         remarks.append(
             Finding(
                 "served-outputs",
-                f"the model stopped early and uses only the rounds up to {info.best_round}; "
-                "to use all rounds, as Booster.predict does, save it with joblib",
+                f"the model stopped early and uses only the rounds up to {info.best_round}",
+                "To use all rounds, as Booster.predict does, save it with joblib",
             )
         )
     if kind == "onnx":

@@ -166,8 +166,8 @@ def unused_gpu_warnings(
         if is_changed and resource.spec.get("gpus") and resource.spec["replicas"] == "auto":
             yield Finding(
                 "deployment-risk",
-                f"{resource.address} runs on shared CPUs until its load is high: "
-                "to always use a GPU, set replicas: own",
+                f"{resource.address} runs on shared CPUs until its load is high",
+                "To always use a GPU, set replicas: own",
                 subject=resource.address,
             )
 
@@ -189,8 +189,8 @@ def single_gpu_replica_warnings(
             maximum = " and max_replicas: 2" if resource.spec.get("max_replicas") == 1 else ""
             yield Finding(
                 "deployment-risk",
-                f"{resource.address} is in tier {tier}, but may run on a single GPU replica: "
-                f"to survive its loss, set min_replicas: 2{maximum}",
+                f"{resource.address} is in tier {tier}, but may run on a single GPU replica",
+                f"To survive its loss, set min_replicas: 2{maximum}",
                 subject=resource.address,
             )
 

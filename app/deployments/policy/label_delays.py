@@ -42,8 +42,9 @@ def short_stage_warnings(
             if problem := describe_short_stages(stages, label_delay(families.get(family))):
                 yield Finding(
                     "deployment-risk",
-                    f"{resource.address}: {problem}; to compare them on past requests, "
-                    f"use tondo replay {resource.name} before you promote a version",
+                    f"{resource.address}: {problem}",
+                    f"To compare them on past requests, use tondo replay {resource.name} before "
+                    "you promote a version",
                     subject=resource.address,
                 )
 

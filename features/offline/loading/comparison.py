@@ -116,8 +116,8 @@ def reload_remarks(
     elif match_count:
         yield Finding(
             "duplicate-rows",
-            f"{match_count:,} of these rows were already in {source.table} and now count "
-            "twice. " + hint,
+            f"{match_count:,} of these rows were already in {source.table} and now count twice",
+            hint,
             subject=source.name,
         )
     elif not views:

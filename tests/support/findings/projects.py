@@ -32,7 +32,7 @@ def ambiguous_field(lab):
 
 @case
 def bare_duration(lab):
-    lab.plan(f"count().over({lab(86_400_000, 'days(1)')})")
+    lab.plan(yaml=resource("Deployment", "d", f"family: m, deadline: {lab(50_000, '50ms')}"))
 
 
 @case
@@ -210,7 +210,8 @@ def uncategorized(lab):
 @case
 def function_batch(lab):
     batch = (
-        f"@function(returns=int)\ndef h(x: np.ndarray): return np.full(len(x), {lab('len(x)', 1)})"
+        "@function(batch=True, returns=int)\ndef h(x: np.ndarray): return np.full(len(x), "
+        f"{lab('len(x)', 1)})"
     )
     plan_function(lab, "x", usage="h(col('x'))", setup=f"import numpy as np\n{batch}")
 

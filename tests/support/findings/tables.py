@@ -117,7 +117,7 @@ def failed_expectations(lab):
 
 @case
 def files_differ(lab):
-    for name, factor in (("a", 1), ("b", lab(1000, 2))):
+    for name, factor in (("a", 1), ("b", lab(1000, 1.01))):
         lab.file(
             f"rows/{name}.csv",
             "\n".join(["price", *(str((n % 50 + 10.5) * factor) for n in range(100, 400))]),

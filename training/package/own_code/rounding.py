@@ -48,7 +48,8 @@ def rounding_warning(names: Collection[str]) -> Finding | None:
     warning = Finding(
         "precision-loss",
         f"integers beyond 2**53 in {join_names(names)} lose precision because the model receives "
-        "float64; to preserve exact values such as IDs, apply cast(str) in columns= in model.py",
+        "float64",
+        "To preserve exact values such as IDs, apply cast(str) in columns= in model.py",
     )
     return warning if names else None
 

@@ -131,7 +131,8 @@ def input_format_remarks(
         yield Finding(
             "input-values",
             f"the model reads {join_names(ignored_names)}, but no tested value changed its "
-            "predictions; check that the values are formatted as in its training data",
+            "predictions",
+            "Check that the values are formatted as in its training data",
         )
     if skipped_names:
         yield Finding(

@@ -210,4 +210,4 @@ bad = f.FeatureView("bad", entity=spending.entity, source=spending.source,
 """
     (tmp_path / "shop" / "definitions.py").write_text(DEFINITIONS + DOUBLED + code)
     store.apply(tmp_path / "shop")
-    assert str(store.materialize("bad", NOON)).count("bad:id") == 1
+    assert str(store.materialize("bad", NOON)["remarks"]).count("bad:id") == 1

@@ -92,6 +92,7 @@ def test_from_the_lake_to_values(platform: Platform) -> None:
     """Materialized, then read: values, and states for each of them."""
     done = materialize(platform, VIEW, NOON, nothing)
     (remark,) = done.pop("remarks")
+    assert [each["code"] for each in done.pop("findings")] == ["value-errors"]
     assert "spent:big in 1 of 2 entities" in remark
     assert done == {"view": f"spent@{VIEW.fingerprint}", "version": 1, "cut": NOON, "keys": 2}
     found = get(platform)

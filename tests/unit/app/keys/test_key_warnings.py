@@ -17,7 +17,7 @@ def test_an_unknown_project_is_a_warning(tondo: Tondo, reported) -> None:
         catalog.write([Put(make("Project", "shop", {}, project="shop"), 0)])
     for arguments in ("a --role viewer --project shpo --project shop", "shpo/b"):
         ran = tondo("keys", "create", *arguments.split())
-        assert (ran.code, ran.err.count("warning"), warning in ran.err) == (0, 1, True)
-    assert "warning" not in tondo("keys", "create", "shop/c").err
+        assert (ran.code, ran.err.count("[unknown-name]"), warning in ran.err) == (0, 1, True)
+    assert "unknown-name" not in tondo("keys", "create", "shop/c").err
     python_api.open().create_key("d", role="viewer", projects=["shpo"])
     assert warning in "\n".join(reported)

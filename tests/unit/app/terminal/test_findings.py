@@ -17,6 +17,11 @@ MISTAKE = "count(col('x') > 1)"
 
 
 @pytest.fixture
+def _repeated_findings():
+    """Unlike the other tests, these have the real history."""
+
+
+@pytest.fixture
 def lab(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     return Lab(tmp_path)
