@@ -112,7 +112,7 @@ def partition_events(
 def drop_duplicates(events: pa.Table, source: Source, first_cut: int) -> tuple[pa.Table, bool]:
     """Drops the copies that count at no cut, and returns whether other copies remain.
 
-    A streamed copy counts until a materialization sees that a file had the event first.
+    A head counts the first copy in the log, until a materialization prefers another one.
     """
     is_duplicate = duplicate_mask(events, source)
     if is_duplicate is None:
@@ -122,6 +122,7 @@ def drop_duplicates(events: pa.Table, source: Source, first_cut: int) -> tuple[p
         ids = id_codes(event_ids(events, source))
         is_streamed = events[OFFSET_COLUMN].is_valid().to_numpy()
         is_recent = to_micros_array(events[source.available_at]) >= first_cut
-        shared_ids = np.intersect1d(ids[is_streamed & is_duplicate], ids[~is_streamed & is_recent])
+        is_streamed_copy = is_streamed & is_duplicate
+        shared_ids = np.intersect1d(ids[is_streamed_copy], ids[is_recent & ~is_streamed_copy])
         is_undecided = np.isin(ids, shared_ids)
     return events.filter(pa.array(~is_duplicate | is_undecided)), bool(is_undecided.any())

@@ -11,7 +11,13 @@ from dataclasses import dataclass
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.algebra.view import to_micros_array, valid_events
+from tondo.features.algebra.view import (
+    duplicate_mask,
+    event_ids,
+    id_codes,
+    to_micros_array,
+    valid_events,
+)
 from tondo.features.batch.join import ERROR_PREFIX, with_key_errors
 from tondo.features.batch.kernel import features_as_of
 from tondo.features.batch.queries import Ints
@@ -94,7 +100,7 @@ class PositionKernel:
             yield rows[groups == group], known_events
 
     def _deciding_load_times(self, events: pa.Table) -> Ints:
-        """Returns the sorted times of the rows from files that change what other events mean."""
+        """Returns the sorted times of the files' rows and copies that change what others mean."""
         source = self.view.view.source
         times = events[source.available_at]
         if source.has_facts:  # the join kernel takes no other arrival times for these
@@ -102,8 +108,11 @@ class PositionKernel:
         has_order = self.has_duplicates or uses_previous(*self.view.aggregations.values())
         if source.stream is None or not (has_order or len(self.joined_loads)):
             return self.joined_loads
-        loaded_times = times.filter(events[OFFSET_COLUMN].is_null())
-        return np.union1d(to_micros_array(loaded_times), self.joined_loads)
+        is_deciding = events[OFFSET_COLUMN].is_null().to_numpy()
+        if self.has_duplicates and (is_duplicate := duplicate_mask(events, source)) is not None:
+            ids = id_codes(event_ids(events, source))
+            is_deciding = is_deciding | np.isin(ids, ids[is_duplicate])
+        return np.union1d(to_micros_array(times)[is_deciding], self.joined_loads)
 
     def _features(self, events: pa.Table, keys: pa.Table, known_from: Ints) -> pa.Table:
         features = features_as_of(self.view, events, keys, known_from=known_from)

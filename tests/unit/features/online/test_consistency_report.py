@@ -273,3 +273,10 @@ def test_smape_knows_infinity_and_nan() -> None:
     other = floats([inf, nan, 1.0, most], [-inf, 1.0, nan, -most])
     assert (other.different, other.smape) == (4, 2.0)
     assert floats([3.0, 1.0], [1.0, 1.0]).smape == 0.5
+
+
+def test_a_tie_between_streamed_copies_goes_by_the_log_until_the_next_version() -> None:
+    table = events(("a", 2.0, 1_100, 1_100, 0, 4), ("a", 2.0, 1_090, 1_100, 0, 5))
+    in_head = ("a", 1_400, at(6), 1, 2.0, 2.0, 300e-6)
+    in_tail = ("a", 1_500, Position(2, 1_200, (6, 0)), 1, 2.0, 2.0, 410e-6)
+    assert check(table, served(in_head, in_tail), plan("id")).mismatches == 0
