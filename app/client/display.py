@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from contextvars import ContextVar
+from functools import partial
 from html import escape
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from tondo.app.terminal.text import align_columns, format_cell, format_yaml, to_json_types
-from tondo.features.findings.reporting import report_findings
-from tondo.features.findings.results import read_findings, set_findings
-from tondo.features.findings.severities import with_local_severities
+from tondo.features.findings.reporting import FindingError, report_findings
+from tondo.features.findings.results import read_findings
+from tondo.features.findings.severities import with_project_severities
+from tondo.features.values.project_file import read_project_section
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -37,10 +39,13 @@ class Result(dict[str, Any]):
 
 def as_result(data: Row) -> Row:
     """Reports the data's findings, and wraps it in a ``Result`` that keeps its static type."""
-    if findings := with_local_severities(read_findings(data)):
-        data = set_findings(data, findings)
-        report_findings(findings)
-    return cast(Row, Result(data))
+    result = Result(with_project_severities(data, partial(read_project_section, "spec")))
+    try:
+        report_findings(read_findings(result))
+    except FindingError as error:
+        error.result = result
+        raise
+    return cast(Row, result)
 
 
 class Listing(list[Row]):

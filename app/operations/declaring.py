@@ -35,10 +35,14 @@ from tondo.app.operations.permissions import (
     require_visible,
     scope_to_caller,
 )
-from tondo.app.operations.project_findings import find_project_spec, with_project_severities
-from tondo.app.operations.project_lookup import PROJECT_LOOKUPS, resolve_path_names
+from tondo.app.operations.project_lookup import (
+    PROJECT_LOOKUPS,
+    find_project_spec,
+    resolve_path_names,
+)
 from tondo.app.operations.route import Route
 from tondo.app.operations.starting_runs import check_run_recorded
+from tondo.features.findings.severities import with_project_severities
 from tondo.features.system.progress import ProgressCallback
 from tondo.serving.web.problem import error_status
 

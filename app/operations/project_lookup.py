@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import cache
+from typing import Any
 
 from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.names import VIEW
 from tondo.app.catalog.resources import Resource
+from tondo.app.errors import TondoError
 from tondo.app.installation.audit_log.record import MLFLOW_KIND
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.run_lookup import find_stored_run
@@ -166,3 +169,16 @@ PROJECT_LOOKUPS: Mapping[str, ProjectLookup] = {
     "view": lambda platform, path: _find_view_project(platform, path["view"]),
 }
 """The project lookup function for each path parameter that names a resource."""
+
+
+def find_project_spec(
+    platform: Platform, path_params: Mapping[str, str], body: object
+) -> Mapping[str, Any]:
+    """Returns the applied spec of the project whose resource a request names, or {}."""
+    with suppress(TondoError), platform.catalog() as catalog:
+        if service := getattr(body, "service", "") or getattr(body, "features", ""):
+            path_params = {"service": platform.resolve_name("FeatureService", service)}
+        for name in sorted(projects_in_path(platform, path_params)):
+            if project := catalog.find("Project", name):
+                return project.resource.spec
+    return {}

@@ -73,7 +73,10 @@ def format_findings(findings: Iterable[Finding]) -> list[str]:
 def findings(output: OutputOption = Output.table) -> None:
     """List all warnings and notes of the last command here that had any."""
     last = _sort(FindingHistory().last())
-    text = "\n".join(map(_format, last)) or "no findings in the last hour"
+    text = (
+        "\n".join(_format(each, with_subject=True) for each in last)
+        or "no findings in the last hour"
+    )
     show_result([each.data() for each in last], output, lambda: text)
 
 
@@ -91,5 +94,6 @@ def _most_important(findings: Sequence[Finding]) -> list[Finding]:
     return sorted(findings, key=ranks.__getitem__)[: max(MAX_SHOWN, error_count)]
 
 
-def _format(finding: Finding) -> str:
-    return f"{_PREFIXES[finding.severity]} {finding} [{finding.code}]"
+def _format(finding: Finding, *, with_subject: bool = False) -> str:
+    subject = f":{finding.subject}" if with_subject and finding.subject else ""
+    return f"{_PREFIXES[finding.severity]} {finding} [{finding.code}{subject}]"

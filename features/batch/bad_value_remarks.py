@@ -78,7 +78,7 @@ def rounding_remarks(refs: Collection[str]) -> list[Finding]:
             "quantile() round their inputs by up to 0.8 %, and these inputs are close together",
             'Subtract a typical value, as in median(col("x") - 1000) + 1000, or use '
             "over(events(1000)), which is exact.",
-            subject=names,
+            subject=", ".join(sorted(refs)),
         )
     ]
 

@@ -30,6 +30,7 @@ class Finding(str):
         code: Its kind, from ``codes.py``.
         hint: What to do about it, or "".
         subject: The name of the column, feature, source or resource that it is about, or "".
+            Several names are separated by ", ".
         severity: That of its code, unless the project has changed it.
     """
 

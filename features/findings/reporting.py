@@ -5,9 +5,10 @@ from __future__ import annotations
 import sys
 import traceback
 import warnings
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextvars import ContextVar
 from functools import lru_cache
+from typing import Any
 
 from tondo.features.errors import TondoError
 from tondo.features.findings.finding import Finding
@@ -30,7 +31,9 @@ class TondoWarning(UserWarning):
 
 
 class FindingError(TondoError):
-    """There is a finding that the project treats as an error."""
+    """The project treats a finding as an error. ``result`` is that of the work, if it was done."""
+
+    result: Mapping[str, Any] | None = None
 
 
 def report_findings(findings: Iterable[Finding]) -> None:
@@ -45,7 +48,7 @@ def report_findings(findings: Iterable[Finding]) -> None:
     raise_errors(rated)
 
 
-def raise_errors(findings: Iterable[Finding], outcome: str = "the work was done, but") -> None:
+def raise_errors(findings: Iterable[Finding], outcome: str = "finished, but") -> None:
     """Raises FindingError if any finding is an error. ``outcome`` begins its message."""
     if errors := [finding for finding in findings if finding.severity == "error"]:
         codes = ", ".join(sorted({finding.code for finding in errors}))

@@ -278,8 +278,9 @@ def _ingest_result(report: IngestReport, source: Source) -> IngestResult:
         "duplicate-rows",
         f"{report.doubled:,} of these rows were already in {report.table} and now count twice",
         "To deduplicate events, set the source's event_id= to an id column. If the stored rows "
-        "lack that column, they must be reloaded. To replace all stored rows with these files, "
-        f"run: tondo features ingest {source.name} FILE --replace all",
+        "lack that column, they must be reloaded. To reload whole days, use --replace FROM/UNTIL. "
+        f"Only if these files have the whole history, run: tondo features ingest {source.name} "
+        "FILE --replace all",
         subject=source.name,
     )
     result: IngestResult = {

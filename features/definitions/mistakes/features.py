@@ -60,7 +60,8 @@ def definition_warnings(definitions: Sequence[tuple[str, object]]) -> Iterator[F
         if isinstance(definition, FeatureView | RequestView):
             for name, feature in definition.features.items():
                 yield from (
-                    each.about(name, f"{address}: {name} ") for each in feature_problems(feature)
+                    each.about(f"{definition.name}:{name}", f"{address}: {name} ")
+                    for each in feature_problems(feature)
                 )
         if isinstance(definition, FeatureView):
             warnings = (
@@ -94,7 +95,7 @@ def _boolean_count_warnings(view: FeatureView) -> Iterator[Finding]:
                 f"{name} also counts events where {flag.name} is false",
                 f"To count only true values, use count().where(col({flag.name!r})). To count "
                 "true and false values, add .is_not_null() to the column.",
-                subject=name,
+                subject=f"{view.name}:{name}",
             )
 
 
@@ -111,7 +112,7 @@ def _lasting_error_warnings(view: FeatureView) -> Iterator[Finding]:
                 "of an entity's events",
                 f"Add a window, such as .over({window}), or call the function on the result "
                 f"of {feature.kind}().",
-                subject=name,
+                subject=f"{view.name}:{name}",
             )
 
 

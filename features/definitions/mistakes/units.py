@@ -186,8 +186,8 @@ def _feature_warnings(
     address: str, name: str, old_findings: Findings, new_findings: Findings
 ) -> Iterator[Finding]:
     """Yields a feature's unit warnings, including at most one warning about constants."""
-    subject = f"{address}: {name}"
-    yield from (warning.about(name, f"{subject} ") for warning in new_findings.warnings)
+    subject, ref = f"{address}: {name}", f"{address.partition('/')[2]}:{name}"
+    yield from (warning.about(ref, f"{subject} ") for warning in new_findings.warnings)
     duration_values = {
         each.value for each in new_findings.constants if isinstance(each, DurationLit)
     }
@@ -206,7 +206,7 @@ def _feature_warnings(
             f"{duration(round(suspect_values[0]))} in microseconds",
             "If so, its values are wrong: use a duration such as days(7) or days(1) * 1.5, "
             "apply the project, and retrain the affected models.",
-            subject=name,
+            subject=ref,
         )
     elif corrected_values:
         advice = "Fix the definition, then" if new_findings.warnings else "This change corrects it;"
@@ -215,7 +215,7 @@ def _feature_warnings(
             f"{subject}, as applied, combines seconds with "
             f"{duration(round(corrected_values[0]))} in microseconds, so its values are wrong",
             f"{advice} materialize the view and retrain the affected models.",
-            subject=name,
+            subject=ref,
         )
 
 

@@ -135,7 +135,7 @@ class _ColumnGaps:
                 f"{_format_row_count(source, self.counts, count)} no value in {name!r}, so "
                 f"{self.view.name}:* skips them"
                 + (f". To include them, {self._fix_hint}" if is_data_error else ""),
-                subject=self.view.name,
+                subject=source.name,
             )
 
     def _missing_value_remarks(self, name: str, features: str) -> Iterator[Finding]:

@@ -12,6 +12,7 @@ from tests.support.findings.cases import Lab, row
 from tondo.app.installation import entry_point
 from tondo.app.terminal.findings import MAX_SHOWN
 from tondo.features.findings import Finding, FindingError, TondoWarning
+from tondo.features.findings.severities import with_severities
 
 MISTAKE = "count(col('x') > 1)"
 
@@ -43,7 +44,7 @@ def test_json_has_findings_beside_the_same_text(lab, tondo):
     assert [finding[key] for key in ("code", "severity", "subject")] == [
         "count-of-condition",
         "warning",
-        "y",
+        "v:y",
     ]
     assert data["warnings"] == [f"{finding['message']}. {finding['hint']}"]
 
@@ -92,8 +93,8 @@ def test_a_note_is_shown_once(lab, tondo):
     ("setting", "severity"),
     [
         ("acknowledge: [count-of-condition]", "acknowledged"),
-        ("acknowledge: ['count-of-condition:y*'], error: [all]", "acknowledged"),
-        ("acknowledge: ['count-of-condition:z']", "warning"),
+        ("acknowledge: ['count-of-condition:v:*'], error: [all]", "acknowledged"),
+        ("acknowledge: ['count-of-condition:w:y']", "warning"),
         ("error: [count-of-condition]", "error"),
         ("error: [all]", "error"),
         ("error: [old-data]", "warning"),
@@ -113,8 +114,9 @@ def test_the_applied_setting_holds_outside_the_project_but_not_for_its_jobs(
     lab.apply("count().over(days(1))", spec="findings: {error: [all]}").load(
         row(extra="only a note")
     )
-    with pytest.raises(FindingError, match="key-spelling"):
+    with pytest.raises(FindingError, match="key-spelling") as caught:
         lab.load(row(k="7.0"))
+    assert caught.value.result["rows"] == 1
     with pytest.raises(FindingError, match="empty-features"):
         lab.join()
     assert tondo("features", "materialize", "v").code == 1
@@ -126,3 +128,14 @@ def test_an_unknown_code_is_refused_with_a_suggestion(lab, tondo):
     refused = tondo("plan", lab.write(spec="findings: {error: [old-date]}"))
     assert refused.code
     assert "old-data" in refused.err
+
+
+@pytest.mark.parametrize(
+    ("subjects", "severity"), [(["a:*"], "error"), (["a:x", "b:y"], "acknowledged")]
+)
+def test_every_subject_must_be_acknowledged(subjects, severity):
+    setting = {"acknowledge": [f"nan-values:{each}" for each in subjects], "error": ["all"]}
+    (finding,) = with_severities(
+        [Finding("nan-values", "", subject="a:x, b:y")], {"findings": setting}
+    )
+    assert finding.severity == severity
