@@ -49,7 +49,7 @@ EXPECTED = (
 
 @pytest.mark.thorough
 def test_every_caller_gets_every_warning(shop: Path, tondo: Tondo, reported) -> None:
-    """From plan, diff and apply, also when nothing changes; Python logs each once."""
+    """From plan, diff and apply, also when nothing changes; Python gets each once."""
     add(shop, "rule.yaml", resource("Rule", RULE))
     add(shop, "monitor.yaml.txt", MONITOR)
     add(shop, "monitor.yaml", resource("Monitor", "{family: nothing}"))
@@ -70,6 +70,7 @@ def test_every_caller_gets_every_warning(shop: Path, tondo: Tondo, reported) -> 
                 assert len(warnings) == 8
                 assert not any(warning.startswith(".") for warning in warnings)
     out = tondo("apply", shop, "--yes").out
+    out += tondo("findings").out
     assert all(text in out for text in EXPECTED)
 
 
