@@ -42,8 +42,9 @@ def save_run(
     existing_run = catalog.find("Run", name)
     resource = make("Run", name, spec, project=project)
     actor = str(status.detail.get("by") or "run")
-    catalog.write([Put(resource, existing_run.version if existing_run else 0)], actor)
-    return catalog.set_status("Run", name, _with_log_hint(status, resource))
+    with catalog.transaction():  # readers would take a run without a status for a finished one
+        catalog.write([Put(resource, existing_run.version if existing_run else 0)], actor)
+        return catalog.set_status("Run", name, _with_log_hint(status, resource))
 
 
 def final_status(run: StoredResource, phase: str, message: str, now: int, **detail: Any) -> Status:

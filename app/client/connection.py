@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import takewhile
 from pathlib import Path
 from time import monotonic, sleep
@@ -41,7 +41,7 @@ class Connection:
     """
 
     url: str
-    key: str = ""
+    key: str = field(default="", repr=False)
     project: str = ""
     timeout_s: float | None = None
 

@@ -13,6 +13,7 @@ import pytest
 from tests.support.app.released_home import unpacked
 from tondo.app.catalog.documents import serialize_status
 from tondo.app.catalog.run_status import build_run_status
+from tondo.app.catalog.store import Catalog
 from tondo.app.control.client import control
 from tondo.app.errors import Cancelled
 from tondo.app.installation.compose import Platform, open_platform
@@ -129,6 +130,20 @@ def test_a_failed_run_says_what_went_wrong(platform: Platform) -> None:
     assert error is not None
     assert "3 unknown colours" in error.what
     assert list_runs(platform)[0]["message"] == error.what
+
+
+def test_a_run_is_not_listed_before_it_has_a_status(platform, monkeypatch):
+    before, seen, set_status = list_runs(platform), [], Catalog.set_status
+
+    def list_first(*arguments):
+        seen.append(list_runs(platform))
+        return set_status(*arguments)
+
+    monkeypatch.setattr(Catalog, "set_status", list_first)
+    status = serialize_status(build_run_status("Running", "training", platform.clock.now(), {}))
+    with control(platform, "test") as commands:
+        commands.ask("record_run", {"name": "new", "spec": {"model": FAMILY}, "status": status})
+    assert seen == [before]
 
 
 def test_a_run_without_a_process_has_failed(platform: Platform, tondo: Any) -> None:
