@@ -37,6 +37,8 @@ def test_no_answer_mixes_versions(
 
         wait_until(lambda: "predictions" in ask("both"), 60, "the chain answers")
         alone, together = {served: ask(FAMILY)["predictions"][0]}, [ask("both")]
+        # A replica that is killed loses the last half second of its log.
+        assert_eventually(lambda: together[0]["request_id"] in logged(platform), 60, "it is logged")
         platform.api.promote(f"{FAMILY}:{second}")
         os.kill(min(platform.pids(REPLICA)), signal.SIGKILL)
 
