@@ -51,6 +51,7 @@ class TaskRunner:
                 if isinstance(outcome, TondoError):
                     # The caller removes the scratch folder next, so let the other writers finish.
                     ray.wait(list(running), num_returns=len(running))
+                    running.clear()  # Ray can abort the driver that cancels a task as it ends
                     raise outcome
                 result, compute_time = outcome
                 results[running.pop(finished)] = result
