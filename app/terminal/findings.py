@@ -96,4 +96,5 @@ def _most_important(findings: Sequence[Finding]) -> list[Finding]:
 
 def _format(finding: Finding, *, with_subject: bool = False) -> str:
     subject = f":{finding.subject}" if with_subject and finding.subject else ""
-    return f"{_PREFIXES[finding.severity]} {finding} [{finding.code}{subject}]"
+    # The code comes first, because a hint often ends with a command to copy.
+    return f"{_PREFIXES[finding.severity]} [{finding.code}{subject}] {finding}"

@@ -126,7 +126,10 @@ def test_doubtful_changes_of_champion_come_with_a_warning(tondo: Any, shop: Path
         second = tondo(*train, "--promote", "-o", "json").data
         ran = tondo("models", "promote", "shop.fraud:1")
         assert ran.code == 0
-        assert f"! shop.fraud:1 (auc {first['value']:.4f}) was never compared" in ran.err
+        assert (
+            f"[uncompared-version] shop.fraud:1 (auc {first['value']:.4f}) was never compared"
+            in ran.err
+        )
         assert f"shop.fraud:2 (auc {second['value']:.4f})" in ran.err
         assert "tondo models compare shop.fraud:1 shop.fraud:2" in ran.err
         assert "never compared" in python_api.open().promote("shop.fraud:2")["remarks"][0]
@@ -149,4 +152,4 @@ def test_doubtful_changes_of_champion_come_with_a_warning(tondo: Any, shop: Path
         )
         assert "not comparable" in tondo("models", "compare", "shop.fraud:2", "shop.fraud:5").err
         forced = tondo("models", "promote", "shop.fraud:5", "--force", "--reason", "new label")
-        assert "! shop.fraud:5 predicts (amount > 11.0), but" in forced.err
+        assert "[uncompared-version] shop.fraud:5 predicts (amount > 11.0), but" in forced.err
