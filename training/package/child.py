@@ -26,7 +26,7 @@ MAX_CHILD_BYTES = 4 << 30
 _SETUP_VARIABLES = re.compile(
     r"(PYTHON|PIP_|UV_|XDG_|SSL_|DYLD_|LC_|LD_).*|.+_(PROXY|proxy|CA_BUNDLE)"
 )
-"""What a child needs to import libraries and to install a model's requirements."""
+"""Environment variables needed to import libraries and install a model's requirements."""
 MAX_ATTEMPTS = 3
 BUSY_HINT = "The machine may be short of CPU or memory. Try again when it is less busy."
 T = TypeVar("T")

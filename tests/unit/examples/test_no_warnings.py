@@ -1,4 +1,4 @@
-"""What users start from has no warnings, so that they take the first one seriously."""
+"""The templates and examples raise no warnings."""
 
 from datetime import UTC, datetime
 
