@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import KW_ONLY, InitVar, dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeAlias, cast
@@ -148,6 +148,15 @@ def map_inputs(source: Source, convert: Callable[[Source], Source]) -> Source:
     if source.derived is None or all(inputs[name] is source.inputs[name] for name in inputs):
         return source
     return replace(source, derived=replace(source.derived, inputs=inputs))
+
+
+def with_columns(source: Source, columns: Collection[str]) -> Source:
+    """Narrows a source's schema for reading: to these columns, and those that its options need."""
+    if source.schema is None:
+        return source
+    names = {*columns, *source.named_columns, *source.join_keys(source.joined)}
+    schema = {name: dtype for name, dtype in source.schema.items() if name in names}
+    return replace(source, schema=schema, units=None, read_as=None, optional=None)
 
 
 def upstream_sources(source: Source) -> list[Source]:

@@ -6,13 +6,15 @@ import hashlib
 from collections.abc import Mapping
 from typing import Any
 
+from tondo.features import FeatureService
 from tondo.features.definitions.derivations import Select
 from tondo.features.definitions.joined import joined_column, with_features
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import to_canonical_json, to_data
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.sql_text import sql_tokens
-from tondo.features.definitions.views import FeatureView, RequestView
+from tondo.features.definitions.views import FeatureView, RequestView, ViewRole
+from tondo.features.values.naming import declared_table
 
 METADATA_FIELDS = frozenset({"description", "owner", "tags", "deprecated"})
 """Fields that describe a definition without changing its values."""
@@ -74,9 +76,32 @@ def fingerprint_data(definition: Any) -> Any:
     if isinstance(definition, FeatureView):
         data["source"] = _source_data(definition)
     if isinstance(definition, ServicePlan):
+        data.pop("grid", None)  # it chooses the times, not the values at a time
         for view_data, plan in zip(data["views"], definition.views, strict=True):
             view_data["view"] = fingerprint_data(plan.view)
     return data
+
+
+def semantic_data(definition: Any) -> Any:
+    """Like ``fingerprint_data``, but also ignores a query's layout and a service's unread columns.
+
+    Released fingerprints of sources and services include both.
+    """
+    data = fingerprint_data(definition)
+    if isinstance(definition, FeatureService):
+        for member, entry in zip(definition.views, data["views"], strict=True):
+            if isinstance(member, ViewRole):
+                entry["view"]["source"] = _source_data(member.view)
+            elif isinstance(member, FeatureView):
+                entry["source"] = _source_data(member)
+    return _with_sql_tokens(data) if isinstance(definition, Source) else data
+
+
+def _with_sql_tokens(data: Any) -> Any:
+    if isinstance(data, dict):
+        data = {name: _with_sql_tokens(value) for name, value in data.items()}
+        return data | {"sql": sql_tokens(data["sql"])} if data.get("is") == "select" else data
+    return [*map(_with_sql_tokens, data)] if isinstance(data, list) else data
 
 
 def strip_metadata(data: Any) -> Any:
@@ -103,13 +128,15 @@ def _derivation_data(source: Source) -> Any:
     """Omits the lookback, which changes no row, and input schemas, which may be inferred later."""
     derived = source.derived
     assert derived is not None, source.name
-    inputs = [
-        (name, {k: v for k, v in _source_options(input).items() if k not in _UNHASHED_INPUT_FIELDS})
-        for name, input in source.inputs.items()
-    ]
+    inputs = [(name, input_options(input)) for name, input in source.inputs.items()]
     if isinstance(derived, Select):
         return {"sql": sql_tokens(derived.sql), "inputs": dict(inputs), "times": source.times}
     return {"code": derived.code.digest, "inputs": inputs, "times": source.times}
+
+
+def input_options(source: Source) -> dict[str, Any]:
+    """Returns the options that decide which rows a derived table gets from this source."""
+    return {k: v for k, v in _source_options(source).items() if k not in _UNHASHED_INPUT_FIELDS}
 
 
 def _source_options(source: Source) -> dict[str, Any]:
@@ -118,7 +145,7 @@ def _source_options(source: Source) -> dict[str, Any]:
     if source.before_image is None:
         del data["before_image"]  # keeps the fingerprints from before this field existed
     if source.derived is not None:
-        data["derived"] = derivation_digest(source)
+        data |= {"derived": derivation_digest(source), "table": declared_table(source.table)}
     return data
 
 

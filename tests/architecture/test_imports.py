@@ -44,6 +44,7 @@ NETWORKS = ("epochs", "networks", "text", "torch")
 ONLY_HERE_MAY = {
     "features/on_ray": {"ray"},
     "features/derived/": {"duckdb"},
+    "features/lineage/": {"sqlglot"},
     "features/derived/remote_files": {"fsspec"},
     "features/system/ray_internals": {"ray"},
     "features/values/yaml_text": {"yaml"},

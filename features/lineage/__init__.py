@@ -1,0 +1,1 @@
+"""Traces columns through derived tables, back to the tables that were loaded."""
