@@ -119,6 +119,7 @@ def _complete_features(data_commands: typer.Typer) -> typer.Typer:
     discovery.register(group)
     retrieval.register(data_commands)
     data_commands.command()(derived.derive)
+    data_commands.command()(derived.repair)
     for commands in (data_commands, streams.app, erasure.app):
         group.add_typer(commands)
     return group

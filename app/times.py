@@ -93,22 +93,30 @@ def _parse_compact_date(digits: str) -> datetime | None:
         return None
 
 
-def parse_time_range(text: str) -> tuple[int, int]:
-    """Parses a UTC date such as 2013-11-01, or FROM/UNTIL, into [start, end) in µs.
+def parse_time_range(text: str, zone: str | None = None) -> tuple[int, int]:
+    """Parses a date such as 2013-11-01, or FROM/UNTIL, into [start, end) in µs.
 
-    FROM and UNTIL must be UTC dates or timestamps with a time zone. Raises BadInput if the format
-    is invalid or the end is not after the start.
+    FROM and UNTIL must be dates or timestamps with a time zone. Dates are in ``zone``, or in UTC.
+    Raises BadInput if the format is invalid or the end is not after the start.
     """
-    if date_match := _DATE_PATTERN.fullmatch(text):
-        start = parse_time(f"{date_match[1]}Z")
-        return start, start + DAY
+
+    def midnight(date: str, days: int = 0) -> int:
+        time = parse_time_or_date(date) + days * DAY
+        if zone is None or not _DATE_PATTERN.fullmatch(date) or date.endswith("Z"):
+            return time
+        from tondo.features.language.zones import utc_time
+
+        return utc_time(time, zone)
+
+    if _DATE_PATTERN.fullmatch(text):
+        return midnight(text), midnight(text, 1)
     parts = text.split("/")
     if len(parts) != 2:
         raise BadInput(
             f"invalid time range {text!r}",
             "Specify a date, such as 2013-11-01, or FROM/UNTIL with time zones.",
         )
-    start, end = map(parse_time_or_date, parts)
+    start, end = map(midnight, parts)
     if end <= start:
         raise BadInput(f"time range {text} must end after it starts", "Use the format FROM/UNTIL.")
     return start, end

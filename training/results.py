@@ -35,6 +35,7 @@ class Population(TypedDict):
     time: str
     schedule: dict[str, Any]
     where: Any
+    on_grid: NotRequired[bool]
 
 
 class ModelInputs(TypedDict, total=False):

@@ -465,7 +465,7 @@ def _build_draft(
             "features": [column.name for column in dataset.columns],
             **(ModelInputs(label=inputs.label) if inputs.label else ModelInputs()),
             **(ModelInputs(definition=definition) if definition else ModelInputs()),
-            **population_inputs(model.spine),
+            **population_inputs(model),
             **_unused_features(model, dataset),
             **training_cutoff_override(model, dataset),
         },

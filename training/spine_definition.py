@@ -9,13 +9,15 @@ from typing import Any
 
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.definitions.labels import Label
-from tondo.features.definitions.periods import validate_time
+from tondo.features.definitions.periods import Period, validate_time
 from tondo.features.definitions.sources import Source
+from tondo.features.durations import HOUR
 from tondo.features.errors import DefinitionError
 from tondo.features.labels.schedule import Schedule
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Expr, col
+from tondo.features.lineage.columns import ends_periods
 from tondo.features.values.checks import set_fields, validate_duration
 from tondo.features.values.naming import short_name
 from tondo.training.definition.argument_types import check_fields
@@ -23,7 +25,7 @@ from tondo.training.package.python_functions import reject_functions
 
 _SCHEDULE_OPTIONS = ("every", "active_within", "anchor", "zone")
 _DELAY_OPTIONS = ("label_delay", "label_known_at", "complete_until")
-TIMING_OPTIONS = (*_SCHEDULE_OPTIONS, *_DELAY_OPTIONS)
+TIMING_OPTIONS = (*_SCHEDULE_OPTIONS, "on_grid", *_DELAY_OPTIONS)
 
 
 def window_column(name: str) -> str:
@@ -40,8 +42,8 @@ class Spine:
 
     Args:
         table: The name of a lake table, or a source, which may be read in place.
-        time: The timestamp column. Optional for a source without ``event_time``, whose rows
-            use their arrival time. For a delayed label, defaults to the source's ``event_time``.
+        time: The timestamp column. Defaults to the source's ``event_time`` or, if it has none, to
+            the arrival time of its rows.
         label: A column, an expression over the table's columns, a ``Label``, or a mapping with
             one label per model output. Rows without a label are skipped.
         where: A filter. Only rows for which it is true are used. With ``every``, it selects the
@@ -54,6 +56,9 @@ class Spine:
         active_within: With ``every``, include only entities with an event at most this long ago.
         anchor: Any one of the regular times. Defaults to midnight, on a Monday for whole weeks.
         zone: The time zone whose calendar the regular times follow. Defaults to the label's.
+        on_grid: Whether predictions use the features as of the latest regular time, instead of
+            the newest ones. By default, hourly to daily models do, and so do those that predict
+            numbers for a window no longer than ``every``.
         label_delay: How long after its row a label column has its final value.
         label_known_at: The column with the time at which the label became known. Together with
             ``label_delay``, the later time applies, and the column may be null.
@@ -72,13 +77,14 @@ class Spine:
     active_within: int | timedelta | str | None = None
     anchor: date | str | int | None = None
     zone: str | None = None
+    on_grid: bool | None = None
     label_delay: int | timedelta | None = None
     label_known_at: str = ""
     complete_until: date | str | int | None = None
 
     def __post_init__(self) -> None:
         self._reject_aggregations()
-        check_fields(self, **dict.fromkeys({*TIMING_OPTIONS} - {"label_known_at"}, Any))
+        check_fields(self, **dict.fromkeys({*TIMING_OPTIONS} - {"label_known_at", "on_grid"}, Any))
         if isinstance(self.label, str) and not self.label:
             raise DefinitionError(
                 f"the spine of {self.place} has no label", "Set label= to the target column."
@@ -89,7 +95,8 @@ class Spine:
         context = f"the spine of {self.place}"
         self._set_delay(context)
         self._set_schedule(context)
-        if self.has_delay and self.time == ARRIVAL_COLUMN:
+        has_events = isinstance(self.table, Source) and not self.table.has_facts
+        if (self.has_delay or has_events) and self.time == ARRIVAL_COLUMN:
             self._set_default_time(context)
 
     def _reject_aggregations(self) -> None:
@@ -121,7 +128,7 @@ class Spine:
 
     def _set_schedule(self, context: str) -> None:
         if self.every is None:
-            for name in _SCHEDULE_OPTIONS:
+            for name in (*_SCHEDULE_OPTIONS, "on_grid"):
                 if getattr(self, name) is not None:
                     raise DefinitionError(
                         f"{context}: {name}= applies only to rows at regular times",
@@ -140,6 +147,11 @@ class Spine:
         zones = (label.zone for label in self.window_labels().values())
         zone = self.zone or next(filter(None, zones), None)
         schedule = Schedule(self.every, self.active_within, self.anchor, zone)
+        if self.on_grid and Period.of(schedule.every).longest < HOUR:
+            raise DefinitionError(
+                f"{context}: on_grid= needs rows that are at least an hour apart",
+                "Remove on_grid=.",
+            )
         set_fields(self, **{name: getattr(schedule, name) for name in _SCHEDULE_OPTIONS})
 
     def _set_default_time(self, context: str) -> None:
@@ -216,7 +228,9 @@ class Spine:
         labels = self._declared_windows()
         for name, label in labels.items():
             if self.every is not None:
-                labels[name] = label.with_default_closed("left")
+                # A total that is stamped with a row's time is that of the period before it.
+                closed = "right" if ends_periods(label.source) else "left"
+                labels[name] = label.with_default_closed(closed)
             elif label.source.table == self.place:  # a row must not be its own outcome
                 labels[name] = label.with_default_closed("right")
         return labels

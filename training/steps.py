@@ -34,6 +34,7 @@ from tondo.training.package.output_matching import OutputOptions
 from tondo.training.package.package import compiler_for
 from tondo.training.package.runtimes import FILES, open_runtime
 from tondo.training.progress import Progress, ProgressReporter
+from tondo.training.rows.population import scoring_grid
 from tondo.training.rows.spilling import release_freed_memory
 from tondo.training.rows.spine import invalid_label_error
 from tondo.training.rows.training_rows import concat_splits, recency_weights
@@ -151,7 +152,7 @@ def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Pack
         context.folder / "package",
         PackageContent(
             family=model.family,
-            plan=dataset.plan,
+            plan=replace(dataset.plan, grid=scoring_grid(model)),
             columns=dataset.columns,
             model=fitted.model,
             objective=model.objective,

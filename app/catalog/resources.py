@@ -16,7 +16,7 @@ from tondo.app.catalog.specs import SPEC_TYPES, invalid_field_path, readable_spe
 from tondo.app.catalog.yaml_locations import YamlDocument, read_documents
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.row_values import redact_row_values
-from tondo.features.definitions.fingerprint import fingerprint_data, fingerprint_of
+from tondo.features.definitions.fingerprint import fingerprint_of, semantic_data
 from tondo.features.definitions.serial import from_data, to_canonical_json, to_data
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import Definition, FeatureService, FeatureView, RequestView
@@ -87,7 +87,7 @@ class Resource:
         return self._full_key() == other._full_key()
 
     def _semantic_key(self) -> bytes:
-        return to_canonical_json(fingerprint_data(self.definition or self._spec_with_defaults()))
+        return to_canonical_json(semantic_data(self.definition or self._spec_with_defaults()))
 
     def _full_key(self) -> bytes:
         metadata = [self.owner, self.description, dict(self.labels), self.project, self.origin]

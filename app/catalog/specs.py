@@ -927,12 +927,14 @@ class AdapterSpec(Spec):
         base: The ``LanguageModel`` that has the weights on which it was trained.
         version: A version number, or an alias for the route to follow.
         policy: The gateway's guardrail policy. The default is that of ``base``.
+        caller_features: Whether a request may supply a feature instead of having it looked up.
     """
 
     family: Name
     base: Name
     version: Annotated[int | str, BeforeValidator(validate_version)] = CHAMPION
     policy: str = ""
+    caller_features: bool = True
 
     @property
     def reference(self) -> int | str:

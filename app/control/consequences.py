@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
 from tondo.app.catalog.dependents import direct_dependencies
+from tondo.app.catalog.kept_views import frozen_reason
 from tondo.app.catalog.resources import Resource
 from tondo.app.control.warnings.source_changes import retroactive_effects
 from tondo.app.control.warnings.topics import topic_warnings
+from tondo.app.errors import TondoError
 from tondo.app.installation.table_size import TableSize
 from tondo.features.definitions.expectations import Expect
 from tondo.features.definitions.fingerprint import derivation_digest
 from tondo.features.definitions.library import Library
+from tondo.features.definitions.output_changes import service_meaning
+from tondo.features.definitions.previous_columns import PreviousColumns, chain_lifetime
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import duration
@@ -33,12 +37,14 @@ class ImpactAnalyzer:
         sizes: The size of each lake table.
         library: The feature definitions in ``resources``, plus earlier view versions.
         hidden: The addresses that the caller cannot see. They are counted but never listed.
+        old_library: Returns the feature definitions before the changes.
     """
 
     resources: Sequence[Resource]
     sizes: Mapping[str, TableSize]
     library: Library
     hidden: Collection[str] = ()
+    old_library: Callable[[], Library] = Library
 
     def describe_create(self, resource: Resource) -> tuple[str, ...]:
         """Returns the notes and follow-up steps for a new resource."""
@@ -51,6 +57,11 @@ class ImpactAnalyzer:
                 "no event time: rows in the first load apply to all past timestamps, and later "
                 "rows apply from their arrival time",
             )
+        if isinstance(view, Source) and view.topic and view.lateness is not None:
+            return (
+                "lateness= includes the time that a message waits in the topic: to limit only the "
+                "producer's delay, compare kafka.time with the event time in expect=",
+            )
         if not isinstance(view, FeatureView):
             return ()
         location = view.source.table
@@ -60,7 +71,11 @@ class ImpactAnalyzer:
                 "no rows yet" if size is None else f"{size.rows:,} rows{_size_suffix(size.bytes)}"
             )
             location = f"{location}: {size_text}"
-        return (f"run tondo features materialize {view.name} ({location})", *_window_notes(view))
+        return (
+            f"run tondo features materialize {view.name} ({location})",
+            *_window_notes(view),
+            *_state_notes(view),
+        )
 
     def describe_update(self, old_resource: Resource, resource: Resource) -> tuple[str, ...]:
         """Returns the follow-up steps and affected resources for a semantic change."""
@@ -145,6 +160,7 @@ class ImpactAnalyzer:
         """Yields notes on models to retrain and deployments that still use the old definition."""
         services = self._dependent_names(resource, "FeatureService")
         services += [resource.name] if resource.kind == "FeatureService" else []
+        services = [name for name in services if self._changes_values(name)]
         for service in services:
             for model in _names_of_kind(
                 self._visible_dependents(f"FeatureService/{service}"), "ModelFamily"
@@ -157,11 +173,19 @@ class ImpactAnalyzer:
                 subject = f"deployments {', '.join(deployments)} keep"
             yield f"{subject} using the old definition, {self._old_definition_note(old_resource)}"
 
+    def _changes_values(self, service: str) -> bool:
+        try:
+            return bool(
+                service_meaning(self.old_library(), service)
+                != service_meaning(self.library, service)
+            )
+        except TondoError:  # it is new
+            return True
+
     def _old_definition_note(self, old_resource: Resource) -> str:
         """Describes what happens to an old definition that is still in use."""
         view = old_resource.definition
-        earlier_fingerprints = {view.fingerprint for view in self.library.earlier_views()}
-        if isinstance(view, FeatureView) and view.fingerprint not in earlier_fingerprints:
+        if isinstance(view, FeatureView) and frozen_reason(view, self.library):
             return (
                 "which is no longer updated because its source changed: promote a version that "
                 "was trained on the new definition"
@@ -235,6 +259,30 @@ def _window_notes(view: FeatureView) -> Iterator[str]:
     shifts = [f"{duration(w)} by up to {duration(resolve_hop(w, view.hop))}" for w in shifted]
     if shifts:
         yield f"windows with ending= can start and end earlier: {', '.join(shifts)} (see hop=)"
+
+
+def _state_notes(view: FeatureView) -> Iterator[str]:
+    """Names the form to use where a released meaning is easily mistaken for another."""
+    source, aggregations = view.source, view.aggregations.values()
+    latest = [
+        a
+        for a in aggregations
+        if a.kind == "last"
+        and not (a.k or a.event_count or a.window)
+        and a.condition is None
+        and a.group is None
+    ]
+    if len(latest) > 1 and not source.has_facts:
+        yield "last() skips nulls: for a field that can be cleared, add .over(events(1))"
+    if (
+        source.stream
+        and any(PreviousColumns.from_view(view).groupings)
+        and not chain_lifetime(view)
+    ):
+        yield (
+            "previous(by=) keeps one event for each value of by= ever seen: set within= and the "
+            "source's lateness= to limit that"
+        )
 
 
 def _names_of_kind(addresses: Iterable[str], kind: str) -> list[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cache
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.chains import check_chains
@@ -134,7 +135,10 @@ def plan(
     library = _check_change(
         current, desired_by_address, deleted_by_address, new_resources, replaced, hidden_addresses
     )
-    consequences = ImpactAnalyzer(new_resources, sizes or {}, library, hidden_addresses)
+    old_library = cache(lambda: build_library(old_resources, replaced))
+    consequences = ImpactAnalyzer(
+        new_resources, sizes or {}, library, hidden_addresses, old_library
+    )
     unit_check = UnitChecker(old_resources, new_resources)
     changes, writes = _list_changes(
         stored_by_address, desired_by_address, deleted_by_address, consequences, unit_check

@@ -106,7 +106,7 @@ class DataMethods(OperationClient):
             rows: Files, folders or an in-memory table.
             stream: Send the rows through the source's event log.
             again: Load data that was already ingested, instead of skipping it.
-            replace: The event time range to overwrite: a UTC day, ``FROM/UNTIL``, a pair,
+            replace: The event time range to overwrite: a local day, ``FROM/UNTIL``, a pair,
                 or ``all``.
             sync: Treat ``rows`` as all of the source's files, like ``tondo deploy``. Edited
                 files add only their new rows; corrected rows raise Conflict.
@@ -204,7 +204,12 @@ class DataMethods(OperationClient):
         )
 
     def materialize(
-        self, view: str, until: TimestampLike | None = None, *, full: bool = False
+        self,
+        view: str,
+        until: TimestampLike | None = None,
+        *,
+        full: bool = False,
+        force: bool = False,
     ) -> MaterializeResult:
         """Loads a view's history into the online store.
 
@@ -212,10 +217,13 @@ class DataMethods(OperationClient):
             view: The view's name.
             until: Only load rows that were available before this time.
             full: Rebuild from the entire history, instead of adding only the new rows.
+            force: Go on if that empties the view, or takes over another installation's store.
         """
         request: dict[str, Any] = {"until": format_time_arg(until)}
         if full:  # servers of earlier releases reject the field
             request["full"] = full
+        if force:
+            request["force"] = force
         title = f"materialize {view}"
         return as_result(
             self._run_long_operation(

@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from tondo.app.client.calls import OperationClient
-from tondo.app.client.display import as_result
+from tondo.app.client.display import Listing, as_result
 from tondo.app.client.lazy_operations import lazy_operations
 
 if TYPE_CHECKING:
     from tondo.app.derived import operations
-    from tondo.app.derived.results import DeriveResult
+    from tondo.app.derived.results import DeriveResult, RepairedView
 else:
     operations = lazy_operations("tondo.app.derived.operations")
 
@@ -34,3 +34,10 @@ class DerivedTableMethods(OperationClient):
             operations.derive, f"derive {source}", source=source, request=request
         )
         return as_result(result)
+
+    def repair(self) -> Listing[RepairedView]:
+        """Loads the online views again that a restore, an undo or a loss of data has left wrong.
+
+        A running platform does this by itself.
+        """
+        return Listing(self._run_long_operation(operations.repair, "repair"))

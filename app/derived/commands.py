@@ -1,4 +1,4 @@
-"""``tondo features derive``."""
+"""``tondo features derive`` and ``tondo features repair``."""
 
 from __future__ import annotations
 
@@ -65,6 +65,21 @@ def derive(
         )
 
 
+def repair(output: OutputOption = Output.table) -> None:
+    """Reload the online views that are lost or out of step.
+
+    That can follow a restore, an undo or a failover. A running platform does this by itself.
+    """
+    try:
+        result = current_client().repair()
+    except TondoError as error:
+        if entry_point.is_background:  # erasure does not reach job logs and alerts
+            raise type(error)(_without_rows(error.what)) from None
+        raise
+    rows = [f"{each['view']} was loaded again: {each['reason']}" for each in result]
+    show_result(result, output, lambda: "\n".join(rows) or "nothing needs repair")
+
+
 def _without_rows(message: str) -> str:
     first_line = message.partition("\n")[0]
     is_leak = "\n  row: " in message  # then the first line quotes only the names of columns
@@ -74,9 +89,13 @@ def _without_rows(message: str) -> str:
 def _distinct_tables(results: Collection[DeriveResult]) -> list[DerivedTable]:
     """Lists each table once, although several sources may have it as an input."""
     tables: dict[str, DerivedTable] = {}
-    for table in (each for result in results for each in (*result["upstream"], result)):
-        if table["source"] not in tables or table["mode"] != "unchanged":
-            tables[table["source"]] = table
+    for table in (
+        each
+        for result in results
+        for each in (*result["upstream"], *result.get("kept", ()), result)
+    ):
+        if table["table"] not in tables or table["mode"] != "unchanged":
+            tables[table["table"]] = table
     return list(tables.values())
 
 

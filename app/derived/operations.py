@@ -5,8 +5,9 @@ from __future__ import annotations
 from pydantic import BaseModel, ConfigDict
 
 from tondo.app.access.roles import Identity, Role
-from tondo.app.derived.results import DeriveResult
+from tondo.app.derived.results import DeriveResult, RepairedView
 from tondo.app.derived.service.deriving import derive_with_upstream
+from tondo.app.derived.service.repairing import repair_views
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import operation
 from tondo.features.system.progress import ProgressCallback
@@ -36,3 +37,9 @@ def derive(
     return derive_with_upstream(
         platform, who, source, advance, full=request.full, skip_check=request.skip_check
     )
+
+
+@operation("POST", "/repairs", Role.OPERATOR)
+def repair(platform: Platform, who: Identity, advance: ProgressCallback) -> list[RepairedView]:
+    """Loads the online views again that a restore, an undo or a loss of data has left wrong."""
+    return repair_views(platform, who, advance)

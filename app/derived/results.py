@@ -35,6 +35,17 @@ class DerivedTable(TypedDict):
 
 
 class DeriveResult(DerivedTable):
-    """The run of the requested table, and those of its derived inputs in ``upstream``."""
+    """The run of the requested table, and those of its derived inputs in ``upstream``.
+
+    ``kept`` has the runs of earlier definitions that model versions still use.
+    """
 
     upstream: list[DerivedTable]
+    kept: NotRequired[list[DerivedTable]]
+
+
+class RepairedView(TypedDict):
+    """An online view that was loaded again, and why."""
+
+    view: str
+    reason: str

@@ -17,10 +17,15 @@ from tondo.app.access.keys import KeyFile
 from tondo.app.access.roles import Identity
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.definitions import build_library, extract_views
+from tondo.app.catalog.kept_views import frozen_reason, superseded_views, was_applied
 from tondo.app.catalog.names import MODEL, VIEW, Names, kinds_of, project_qualified_views
 from tondo.app.catalog.resources import DEFINITIONS
 from tondo.app.catalog.store import Catalog
-from tondo.app.catalog.view_versions import ActiveDefinitions, view_version_consumers
+from tondo.app.catalog.view_versions import (
+    ActiveDefinitions,
+    versions_in_use,
+    view_version_consumers,
+)
 from tondo.app.installation.cluster import Cluster, running_cluster
 from tondo.app.installation.disks import is_shared
 from tondo.app.installation.home import Home
@@ -484,8 +489,22 @@ class Platform:
 
     def active_definitions(self) -> ActiveDefinitions:
         """Returns the current definitions, plus the consumers of superseded view versions."""
+        library = self.library()
         with self.catalog() as catalog, self.gallery() as registry:
-            return ActiveDefinitions(self.library(), view_version_consumers(catalog, registry))
+            readers = view_version_consumers(catalog, registry)
+            if readers.keys() <= {view.fingerprint for view in library.views()}:
+                return ActiveDefinitions(library, readers)
+            versions = [version for _, version in versions_in_use(catalog, registry)]
+        views, history = (
+            superseded_views(library, versions, self.artifacts().path),
+            self.all_view_versions(),
+        )
+        kept = [
+            each
+            for each in views
+            if was_applied(each, history) and not frozen_reason(each, library)
+        ]
+        return ActiveDefinitions(library, readers, kept)
 
     def all_view_versions(self) -> list[FeatureView]:
         """Returns every view version ever applied, plus the ``project/view`` aliases."""

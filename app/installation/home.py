@@ -54,6 +54,8 @@ class Home:
     """The catalog of resources and definitions."""
     changes = _HomePath("control/changes.jsonl")
     """The audit log for changes that do not create a resource or version."""
+    online_records = _HomePath("control/online-views")
+    """The latest materialization of each view."""
     features_index = _HomePath("control/features.db")
     """The index of the catalog's features; rebuilt if missing."""
     levels = _HomePath("control/levels.db")
@@ -82,6 +84,8 @@ class Home:
     """Hashed API keys."""
     operator_key = _HomePath("keys/operator")
     """The operator API key used by the CLI (mode 0600)."""
+    installation_id = _HomePath("keys/installation")
+    """The number by which this installation recognizes its online stores on servers."""
     signing_key = _HomePath("keys/signing")
     """The private key that signs exported model versions, mode 0600."""
     run = _HomePath("run")

@@ -42,6 +42,7 @@ def _replicated_files(home: Home) -> dict[str, Path]:
     files = (
         home.cluster,
         home.keys,
+        home.installation_id,
         home.serving_state,
         home.pending_erasures,
         job_secret_file(home),

@@ -26,6 +26,7 @@ from tondo.features.definitions.serial import from_data
 from tondo.features.definitions.subject import Subject
 from tondo.features.online.reads.erasure_mask import ErasureMask, StaleView, ViewMask
 from tondo.features.online.store import Version
+from tondo.features.online.view_ids import base_view_id
 from tondo.training.gallery.lock import WriterLock
 
 _FORMAT = 1
@@ -110,7 +111,8 @@ class PendingErasures:
                 subject = request.subject.with_key_columns(()).with_feature_columns(features)
                 masks[view] = replace(masks[view], in_values=(*masks[view].in_values, subject))
         for each in self.stale_views:
-            masks[each.view] = replace(masks[each.view], stale=(*masks[each.view].stale, each))
+            view = base_view_id(each.view)
+            masks[view] = replace(masks[view], stale=(*masks[view].stale, each))
         return dict(masks)
 
 

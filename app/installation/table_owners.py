@@ -21,6 +21,7 @@ from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX
 from tondo.features.offline.lake import MARK_PREFIX
+from tondo.features.values.naming import declared_table
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, base_table_name, table_name
 
 _OWNER_KINDS = ("Chain", "ModelFamily", "Project", "Source")
@@ -77,7 +78,7 @@ def predictions_table(platform: Platform, project: str, name: str) -> str:
         for candidate in candidate_names(project, name)
         if not _is_owned_by_others(owners.all_owners(candidate), project)
     )
-    if table in owners.computed_tables:
+    if declared_table(table) in owners.computed_tables:
         raise Conflict(f"table {table} is derived from other sources", "Choose a new table name.")
     if owners.derived_owners(table):
         content = "dead letters" if table.endswith(DEAD_LETTERS_SUFFIX) else "a prediction log"

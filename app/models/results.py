@@ -304,6 +304,8 @@ class ExportedModel(TypedDict):
     bytes: int
     key: str
     features: NotRequired[list[ExportedView]]
+    remarks: NotRequired[list[str]]
+    findings: NotRequired[list[FindingData]]
 
 
 class ImportedModel(TypedDict):

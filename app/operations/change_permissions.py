@@ -22,6 +22,7 @@ from tondo.app.catalog.specs import DeploymentSpec, ExperimentSpec
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.operations.project_lookup import resource_project
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Source
+from tondo.features.values.naming import declared_table
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, base_table_name, table_name
 
 RequiredRole = tuple[Role, str]
@@ -111,7 +112,7 @@ class ChangePermissions:
                 if table_name(family) in names
             }
             return log_table_projects or {ALL_PROJECTS}
-        source_table = table.removesuffix(DEAD_LETTERS_SUFFIX)
+        source_table = declared_table(table).removesuffix(DEAD_LETTERS_SUFFIX)
         storage_key = f"table {source_table}"
         projects = set(self._projects_by_storage[storage_key])
         if source_table in self.tables:

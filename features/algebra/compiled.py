@@ -275,8 +275,13 @@ class _ReversibleAlgebra:
 
     def __init__(self, inner: Algebra) -> None:
         self._add = inner.add
-        self.empty, self.merge, self.finish = inner.empty, inner.merge, inner.finish
+        self.empty, self.merge, self._finish = inner.empty, inner.merge, inner.finish
         self.write, self.read = inner.write, inner.read
+
+    def finish(self, partial: Partial) -> Any:
+        if (partial if isinstance(partial, int) else partial[0]) < 0:
+            raise ValueStateError("more rows were retracted than stored")
+        return self._finish(partial)
 
     def add(self, partial: Partial, value: tuple[Any, int], order: EventOrder) -> Partial:
         if value[1] > 0:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import fields, replace
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any
 
 import numpy as np
@@ -57,16 +57,29 @@ class RequestEvents:
         is_added = is_selected & ~self._is_stored(slot)
         if slot.spec.event_count is not None:  # the request takes one of the places
             slot = replace(slot, spec=replace(slot.spec, event_count=slot.spec.event_count - 1))
-        events = self._append(window_events(slot, inputs, history), np.flatnonzero(is_added))
-        series = WindowSeries(events, _concat_inputs(inputs, own_inputs), self._full_history, ttl)
-        results = [series.answer(each) for each in slots]
-        if slot.spec.event_count is None or is_added.all():
+        stored, all_inputs = (
+            window_events(slot, inputs, history),
+            _concat_inputs(inputs, own_inputs),
+        )
+
+        def answer_with(events: VisibleEvents) -> list[AggregateResult]:
+            events = self._append(events, np.flatnonzero(is_added))
+            return [*map(WindowSeries(events, all_inputs, self._full_history, ttl).answer, slots)]
+
+        results, keeps_places = answer_with(stored), slot.spec.event_count is None or is_added.all()
+        if keeps_places and ttl is None:
             return results
         series = WindowSeries(window_events(slots[0], inputs, history), inputs, history, ttl)
-        return [
-            _choose(is_added, result, series.answer(each))
-            for each, result in zip(slots, results, strict=True)
-        ]
+        if not keeps_places:
+            results = [*map(partial(_choose, is_added), results, map(series.answer, slots))]
+        if series.expired_mask is not None and series.expired_mask.any():
+            # A request that has a value ends the expiry, but does not bring the old events back.
+            events = self._append(stored, np.flatnonzero(is_added))
+            still_expired = WindowSeries(events, all_inputs, self._full_history, ttl).expired_mask
+            starts_anew = series.expired_mask & is_added & ~_mask(still_expired, size)
+            alone = answer_with(stored.chosen(np.zeros(len(stored.rows), bool)))
+            results = [*map(partial(_choose, starts_anew), alone, results)]
+        return results
 
     @cached_property
     def _columns(self) -> dict[str, pa.Array]:

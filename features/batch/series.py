@@ -71,7 +71,8 @@ class WindowSeries:
                 yield slot.name, self.answer(slot)
 
     def _masked(self, result: AggregateResult) -> AggregateResult:
-        return _with_errors(_mask_out(result, self._expired_mask), self._error_mask)
+        result = _with_errors(result, self._overdrawn_mask)
+        return _with_errors(_mask_out(result, self.expired_mask), self._error_mask)
 
     def _look_up(self, slot: CompiledAggregation, keys: pa.Array) -> AggregateResult:
         can_fail = isinstance(slot.inner, BoundedMap) and not isinstance(slot.inner, Quantile)
@@ -135,18 +136,25 @@ class WindowSeries:
         return None if failure_mask is None else events.chosen(failure_mask[events.rows])
 
     @cached_property
+    def _overdrawn_mask(self) -> Mask | None:
+        """A mask of the queries that see more retractions than events."""
+        if (signs := self._inputs.signs) is None:
+            return None
+        events = self._drop_nulls(self._events)
+        mask = covering.sum_weights(events.intervals, signs[events.rows]) < 0
+        return mask if mask.any() else None
+
+    @cached_property
     def _error_mask(self) -> Mask | None:
         if self._failed_events is None or not len(self._failed_events.intervals.first):
             return None
         has_failed_event = covering.count(self._failed_events.intervals) > 0
         return (
-            has_failed_event
-            if self._expired_mask is None
-            else has_failed_event & ~self._expired_mask
+            has_failed_event if self.expired_mask is None else has_failed_event & ~self.expired_mask
         )
 
     @cached_property
-    def _expired_mask(self) -> Mask | None:
+    def expired_mask(self) -> Mask | None:
         """A mask of the queries whose newest event is older than the TTL."""
         if self._ttl is None:
             return None

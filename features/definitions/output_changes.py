@@ -6,9 +6,13 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Any
 
-from tondo.features.definitions.fingerprint import fingerprint_of
+from tondo.features.definitions.fingerprint import fingerprint_data, fingerprint_of, semantic_data
 from tondo.features.definitions.joined import with_features
+from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan, select_outputs
+from tondo.features.definitions.resolution import ServiceMembers
+from tondo.features.definitions.views import FeatureView, ViewRole
+from tondo.features.lineage.columns import signature
 from tondo.features.values.frozen import FrozenMap
 
 
@@ -18,6 +22,30 @@ def changed_outputs(old: ServicePlan, new: ServicePlan) -> set[str]:
         return set()
     columns = (output.column for output in new.outputs)
     return {name for name in columns if _computation(old, name) != _computation(new, name)}
+
+
+def service_meaning(library: Library, name: str) -> Any:
+    """Returns data that is equal for two services only if their models get the same values."""
+    service = library.service(name)
+    data = semantic_data(service)
+    if not (members := ServiceMembers(library, service)).sources_without_schema():
+        plan = resolve(library, service)
+        return data | {
+            "views": [(each.column, _computation(plan, each.column)) for each in plan.outputs]
+        }
+    for entry in (each for each in data["views"] if isinstance(each, dict)):
+        entry.get("view", entry).pop("source", None)
+    views = (each.view if isinstance(each, ViewRole) else each for each in members.by_role.values())
+    return data, [view_meaning(v) if isinstance(v, FeatureView) else v.fingerprint for v in views]
+
+
+def view_meaning(view: FeatureView) -> str:
+    """Like a fingerprint, but ignores a derived table's columns that the view does not read."""
+    if view.source.derived is None:
+        return view.fingerprint
+    data, names = fingerprint_data(view), {*view.columns_read()} - view.source.joined.keys()
+    data["source"]["derived"] = {name: signature(view.source, name) for name in names}
+    return fingerprint_of(data)
 
 
 def minimal_plan(plan: ServicePlan, columns: Collection[str]) -> ServicePlan:
@@ -37,7 +65,7 @@ def _computation(plan: ServicePlan, column: str) -> Any:
     """Returns comparable data about everything that an output's value depends on."""
     subplan = minimal_plan(plan, [column])
     views = {
-        each.role: (with_features(each.view, each.features).fingerprint, each.key_columns)
+        each.role: (view_meaning(with_features(each.view, each.features)), each.key_columns)
         for each in subplan.views
     }
     named_expressions = [

@@ -8,6 +8,7 @@ from graphlib import CycleError, TopologicalSorter
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.definitions.computed import Computed
+from tondo.features.definitions.grid import Grid
 from tondo.features.definitions.key_mappings import (
     is_computed_column,
 )
@@ -176,7 +177,8 @@ class ServicePlan(Computed):
     ``requests`` is sorted in dependency order. ``unread`` lists key columns that are required in
     requests but not used by any view in the plan. Likewise, ``computed_keys`` includes the keys
     of views that were pruned, because requests still have their fields, and ``unread_fields``
-    and ``unread_ids`` the fields of pruned ``including_request()`` features.
+    and ``unread_ids`` the fields of pruned ``including_request()`` features. A model's plan has a
+    ``grid`` if its features are read as of the latest of those times.
     """
 
     name: str
@@ -192,6 +194,7 @@ class ServicePlan(Computed):
     computed_keys: tuple[ComputedKey, ...] = ()
     unread_fields: Mapping[str, DType] = field(default_factory=FrozenMap)
     unread_ids: Mapping[str, DType] = field(default_factory=FrozenMap)
+    grid: Grid | None = None
 
     def keys_of(self, role: str) -> list[ComputedKey]:
         """Returns the parts of a role's key that are computed."""

@@ -106,3 +106,13 @@ def _check_columns(values: tuple[str, ...], by: tuple[str, ...], types: dict[str
                 f"previous(by={name!r}) cannot group by a column of type {types[name]}",
                 "Use a str, int, bool or time column.",
             )
+
+
+def chain_lifetime(view: FeatureView) -> int | None:
+    """Returns how long (µs) an event can matter to ``previous(by=)``, if not forever."""
+    limits = [
+        node_within(n) or 0 for n in previous_nodes(*view.aggregations.values()) if n.args[1:]
+    ]
+    if view.source.lateness is None or not limits or not all(limits):
+        return None
+    return max(limits) + int(view.source.lateness)

@@ -15,6 +15,7 @@ import orjson
 
 from tondo.features.definitions.derivations import CapturedFunction, RayData, Select
 from tondo.features.definitions.expectations import Expect
+from tondo.features.definitions.grid import Grid
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.plan import (
     ComputedKey,
@@ -44,7 +45,7 @@ from tondo.features.values.frozen import FrozenMap
 
 _OPTIONAL_FIELDS = frozenset(
     {"times", "dates", "decimal", "encoding", "at", "topic", "expect", "joins", "unread"}
-    | {"unread_fields", "unread_ids"}
+    | {"grid", "unread_fields", "unread_ids"}
     | {"sheet", "units", "read_as", "optional", "unique", "duplicates_within"}
 )
 """Fields that are only stored if set, so that older definitions keep their stored form."""
@@ -213,6 +214,7 @@ _FORMS_BY_TYPE: dict[type, _StoredForm] = {
     FeatureView: _build_stored_form("view", FeatureView, "features"),
     Expect: _build_stored_form("expect", Expect, "rows"),
     DurationLit: _build_stored_form("lit", DurationLit),
+    Grid: _build_stored_form("grid", Grid),
     Label: _build_stored_form("label", Label, "on"),
     Lit: _build_stored_form("lit", Lit),
     OutputFeature: _build_stored_form("output", OutputFeature),

@@ -20,6 +20,7 @@ from tondo.features.derived.recomputation import RowFiles
 from tondo.features.derived.row_files import scratch_layout
 from tondo.features.derived.state import InputState
 from tondo.features.derived.workspace import Workspace
+from tondo.features.outside.places import Query
 from tondo.features.outside.table import open_external
 
 
@@ -51,7 +52,8 @@ class PinnedInput:
 
     def changes_since(self, previous: InputState) -> Ranges:
         """Returns the event times of the rows that changed, other than by expiring."""
-        if previous.snapshot == self._snapshot:
+        # A query's snapshot is only its newest time, which a correction leaves as it is.
+        if previous.snapshot == self._snapshot and not isinstance(self.source.at, Query):
             return ()
         if self.source.at is not None:
             return changed_days(self._daily_checksums, previous.checksums)

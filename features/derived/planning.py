@@ -6,15 +6,18 @@ import hashlib
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
+from tondo.features.definitions.derivations import map_inputs, with_columns
 from tondo.features.definitions.fingerprint import derivation_digest, strip_metadata
 from tondo.features.definitions.serial import to_canonical_json, to_data
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.state import DerivedState, InputState, read_state, require_derived
 from tondo.features.durations import DAY
 from tondo.features.errors import Conflict, NotFound
+from tondo.features.lineage.columns import columns_read
 from tondo.features.offline.lake import Lake, source_table_spec, with_table_schema
 from tondo.features.offline.tables.added_rows import snapshot_rows
 from tondo.features.offline.tables.maintenance import EXPIRED
+from tondo.features.outside.places import Query
 from tondo.features.outside.table import open_external
 
 _ROW_OPTIONS = ("event_time", "available_at", "identity_columns", "unique_columns", "keep")
@@ -38,6 +41,8 @@ def refresh_reason(lake: Lake, source: Source, now: int) -> str | None:
         versions = input_versions(lake, source)
     except (Conflict, NotFound) as error:
         return error.what
+    if names := [each.name for each in source.inputs.values() if isinstance(each.at, Query)]:
+        return f"{', '.join(names)} may have changed"  # a database has no snapshots
     return full_run_reason(lake, source, state, versions) or change_reason(state, versions, now)
 
 
@@ -88,7 +93,10 @@ def settings_reason(
 ) -> str | None:
     """Returns a reason if the options or columns differ from those of the last run."""
     has_new_schema = source.schema is not None and source.columns != state.columns
-    if has_new_schema or state.settings != settings_digest(source, versions):
+    if has_new_schema or (
+        state.settings != settings_digest(source, versions)
+        and state.read_settings != read_settings_digest(source, versions)
+    ):
         return "its options or columns changed"
     return None
 
@@ -110,6 +118,8 @@ def full_run_reason(
         return "expired input rows were restored"
     for name, version in versions.items():
         previous = state.inputs[name]
+        if previous.table != version.state.table:
+            return f"{version.source.name} has moved to {version.state.table}"
         if version.source.at is None and previous != version.state:
             rows = snapshot_rows(lake, previous.table, previous.snapshot)
             if rows is None:
@@ -144,6 +154,22 @@ def settings_digest(source: Source, versions: Mapping[str, InputVersion]) -> str
         "inputs": {name: version.source.columns for name, version in versions.items()},
     }
     return hashlib.sha256(to_canonical_json(data)).hexdigest()[:12]
+
+
+def read_settings_digest(source: Source, versions: Mapping[str, InputVersion]) -> str:
+    """Like ``settings_digest``, but ignores the input columns that the code does not read."""
+    needed = columns_read(with_typed_inputs(source, versions))
+    narrowed = {
+        name: replace(each, source=with_columns(each.source, needed[name]))
+        for name, each in versions.items()
+    }
+    return settings_digest(source, narrowed)
+
+
+def with_typed_inputs(source: Source, versions: Mapping[str, InputVersion]) -> Source:
+    """Returns the source with the schemas that its inputs have in these versions."""
+    by_name = {each.source.name: each.source for each in versions.values()}
+    return map_inputs(source, lambda each: by_name[each.name])
 
 
 def lookback_of(source: Source) -> int | None:

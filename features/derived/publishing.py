@@ -16,6 +16,7 @@ from tondo.features.derived.output import VIOLATION_COLUMN
 from tondo.features.derived.ranges import END, START, Ranges, complement, overlaps
 from tondo.features.derived.recomputation import RowFiles
 from tondo.features.derived.row_files import micros, range_mask, read_row_groups
+from tondo.features.derived.state import read_state
 from tondo.features.derived.workspace import Workspace
 from tondo.features.errors import Conflict, NotFound
 from tondo.features.offline.iceberg.lake import IcebergLake, LakeFile
@@ -98,6 +99,13 @@ def commit_update(
 ) -> None:
     """Creates or extends the table, and commits the update."""
     lake, spec = workspace.lake, source_table_spec(run.source)
+    if names := retyped_columns(lake, run.source):
+        if state := read_state(
+            lake, spec.name
+        ):  # so that a crash cannot leave nulls that look valid
+            unusable = replace(state, digest="", signatures={}, type_changes=state.type_changes + 1)
+            lake.commit(spec.name, [], summary=unusable.to_summary())
+        lake.drop_columns(spec.name, names)
     lake.create(spec)
     layout = lake.file_layout(spec, list(run.source.columns), workspace.data_prefix)
     if layout != run.layout or not layout.schema.equals(run.layout.schema, check_metadata=True):
@@ -122,6 +130,13 @@ def store_violations(lake: IcebergLake, run: Computation, replaced: Ranges | Non
     files = run.written.unexpected
     if files or dead_letter_name(run.source) in lake.tables():
         run.run("dead letters", partial(_replace_dead_letters, lake, run.source, files, replaced))
+
+
+def retyped_columns(lake: IcebergLake, source: Source) -> list[str]:
+    """Returns the source's columns that its table has with another type."""
+    if source.table not in lake.tables():
+        return []
+    return lake.describe(source.table).spec.retyped_columns(source_table_spec(source))
 
 
 def count_rows(files: Sequence[WrittenFile | LakeFile]) -> int:
@@ -165,6 +180,8 @@ def _replace_dead_letters(
                 yield rows.filter(mask).rename_columns({VIOLATION_COLUMN: REASON_COLUMN})
 
     spec = dead_letter_spec(source)
+    if spec.name in lake.tables():
+        lake.drop_columns(spec.name, lake.describe(spec.name).spec.retyped_columns(spec))
     lake.create(spec)
     for span in ((START, END),) if replaced is None else replaced:
         conditions = [each for each in range_conditions(source, span) if START < each.value < END]

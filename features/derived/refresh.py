@@ -26,6 +26,7 @@ from tondo.features.derived.workspace import Workspace
 from tondo.features.durations import DAY
 from tondo.features.errors import BadInput, Conflict
 from tondo.features.findings import Finding
+from tondo.features.lineage.columns import signature
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.iceberg.files import translate_storage_errors
 from tondo.features.offline.lake import Lake
@@ -192,8 +193,10 @@ class _Refresh:
             return source
         if isinstance(source.derived, Select) and self._full_reason:
             return source
-        digests = derivation_digest(source), planning.settings_digest(source, self._versions)
-        is_same_code = digests == (state.digest, state.settings)
+        is_same_code = not (
+            planning.definition_reason(source, state)
+            or planning.settings_reason(source, state, self._versions)
+        )
         return source.with_schema(state.columns) if is_same_code else source
 
     def history(self, source: Source, scope: RunScope) -> History | None:
@@ -232,6 +235,8 @@ class _Refresh:
     ) -> DeriveReport:
         previous, written = self._state, run.written
         check_state = previous.check if previous and self.may_append else CheckState("deferred")
+        typed_source = planning.with_typed_inputs(self._source, self._versions)
+        changes_types = bool(publishing.retyped_columns(self._lake, run.source))
         state = DerivedState(
             digest=derivation_digest(self._source),
             settings=planning.settings_digest(self._source, self._versions),
@@ -243,6 +248,9 @@ class _Refresh:
             horizon=self._horizon,
             pending=written.pending,
             due=written.due if written.pending else None,
+            signatures={name: signature(typed_source, name) for name in run.source.columns},
+            read_settings=planning.read_settings_digest(self._source, self._versions),
+            type_changes=(previous.type_changes if previous else 0) + changes_types,
         )
         if previous is not None and scope.replaced is not None:
             self._check_same_columns(previous, state)
@@ -258,7 +266,7 @@ class _Refresh:
             for text, rows in written.warnings.items()
         )
         return replace(
-            self._report(scope, reason or ""),
+            self._report(scope, reason or "input rows changed"),
             added_rows=update.added_rows,
             removed_rows=update.removed_rows,
             pending_rows=written.pending_rows,
@@ -268,7 +276,7 @@ class _Refresh:
         )
 
     def _check_same_columns(self, previous: DerivedState, state: DerivedState) -> None:
-        if lost_columns := previous.columns.keys() - state.columns.keys():
+        if lost_columns := dict(previous.columns.items() - state.columns.items()):
             raise Conflict(
                 f"source {self._source.name!r} would lose column {min(lost_columns)!r} in rows "
                 "that cannot be recomputed, because their input rows have expired",

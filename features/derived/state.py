@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import orjson
@@ -13,12 +13,14 @@ from tondo.features.definitions.sources import Source
 from tondo.features.derived.check_state import CheckState
 from tondo.features.derived.ranges import Ranges
 from tondo.features.errors import Conflict, DamagedData, NotFound
+from tondo.features.lineage.columns import signature
 from tondo.features.offline.lake import MARK_PREFIX, Lake
 from tondo.features.values.dtypes import DType
 
 DERIVED_KEY = f"{MARK_PREFIX}derived"
 """The summary key of the state, as JSON."""
-_FORMAT = 1
+_FORMAT = 2
+"""Format 2 adds ``signatures``, ``read_settings`` and ``type_changes``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +51,9 @@ class DerivedState:
         horizon: Rows before this event time are final, because their inputs have expired.
         pending: The days of the rows that were withheld because they were not available yet.
         due: The time at which the first withheld row becomes available.
+        signatures: The ``signature`` of each column, by which other definitions recognize theirs.
+        read_settings: Like ``settings``, but without the input columns that the code ignores.
+        type_changes: How often columns have changed their types. That makes older rows unreadable.
     """
 
     digest: str
@@ -61,7 +66,19 @@ class DerivedState:
     horizon: int | None = None
     pending: Ranges = ()
     due: int | None = None
+    signatures: Mapping[str, str] = field(default_factory=dict)
+    read_settings: str = ""
+    type_changes: int = 0
     format: int = _FORMAT
+
+    def has_rows_of(self, source: Source) -> bool:
+        """Whether the table has each of the source's columns, computed as the source defines it."""
+        if not (source.schema or {}).items() <= self.columns.items():
+            return False
+        return self.digest == derivation_digest(source) or (
+            source.schema is not None
+            and all(self.signatures.get(name) == signature(source, name) for name in source.schema)
+        )
 
     def to_summary(self) -> dict[str, str]:
         """Returns the entry to add to a commit's summary."""
@@ -73,7 +90,7 @@ def parse_state(summary: Mapping[str, str]) -> DerivedState | None:
     if not summary.get(DERIVED_KEY):
         return None
     data = orjson.loads(summary[DERIVED_KEY])
-    if data["format"] != _FORMAT:
+    if data.pop("format") > _FORMAT:
         raise DamagedData("the table was derived by a newer release", "Upgrade Tondo.")
     inputs = {
         name: InputState(**input | {"checksums": tuple(map(tuple, input["checksums"]))})
@@ -96,14 +113,16 @@ def read_state(lake: Lake, table: str, snapshot: int | None = None) -> DerivedSt
 def require_derived(lake: Lake, source: Source, snapshot: int | None = None) -> DerivedState:
     """Returns the state. Raises NotFound if there is none, or Conflict for another definition."""
     state = read_state(lake, source.table, snapshot)
-    if (
-        state is not None
-        and state.digest == derivation_digest(source)
-        and (source.schema or {}).items() <= state.columns.items()
-    ):
+    latest_state = state if snapshot is None else read_state(lake, source.table)
+    if state and latest_state and state.type_changes != latest_state.type_changes:
+        raise Conflict(
+            f"a column of {source.table} has changed its type since the requested time",
+            f"Choose a later time from: tondo lake history {source.table}",
+        )
+    if state is not None and state.has_rows_of(source):
         return state
     hint = f"Run: tondo features derive {source.name}"
-    if state != read_state(lake, source.table):
+    if state != latest_state:
         raise Conflict(
             f"source {source.name!r} was not derived with this definition at the requested time",
             f"Choose another time from: tondo lake history {source.table}",
@@ -112,5 +131,5 @@ def require_derived(lake: Lake, source: Source, snapshot: int | None = None) -> 
         raise NotFound(f"source {source.name!r} has not been derived yet", hint)
     raise Conflict(
         f"source {source.name!r} was derived with a different definition",
-        f"Retrain any model that uses an earlier definition. {hint}",
+        f"An earlier definition is kept for model versions that have an alias. {hint}",
     )

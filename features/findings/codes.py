@@ -43,6 +43,7 @@ WARNINGS = {
         "function-key-order": "A function returns unsorted keys, which its readers get sorted.",
         "function-lost-state": "A function gives another result in its own process.",
         "function-memory-leak": "A function's memory grows with every call.",
+        "frozen-features": "A model version in use reads a view that can no longer be updated.",
         "function-not-deterministic": "A function gives different results for the same row.",
         "function-time-zone": "A function relies on a time zone other than UTC.",
         "function-unpinned": "A function loads objects of libraries whose versions are not stored.",

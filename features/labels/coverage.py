@@ -16,8 +16,10 @@ from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
 from tondo.features.labels.plan import label_plan
 from tondo.features.labels.timeline import Timeline
+from tondo.features.language.composition import aggregations_in
 from tondo.features.language.zones import local_times, zone_names
 from tondo.features.offline.events import LakeEvents, open_event_table
+from tondo.features.offline.freshness import caught_up_at, complete_until
 from tondo.features.offline.join import pin_snapshots, resolve_snapshots
 from tondo.features.offline.lake import Condition, Lake, with_table_schema
 from tondo.features.outside.table import open_external
@@ -36,6 +38,7 @@ class Coverage:
         late_events: The number of events that became known more than ``wait`` after they happened.
         max_delay: The longest time that an event took to become known.
         has_local_dates: Whether all event times are midnights in the source's time zone.
+        limited_by: The input of a derived source whose events end before the source's own.
     """
 
     start: int | None
@@ -46,6 +49,7 @@ class Coverage:
     late_events: int = 0
     max_delay: int = 0
     has_local_dates: bool = False
+    limited_by: str = ""
 
     def longest_holes(self, starts: Ints, ends: Ints) -> Ints:
         """Returns the length of the longest hole that overlaps each window, or 0."""
@@ -107,8 +111,21 @@ def measure_coverage(
         ):
             scan.add(events.drop_null())
     coverage = scan.coverage(snapshots)
+    if source.derived is not None and coverage.until is not None:
+        names = [
+            *label.keys.values(),
+            *(n for a in aggregations_in(label.outcome) for n in a.columns()),
+        ]
+        end = complete_until(lake, source, now, snapshots[source.table], names)
+        if end is not None and end.time < coverage.until:
+            coverage = replace(coverage, until=end.time, stray_events=0, limited_by=end.source)
     if isinstance(label.complete_until, int):
-        coverage = replace(coverage, until=min(label.complete_until, now), stray_events=0)
+        coverage = replace(
+            coverage,
+            until=min(label.complete_until, caught_up_at(lake, source, now)),
+            stray_events=0,
+            limited_by="",
+        )
     if isinstance(label.complete_from, int):
         coverage = replace(coverage, start=label.complete_from, holes=())
     if source.keep is not None:

@@ -69,8 +69,8 @@ class LabelReport:
         elif self.immature:
             notes.append(
                 f"No label yet for {self._share(self.immature)} (immature): a label takes "
-                f"{duration(self.label.delay)}, and {source.name} is complete only until "
-                f"{format_time(coverage.until)}."
+                f"{duration(self.label.delay)}, and {coverage.limited_by or source.name} is "
+                f"complete only until {format_time(coverage.until)}."
             )
             if not self.mature and self.label.complete_until is None:
                 notes[-1] += " If it is complete for longer, set complete_until= on the label."

@@ -51,7 +51,6 @@ from tondo.features.offline.loading.replacing import (
     erased_value_remarks,
     non_null_counts,
     row_loss_remarks,
-    utc_day_remarks,
 )
 from tondo.features.offline.loading.uniqueness import (
     POSITION_COLUMN,
@@ -659,18 +658,17 @@ def replace_range(
     )
     missing_columns = _missing_columns(lake, plan)
     columns = [*dict.fromkeys([*missing_columns, *source.given_columns])]
-    old_days, old_values, old_rows = _count_range(table, time_column, columns, conditions)
+    old_days, old_values, old_rows = _count_range(
+        table, time_column, columns, conditions, format.zone
+    )
     new_days, new_values = Counter[int](), Counter[str]()
     format = (format or Format()).over(source.format)
-    day_remarks = tuple(utc_day_remarks(span, format.zone))
 
     def validate_rows(stored_rows: DuplicateChecker) -> Iterator[pa.Table]:
         has_outside_id = stored_rows.id_matcher_outside_range(*span)
         duplicates = []
-        for rows in _check_in_range(
-            source, span, iter_valid_batches(plan, validator, progress), day_remarks
-        ):
-            new_days.update(count_rows_by_day([rows[time_column]]))
+        for rows in _check_in_range(source, span, iter_valid_batches(plan, validator, progress)):
+            new_days.update(count_rows_by_day([rows[time_column]], format.zone))
             new_values.update(non_null_counts(rows, columns))
             if source.event_id:
                 duplicates.append(rows.filter(pa.array(has_outside_id(rows))))
@@ -682,7 +680,7 @@ def replace_range(
                 "Nothing was changed. To check the files, run: tondo features preview FILE",
             )
         if not source.has_facts:
-            _check_rejected_days(validator, time_column, old_days, new_days)
+            _check_rejected_days(validator, time_column, old_days, new_days, format.zone)
         if new_days:  # otherwise whole rows are removed on purpose
             at_risk_columns = {
                 name: consumer
@@ -704,7 +702,6 @@ def replace_range(
     report = plan.report(validator.counts, result.snapshot or lake.describe(source.table).snapshot)
     remarks = (
         *report.remarks,
-        *day_remarks,
         *(() if source.has_facts else row_loss_remarks(source.table, old_days, new_days)),
         *(
             erased_value_remarks(source.table, old_values, new_values, missing_columns)
@@ -717,7 +714,11 @@ def replace_range(
 
 
 def _check_rejected_days(
-    validator: RowValidator, time_column: str, old_days: Counter[int], new_days: Counter[int]
+    validator: RowValidator,
+    time_column: str,
+    old_days: Counter[int],
+    new_days: Counter[int],
+    zone: str | None,
 ) -> None:
     reasons = Counter(
         reason
@@ -725,19 +726,23 @@ def _check_rejected_days(
         for reason in dead_letters[REASON_COLUMN].to_pylist()
     )
     check_no_emptied_days(
-        old_days, new_days, (each[time_column] for each in validator.dead), reasons
+        old_days, new_days, (each[time_column] for each in validator.dead), reasons, zone
     )
 
 
 def _count_range(
-    table: LakeEvents, time_column: str, columns: Sequence[str], conditions: Sequence[Condition]
+    table: LakeEvents,
+    time_column: str,
+    columns: Sequence[str],
+    conditions: Sequence[Condition],
+    zone: str | None,
 ) -> tuple[Counter[int], Counter[str], int]:
     """Counts the stored rows by day, the values in each column, and all rows."""
     days, values, rows = Counter[int](), Counter[str](), 0
     for batch in table.pieces(
         table.latest(), [*dict.fromkeys([time_column, *columns])], conditions
     ):
-        days.update(count_rows_by_day([batch[time_column]]))
+        days.update(count_rows_by_day([batch[time_column]], zone))
         values.update(non_null_counts(batch, columns))
         rows += batch.num_rows
     return days, values, rows
@@ -774,7 +779,7 @@ def _outside_duplicate_remarks(source: Source, count: int) -> Iterator[Finding]:
 
 
 def _check_in_range(
-    source: Source, span: TimeRange, batches: Iterator[pa.Table], remarks: Sequence[Finding]
+    source: Source, span: TimeRange, batches: Iterator[pa.Table]
 ) -> Iterator[pa.Table]:
     start, end = span
     for rows in batches:
@@ -784,7 +789,7 @@ def _check_in_range(
             time = rows.filter(is_outside).column(source.event_time)[0].as_py()
             raise BadInput(
                 f"a row with {source.event_time} {time} is outside the range to replace",
-                "Widen the range to cover all rows in the files, or remove the rows outside it."
-                + "".join(f" {remark}" for remark in remarks),
+                "Widen the range to cover all rows in the files, or remove the rows outside it. A "
+                "date is a day in the zone of times=; for a UTC day, add Z.",
             )
         yield rows

@@ -170,6 +170,17 @@ class TableSpec:
                 )
         return names if columns is None else list(columns)
 
+    def retyped_columns(self, new_spec: TableSpec) -> list[str]:
+        """Returns the columns with another type in ``new_spec``, except the sort columns."""
+        types = {each.name: each.type for each in self.schema if each.name not in self.sort_by}
+        return [
+            each.name for each in new_spec.schema if types.get(each.name, each.type) != each.type
+        ]
+
+    def without(self, columns: Collection[str]) -> TableSpec:
+        """Returns the layout without these columns."""
+        return replace(self, schema=pa.schema(f for f in self.schema if f.name not in columns))
+
     def missing_columns(self, new_spec: TableSpec) -> pa.Schema:
         """Returns the columns in ``new_spec`` that this table is missing.
 

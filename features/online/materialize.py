@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import reduce
 from typing import Any
@@ -14,7 +15,7 @@ from tondo.features.algebra.entity_keys import event_keys
 from tondo.features.algebra.layouts import layout_of
 from tondo.features.algebra.view import event_ids, valid_events
 from tondo.features.definitions.views import FeatureView
-from tondo.features.errors import BadInput, Conflict, NotFound
+from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.features.findings import Finding
 from tondo.features.offline.events import LakeEvents, open_event_table
 from tondo.features.offline.join import pin_snapshots, thread_runner
@@ -37,7 +38,7 @@ from tondo.features.online.loading.incremental import (
 )
 from tondo.features.online.placement import PlacedStore
 from tondo.features.online.store import OnlineStore, TailSummary, Version
-from tondo.features.online.view_ids import view_id
+from tondo.features.online.view_ids import first_version_number, view_id
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.user_code.call_counts import count_calls
 
@@ -78,6 +79,8 @@ def materialize(
     run: StageRunner | None = None,
     scratch: ExchangePath | None = None,
     full: bool = False,
+    online_id: str = "",
+    may_empty: bool = True,
 ) -> MaterializeOutcome:
     """Builds and publishes a view version from the events available before ``cut`` (UTC µs).
 
@@ -87,12 +90,14 @@ def materialize(
     Events that do not fit in memory are spilled to ``scratch`` and processed by tasks that ``run``
     executes (sequentially by default). If the store is a server, these tasks also write to it.
     ``start_heads`` is called after the tail is written and before it is published, and must block
-    until the heads have caught up with the stream.
+    until the heads have caught up with the stream. ``online_id`` may name a grid copy, which has no
+    heads.
 
     Raises:
         BadInput: If ``cut`` is in the future.
         NotFound: If the source table does not exist.
-        Conflict: If the view was materialized concurrently.
+        Conflict: If the view was materialized concurrently, or would lose all its entities
+            although ``may_empty`` is false.
         FunctionUnavailable: If a function cannot run, or would replace a version with only errors.
     """
     if cut > now:
@@ -100,17 +105,15 @@ def materialize(
             f"view {view.name!r}: the cutoff time is in the future",
             "Specify a timestamp in the past.",
         )
-    source = view.source
+    source, name = view.source, online_id or view_id(view)
     snapshot = open_event_table(source, lake).latest()
-    versions = store.versions(view_id(view))
-    version_number = max((v.number for v in versions), default=0) + 1
+    versions = store.versions(name)
+    version_number = max((v.number + 1 for v in versions), default=first_version_number(name))
     move_reason = ""
     if isinstance(store, PlacedStore):
-        version_number, move_reason = store.begin_load(view_id(view))
-    partition_count = 0 if source.stream is None else source.partitions
-    version = Version(
-        view_id(view), version_number, cut, partition_count, snapshot, layout_of(view)
-    )
+        version_number, move_reason = store.begin_load(name)
+    partition_count = 0 if source.stream is None or name != view_id(view) else source.partitions
+    version = Version(name, version_number, cut, partition_count, snapshot, layout_of(view))
     # Heads read the tail's ids from its snapshot. The lake keeps snapshots of published versions.
     with pin_snapshots(lake, {source.table: snapshot}):
         skipped_count = _count_file_only_events(view, lake, snapshot, cut) if partition_count else 0
@@ -136,6 +139,8 @@ def materialize(
             if versions and (error := broken_function_error(calls, errors.failures)):
                 store.drop(version)
                 raise error
+            if versions and not (keys or may_empty):
+                _refuse_to_empty(view, store, versions[0], version)
             remarks = errors.remarks(view, keys, is_incremental=False)
         if start_heads is not None and partition_count:
             start_heads(version)
@@ -145,6 +150,22 @@ def materialize(
     return MaterializeOutcome(
         version, keys, skipped_count, updated_keys, full_load_reason, tuple(remarks)
     )
+
+
+def _refuse_to_empty(view: FeatureView, store: OnlineStore, current: Version, new: Version) -> None:
+    with suppress(DamagedData):  # there is nothing left to protect
+        if (
+            (summary := store.tail_summary(current))
+            and summary.entities
+            and not summary.has_erasures
+        ):
+            store.drop(new)
+            raise Conflict(
+                f"{view.source.table} has no rows for view {view.name}, so its "
+                f"{summary.entities:,} online entities were kept",
+                "Check what fills the table. To empty the view, run: tondo features materialize "
+                f"{view.name} --force",
+            )
 
 
 def _publish(view: FeatureView, store: OnlineStore, version: Version, summary: TailSummary) -> None:

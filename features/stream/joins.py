@@ -143,7 +143,7 @@ class JoinManager:
         with nested_scratch_dir(self._checkpoint.folder) as folder:
             histories = all_histories(view, self._lake, snapshot, cut, folder, thread_runner())
             for events in _read_unlocked(histories, unlock):
-                latest_events.save_history(events)
+                latest_events.save_history(events, cut)
 
     def _position_at(self, source: Source, cut: int, snapshot: int) -> JoinPosition:
         partitions = range(source.partitions if source.stream else 0)

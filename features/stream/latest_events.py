@@ -12,10 +12,14 @@ from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
 from tondo.features.algebra.compiled import to_plain_list
 from tondo.features.algebra.entity_keys import event_keys
 from tondo.features.algebra.lists import get_list_decoder
-from tondo.features.algebra.view import event_sort_keys, typed_columns
+from tondo.features.algebra.view import event_sort_keys, to_micros_array, typed_columns
 from tondo.features.batch.order import block_slices
 from tondo.features.batch.previous_events import EventChains
-from tondo.features.definitions.previous_columns import PreviousColumns, hidden_types
+from tondo.features.definitions.previous_columns import (
+    PreviousColumns,
+    chain_lifetime,
+    hidden_types,
+)
 from tondo.features.definitions.views import FeatureView
 from tondo.features.online.store import Cell
 from tondo.features.stream.checkpoint import Checkpoint
@@ -51,10 +55,14 @@ class LatestEvents:
         self._time_index = self._columns.values.index(view.source.event_time)
         self._unsaved_states: dict[bytes, Sequence[Any]] = {}
 
-    def save_history(self, events: pa.Table) -> None:
+    def save_history(self, events: pa.Table, cut: int) -> None:
         """Saves the initial states of some entities, given all their valid events before a cut."""
         for by in self._columns.groupings:
             rows = EventChains(self._view, events, by).latest_rows()
+            if by and (lifetime := chain_lifetime(self._view)) is not None:
+                rows = rows[
+                    to_micros_array(events[self._view.source.event_time])[rows] >= cut - lifetime
+                ]
             for block in block_slices(len(rows)):
                 links = self._links(events.take(rows[block]), by)
                 cells = [(link.chain, pack_values([link.arrival, link.values])) for link in links]

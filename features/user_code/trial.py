@@ -78,6 +78,7 @@ class TrialReport:
     warnings: list[Finding] = field(default_factory=list)
     row_count: int = 0
     pickled_modules: set[str] = field(default_factory=set)
+    fails_on_all_rows: bool = False
 
 
 class _Refused(Exception):
@@ -342,6 +343,7 @@ class _Trial:
                 f"For {self._call(row)}, {failure}"
             )
             if len(failures) == row_count:
+                self.report.fails_on_all_rows = True
                 raise _Refused(finding("always_fails", message))
             self._warn(finding("exception", message))
 

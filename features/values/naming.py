@@ -70,3 +70,16 @@ def validate_column_name(context: str, name: Any) -> str:
 def is_zone_abbreviation(name: str) -> bool:
     """Whether a name looks like PST or CEST, for which similar names mean other time zones."""
     return re.fullmatch(r"[A-Za-z]{2,4}[Tt]", name) is not None
+
+
+_SIDE_TABLE_MARK = re.compile(r"__v[0-9a-f]{12}(?=(_dead_letters)?$)")
+
+
+def side_table(table: str, digest: str) -> str:
+    """Returns the name of the table that has a derived table's rows by an earlier definition."""
+    return f"{declared_table(table)}__v{digest}"
+
+
+def declared_table(table: str) -> str:
+    """Reverses ``side_table``, also for its dead letters. Other names stay as they are."""
+    return _SIDE_TABLE_MARK.sub("", table)

@@ -36,6 +36,7 @@ class HostedModel:
         project: The only project whose keys may use it, or "" for all.
         policy: Its guardrails, or "" for ``standard`` if there is such a policy.
         prompt: The template that the version was trained with.
+        caller_features: Whether a request may supply the features of that template.
         problem: Why it cannot answer now, if it cannot.
     """
 
@@ -47,6 +48,7 @@ class HostedModel:
     project: str = ""
     policy: str = ""
     prompt: Json | None = None
+    caller_features: bool = True
     problem: str = ""
     hint: str = ""
 
@@ -130,7 +132,9 @@ class RouteTable(Mapping[str, Route]):
             if model.prompt is not None and target.name in (each.name for each in route.targets):
                 data = {**model.prompt, "model": model.name}
                 template = read_template(model.name, model.version, data)
-                template = replace(template, needs_current_features=True)
+                template = replace(
+                    template, needs_current_features=True, caller_features=model.caller_features
+                )
                 self._prompts[model.name] = model.project, template
 
     def _policy(self, model: HostedModel) -> str:

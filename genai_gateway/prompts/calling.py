@@ -71,7 +71,8 @@ class FeatureServiceClient:
             raise _unavailable_error(service, type(error).__name__) from None
         if status == 400:
             raise BadRequest(
-                f"feature service {service} rejected the request: {data.get('detail', '')}",
+                f"feature service {service.partition('@')[0]} rejected the request: "
+                f"{data.get('detail', '')}",
                 "Pass the service's entity keys and request fields in prompt.variables.",
                 "prompt.variables",
             )
@@ -145,6 +146,12 @@ class StoredPrompts:
         prompt_fields.done()
         values, lookup = _template_values(template, variables), template.lookup
         missing_features = {n: ref for n, ref in template.features.items() if values.get(n) is None}
+        if not template.caller_features and (names := template.features.keys() - missing_features):
+            raise BadRequest(
+                f"{min(names)} comes from the feature store",
+                "Remove it from prompt.variables.",
+                "prompt.variables",
+            )
 
         def render_request(
             features: Mapping[str, Any], deferred: Container[str] = ()

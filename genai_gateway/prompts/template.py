@@ -76,7 +76,8 @@ class FeatureLookup:
 class PromptTemplate:
     """One version of a prompt; ``digest`` identifies its content.
 
-    With ``needs_current_features``, a request fails if features had to be substituted.
+    With ``needs_current_features``, a request fails if features had to be substituted. Without
+    ``caller_features``, it fails if it supplies a feature itself.
     """
 
     name: str
@@ -88,6 +89,7 @@ class PromptTemplate:
     lookup: FeatureLookup | None = None
     source: Json = field(default_factory=dict)
     needs_current_features: bool = False
+    caller_features: bool = True
 
     @property
     def label(self) -> str:

@@ -138,7 +138,7 @@ def provenance(
             "value": values[name],
             "state": state,
             "substitute": substitute,
-            "at": format_rfc3339(query_time),
+            "at": format_rfc3339(min(query_time, feature_row.at or query_time)),
             "position": positions.get(role),
             "tier": tiers.get(role, _UNKNOWN_TIER)[0],
             "age_s": tiers.get(role, _UNKNOWN_TIER)[1],

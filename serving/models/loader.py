@@ -17,6 +17,7 @@ from tondo.features.online.copying.aging import AgingReader
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.cache import CacheBudget
 from tondo.features.online.reads.erasure_mask import ErasureMask
+from tondo.features.online.reads.grid import GridReader
 from tondo.features.online.store import OnlineReads
 from tondo.features.system.clock import Clock
 from tondo.serving.arms.split import strip_arm_suffix
@@ -213,9 +214,9 @@ class ReplicaLoader:
             for aggregation in view_plan.aggregations.values()
         )
         online_reads = self.store if needs_fresh_values or has_short_window else self.reads
-        create: Callable[..., FeatureReader] = FeatureReader
+        create: Callable[..., FeatureReader] = GridReader if plan.grid else FeatureReader
         if self.is_outdated is not None:
-            create = partial(AgingReader, is_outdated=self.is_outdated)
+            create = partial(GridReader if plan.grid else AgingReader, is_outdated=self.is_outdated)
         return create(
             plan,
             online_reads,

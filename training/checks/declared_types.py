@@ -35,7 +35,11 @@ def declared_type_remarks(package: Package, rows: Matrix) -> Iterator[Finding]:
     dtypes = [infer_dtype(column.expr, schema) for column in columns]
     indexes = [index for index, dtype in enumerate(dtypes) if dtype in _CONVERSIONS]
     # An estimator gets the types that it was fitted on.
-    if not indexes or metadata["class"] in ("estimator:Estimator", "tondo_estimator:Estimator"):
+    if (
+        not indexes
+        or "frame_types" in metadata
+        or metadata["class"] in ("estimator:Estimator", "tondo_estimator:Estimator")
+    ):
         return
     kinds = metadata["columns"] | {columns[index].name: DECLARED for index in indexes}
     sensitive_indexes: list[int] = []
@@ -50,7 +54,7 @@ def declared_type_remarks(package: Package, rows: Matrix) -> Iterator[Finding]:
                 "input-values",
                 f"predict receives {join_names(names)} as float64, but returns different "
                 f"results for {dtype}",
-                "Cast each column to the type that your code expects, as in "
+                "Pass declared_types=True to custom_model, or cast each column, as in "
                 f'rows["{names[0]}"].{conversion}, or use astype(float) to keep this behavior.',
             )
 

@@ -12,6 +12,7 @@ from tondo.features.durations import duration
 from tondo.features.errors import DefinitionError
 from tondo.features.findings import Finding
 from tondo.training.canvas import CanvasModel
+from tondo.training.definition.label_leaks import label_leaks
 from tondo.training.spine_definition import Spine
 from tondo.training.splits import RollingSplit, TimeSplit
 
@@ -82,28 +83,15 @@ def _check_regular_rows(
             )
 
 
-def spine_warnings(model: CanvasModel, plans: Sequence[ServicePlan]) -> Iterator[Finding]:
-    """Yields warnings about features that can see a delayed label column too early."""
-    spine = model.spine
-    if not (spine.label_delay or spine.label_known_at):
-        return
-    # In an expression of several columns, such as refund / amount, some are known from the start.
-    columns = [{*label.names()} - {spine.time} for label in spine.column_labels().values()]
-    delayed = {spine.label_known_at}.union(*(names for names in columns if len(names) == 1))
-    for view_plan in (each for plan in _model_plans(model, plans) for each in plan.views):
-        view, source = view_plan.view, view_plan.view.source
-        if source.table != spine.place or source.available_at != spine.time:
-            continue
-        for name, aggregation in view_plan.aggregations.items():
-            for column in sorted(delayed.intersection(aggregation.columns()) - {spine.time}):
-                yield Finding(
-                    "label-leak",
-                    f"{view.name}:{name} reads {column} as soon as its row happens, but the "
-                    "spine says that it is known only later, so the metrics may be too good",
-                    "Read it from a source whose available_at= is the time at which it "
-                    "becomes known.",
-                    subject=f"{view.name}:{name}",
-                )
+def spine_warnings(
+    model: CanvasModel,
+    plans: Sequence[ServicePlan],
+    source: Source | None = None,
+    delay: int | None = None,
+) -> Iterator[Finding]:
+    """Yields the ``label_leaks`` of the model's own service."""
+    for plan in _model_plans(model, plans):
+        yield from label_leaks(model.spine, source, plan, delay)
 
 
 def split_warnings(model: CanvasModel) -> Iterator[Finding]:

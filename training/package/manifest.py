@@ -21,11 +21,12 @@ from tondo.training.package.output_definitions import (
 )
 from tondo.training.package.python_functions import reject_functions
 
-SUPPORTED_FORMATS = (1, 2, 3, 4)
+SUPPORTED_FORMATS = (1, 2, 3, 4, 6)
 """The supported manifest formats.
 
 Format 2 adds multi-value outputs, categories and text, which earlier releases would misread. Format
 3 adds custom code and the catch-all category. Format 4 adds columns that read the keys of a map.
+Format 6 adds the grid of a forecast.
 """
 ADAPTER_FORMAT = 5
 """The format of a fine-tuned language model's package, which ``training.language`` reads."""
@@ -80,8 +81,9 @@ class Manifest:
         is_v1 = self.answer.is_single and not self.answer.names and is_numeric_only
         output_fields = {} if is_v1 else {"names": self.answer.names, "width": self.answer.width}
         reads_maps = any(gathered_keys(column.expr) for column in self.columns)
+        format_number = 4 if reads_maps else 3 if self._needs_format_3 else 1 if is_v1 else 2
         data = {  # the digest depends on the key order
-            "format": 4 if reads_maps else 3 if self._needs_format_3 else 1 if is_v1 else 2,
+            "format": 6 if self.plan.grid else format_number,
             **{name: getattr(self, name) for name in _STRING_FIELDS},
             "output": self.answer.kind,
             **output_fields,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -12,15 +12,19 @@ import pyarrow.compute as pc
 
 from tondo.features.batch.join import spine_column
 from tondo.features.batch.queries import Ints, Mask
+from tondo.features.definitions.labels import Label
+from tondo.features.definitions.periods import Period
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
-from tondo.features.durations import duration
+from tondo.features.durations import DAY, Duration, duration
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
-from tondo.features.labels.coverage import label_snapshots, measure_coverage
+from tondo.features.labels.coverage import Coverage, label_snapshots, measure_coverage
 from tondo.features.labels.engine import label_rows
 from tondo.features.labels.regular_rows import regular_rows
 from tondo.features.labels.timeline import Timeline, format_time
+from tondo.features.lineage.columns import time_origins
+from tondo.features.offline.freshness import DataEnd
 from tondo.features.offline.join import Join, pin_snapshots
 from tondo.features.offline.lake import Lake
 from tondo.features.values.dtypes import to_arrow
@@ -30,6 +34,7 @@ from tondo.training.gates.learned_rows import identity_columns, row_identity_key
 from tondo.training.rows.spine import (
     KNOWN_AT,
     columns_to_read,
+    end_of_inputs,
     evaluate_column,
     filter_rows,
     read_unique_rows,
@@ -126,8 +131,14 @@ def read_labeled_spine(
                 scratch=scratch,
             )
         maturity = _Maturity(read_times(rows, spine.time), np.ones(len(rows), np.bool_), now)
+        end = end_of_inputs(spine, source, lake, snapshots[spine.place], now)
         if spine.label_delay or spine.label_known_at:
-            _add_column_delay(maturity, spine, rows, _end_of_labels(spine, all_rows, source, now))
+            until = _end_of_labels(spine, all_rows, source, now)
+            _add_column_delay(
+                maturity, spine, rows, min(until, end.time) if end and spine.label_delay else until
+            )
+        if end and source:
+            _add_end_of_inputs(maturity, read_times(rows, source.available_at), source, end)
         for name, label in labels.items():
             result = label_rows(
                 label,
@@ -154,8 +165,43 @@ def read_labeled_spine(
         immature=maturity.immature,
         complete_until=maturity.until,
         notes=tuple(maturity.notes),
-        remarks=(*maturity.remarks, *spine_warnings(model, plans)),
+        remarks=(
+            *maturity.remarks,
+            *spine_warnings(model, plans, source, _usual_wait(spine, rows)),
+            *_boundary_warnings(spine, coverages),
+        ),
     )
+
+
+def _usual_wait(spine: Spine, rows: pa.Table) -> int | None:
+    """Returns how long (µs) nearly all labels take, if that varies."""
+    if not spine.label_known_at or not rows.num_rows:
+        return None
+    return int(np.quantile(read_times(rows, KNOWN_AT) - read_times(rows, spine.time), 0.95))
+
+
+def _boundary_warnings(spine: Spine, coverages: Mapping[str, Coverage]) -> Iterator[Finding]:
+    """Warns about totals on the rows' own times, if their code hides which period they cover."""
+    for name, label in spine.label_definitions().items():
+        if not isinstance(label, Label) or label.closed or label.has_late_events:
+            continue
+        source, start = label.source, coverages[name].start
+        if (
+            spine.schedule
+            and source.derived
+            and start
+            and len(time_origins(source, source.event_time)) == 1
+        ):
+            step = Duration(min(Period.of(spine.every).longest, int(DAY)))
+            if len(replace(spine.schedule, every=step).times(start, start)):
+                yield Finding(
+                    "label-boundary",
+                    f"a row of {source.name} at exactly a training row's time counts as its "
+                    "outcome",
+                    'Set closed="right" on the label if such a row sums up the time before it, '
+                    'and otherwise closed="left".',
+                    subject=source.name,
+                )
 
 
 def was_covered(
@@ -275,6 +321,23 @@ def _add_column_delay(maturity: _Maturity, spine: Spine, rows: pa.Table, until: 
         if delay and spine.complete_until is None:
             note += " If its labels are newer than that, set complete_until= on the spine."
         maturity.notes.append(Finding("row-selection", note, subject=spine.place))
+
+
+def _add_end_of_inputs(
+    maturity: _Maturity, available_at: Ints, source: Source, end: DataEnd
+) -> None:
+    if count := int((maturity.is_mature & (available_at > end.time)).sum()):
+        maturity.add(maturity.known_at, available_at <= end.time, end.time)
+        maturity.immature += count
+        maturity.notes.append(
+            Finding(
+                "row-selection",
+                f"No label yet for {count:,} rows (immature): {source.name} is derived from "
+                f"{end.source}, whose events end at {format_time(end.time)}",
+                "If nothing is missing after that, set complete_until= on the spine.",
+                subject=source.table,
+            )
+        )
 
 
 def _undated_label_remarks(spine: Spine, undated_rows: pa.Table) -> list[Finding]:

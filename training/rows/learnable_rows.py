@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 from itertools import pairwise
 
@@ -10,6 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
 from tondo.features.offline.lake import Lake
@@ -17,16 +19,16 @@ from tondo.features.values.naming import did_you_mean
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, refit_mask, split_rows
 from tondo.training.package.columns import output_types
-from tondo.training.rows.spine import LABEL, build_spine, spine_columns, spine_table
+from tondo.training.rows.spine import LABEL, build_spine, complete_rows, spine_columns, spine_table
 from tondo.training.splits import RollingSplit
 
 
-def with_fixed_split(model: CanvasModel, lake: Lake) -> CanvasModel:
+def with_fixed_split(model: CanvasModel, lake: Lake, sources: Iterable[Source] = ()) -> CanvasModel:
     """Returns the model with its rolling split pinned to the newest labeled row."""
     if not isinstance(model.split, RollingSplit) or model.split.until is not None:
         return model
     rows = spine_table(model, lake)
-    table = rows.scan(rows.latest(), spine_columns(model, ()))
+    table = rows.scan(rows.latest(), spine_columns(model, ()), complete_rows(model, lake, sources))
     latest_time = pc.max(build_spine(model, table, ()).column(model.spine.time))
     if not latest_time.is_valid:
         raise BadInput(

@@ -14,15 +14,19 @@ from tondo.features.algebra.view import event_ids, valid_events
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
+from tondo.features.durations import FOREVER
 from tondo.features.errors import BadInput
 from tondo.features.language.expressions import Expr
 from tondo.features.language.units import Units
 from tondo.features.offline.events import EventTable, LakeEvents, open_event_table
-from tondo.features.offline.lake import Lake
+from tondo.features.offline.freshness import DataEnd, complete_until
+from tondo.features.offline.lake import Condition, Lake
 from tondo.features.values.dtypes import from_arrow
 from tondo.features.values.naming import did_you_mean
 from tondo.training.canvas import CanvasModel
+from tondo.training.definition.spine_checks import row_source
 from tondo.training.package.columns import compute_column
+from tondo.training.spine_definition import Spine
 
 LABEL = "__label"
 """The name of a training frame's label column, which contains numbers, strings or lists."""
@@ -42,6 +46,25 @@ def spine_table(model: CanvasModel, lake: Lake) -> EventTable:
             "Set the timestamp column with Spine(time=…).",
         )
     return table
+
+
+def end_of_inputs(
+    spine: Spine, source: Source | None, lake: Lake, snapshot: int, now: int
+) -> DataEnd | None:
+    """Returns after which time the label columns of a derived table come from incomplete inputs."""
+    names = [name for label in spine.column_labels().values() for name in label.names()]
+    if source is None or source.derived is None or not names or spine.complete_until is not None:
+        return None
+    return complete_until(lake, source, now, snapshot, names)
+
+
+def complete_rows(model: CanvasModel, lake: Lake, sources: Iterable[Source]) -> list[Condition]:
+    """Returns the filter for the rows of a derived table whose label columns are final."""
+    source = row_source(model.spine, sources)
+    if source is None or source.derived is None:
+        return []
+    end = end_of_inputs(model.spine, source, lake, spine_table(model, lake).latest(), FOREVER)
+    return [Condition(source.available_at, "<=", end.time)] if end else []
 
 
 def spine_columns(model: CanvasModel, plans: Iterable[ServicePlan]) -> list[str]:
@@ -67,13 +90,16 @@ def read_spine(
     snapshot: int,
     plans: Sequence[ServicePlan],
     sources: Iterable[Source] = (),
+    where: Sequence[Condition] = (),
 ) -> pa.Table:
     """Reads the spine from a table snapshot, deduplicating rows by event ID.
 
     ``sources`` are the applied sources; one of them may declare the table's ID columns.
     """
     columns = columns_to_read(model, plans, table)
-    return build_spine(model, read_unique_rows(model, table, snapshot, columns, sources), plans)
+    return build_spine(
+        model, read_unique_rows(model, table, snapshot, columns, sources, where), plans
+    )
 
 
 def read_unique_rows(
@@ -82,6 +108,7 @@ def read_unique_rows(
     snapshot: int,
     columns: Sequence[str],
     sources: Iterable[Source],
+    where: Sequence[Condition] = (),
 ) -> pa.Table:
     """Reads at least these columns of the spine's table, with the first copy of each event."""
     origin = model.spine.table
@@ -90,13 +117,15 @@ def read_unique_rows(
     )
     source = next((each for each in table_sources if each.id_columns and each.schema), None)
     if source is None or not {*source.deciding_columns(columns)} <= {*table.names()}:
-        return table.scan(snapshot, columns)
+        return table.scan(snapshot, columns, where)
     # An event that is too late for features is still a label.
     source = replace(source, lateness=None)
     ids = event_ids(table.scan(snapshot, source.id_columns), source).drop_null()
     if len(ids.unique()) == len(ids):
-        return table.scan(snapshot, columns)
-    rows = table.scan(snapshot, [*dict.fromkeys([*columns, *source.deciding_columns(columns)])])
+        return table.scan(snapshot, columns, where)
+    rows = table.scan(
+        snapshot, [*dict.fromkeys([*columns, *source.deciding_columns(columns)])], where
+    )
     return valid_events(rows, source)
 
 

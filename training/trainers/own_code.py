@@ -11,9 +11,11 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.features.durations import MILLISECOND, MINUTE, SECOND
 from tondo.features.errors import BadInput
+from tondo.features.language.types import infer_dtype
 from tondo.features.system.project_folders import find_import_roots
 from tondo.features.values.checks import validate_duration
 from tondo.training.definition.argument_types import check_argument
+from tondo.training.package.columns import output_types
 from tondo.training.package.own_code.archive import write_archive
 from tondo.training.package.own_code.main import CODE, FILES
 from tondo.training.package.own_code.rounding import lossy_sample_columns, rounding_warning
@@ -37,6 +39,7 @@ def custom_model(
     memory: int = 2_000_000_000,
     time_limit: int = 10 * SECOND,
     batch_time: int = 50 * MILLISECOND,
+    declared_types: bool = False,
 ) -> FittedModel:
     """Packages a project's Python class as a model. Return the result from a ``train`` step.
 
@@ -55,6 +58,7 @@ def custom_model(
         memory: The memory limit, in bytes.
         time_limit: The prediction timeout, in microseconds.
         batch_time: The time budget for one batch of queued requests, in microseconds.
+        declared_types: Pass integers as ``Int64`` and booleans as ``boolean``, not as floats.
     """
     from tondo.training.dataset import Dataset
     from tondo.training.trainers.native_import import family_rows
@@ -87,6 +91,10 @@ def custom_model(
         "requirements": list(requirements),
         "time_limit": validate_duration("custom_model", "time_limit", time_limit),
     }
+    if declared_types:
+        schema, types = output_types(dataset.plan), {"bool": "boolean", "int": "Int64"}
+        dtypes = {column.name: infer_dtype(column.expr, schema) for column in dataset.inputs}
+        spec["frame_types"] = {name: types[each] for name, each in dtypes.items() if each in types}
     remark = rounding_warning(lossy_sample_columns(dataset.inputs, family_rows(dataset)))
     return replace(
         pack_code(spec, dataset, code_files, model_files), files=packed_files

@@ -124,6 +124,10 @@ class Alerting:
         self._record_findings({**findings_by_kind, "stream": _run_check_safely(check_streams)})
         self._check_ledger.save()
 
+    def record_repairs(self, findings: Sequence[Finding]) -> None:
+        """Records which online views need repair."""
+        self._record_findings({"repair": findings})
+
     def record_fenced(self, error: TondoError) -> None:
         """Records that this region may not write. The next regular check resolves the alert."""
         self._record_findings({"region": [Alert(REGION, "region", error.what, error.hint)]})

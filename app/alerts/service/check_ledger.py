@@ -22,6 +22,7 @@ _CHECK_SUBJECTS: Mapping[str, str] = {
     "budget": "error budgets",
     "catalog": "the external catalog",
     "data": "data expectations",
+    "repair": "online views",
     "derivation": "scheduled derived tables",
     "disk": "free disk space",
     "service": "the gateway and the MLflow server",

@@ -9,16 +9,20 @@ import hashlib
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from tondo.app.catalog.definitions import service_view_names
 from tondo.app.catalog.derivations import derived_sources
 from tondo.app.catalog.store import Catalog
-from tondo.app.data.service.derived_state import behind_reason, last_row_change
+from tondo.app.data.service.derived_state import behind_reason
 from tondo.app.installation.compose import Platform
+from tondo.features import FeatureService
 from tondo.features.definitions.derivations import upstream_sources
 from tondo.features.definitions.fingerprint import derivation_digest
 from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.derived.state import read_state
+from tondo.features.durations import HOUR
+from tondo.features.offline.freshness import last_row_change
 from tondo.features.offline.lake import Lake
 
 
@@ -51,7 +55,22 @@ class Backlogs:
             state = read_state(lake, source.table)
             if state is None or state.digest != derivation_digest(source):
                 return ""
-        return _digest(lake, sources, stored.generation)
+        return _digest(lake, sources, stored.generation, *self._renewal(view))
+
+    def _renewal(self, view: FeatureView) -> list[int]:
+        """Changes before a view would turn stale, so that one whose source is quiet never does."""
+        services = (each.definition for each in self.catalog.resources("FeatureService"))
+        limits = [
+            each.max_staleness
+            for each in services
+            if isinstance(each, FeatureService)
+            and each.max_staleness
+            and view.name in service_view_names(each)
+        ]
+        limits += [max(each.lookback, HOUR) for each in view.aggregations.values() if each.lookback]
+        if not limits or view.source.stream is not None:
+            return []
+        return [2 * self.platform.clock.now() // int(min(limits))]
 
 
 def _digest(lake: Lake, sources: Iterable[Source], *parts: object) -> str:

@@ -52,6 +52,7 @@ from tondo.app.installation.settings import (
     reload_settings,
     single_node_settings,
 )
+from tondo.app.installation.store_owner import check_online_stores, claim_online_stores
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.ray_internals import disconnect
 from tondo.training.gallery.lock import WriterLock
@@ -82,6 +83,7 @@ def up(
     """
     with lifecycle_lock(platform, "tondo up"):
         platform.require_primary()
+        claim_online_stores(platform)
         cluster = running_cluster(platform.home.cluster)
         if cluster.is_managed if cluster else not address:
             _check_single_machine(platform.settings)
@@ -128,6 +130,7 @@ def restart(platform: Platform, report: ProgressCallback, also: StartHook) -> st
         ray = _reconnect(cluster)
         platform, cluster, changes = _reload_settings(platform, cluster)
         platform.require_primary()  # otherwise it could stop everything, but start nothing
+        check_online_stores(platform)
         from tondo.app.cluster.service.loop.on_ray import prepare_restart
 
         with _audit(platform, "restart"):

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from tondo.features.definitions.derivations import upstream_sources
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Source
 from tondo.features.durations import FOREVER, duration
 
 
 def retroactive_effects(old: Source, new: Source) -> Iterator[str]:
     """Yields a note for each source change that retroactively affects stored rows."""
+    if any(each.table == old.table for each in upstream_sources(new)):
+        return
     if old.table != new.table:
         yield f"rows in {old.table} will no longer be used and are not copied to {new.table}"
         if new.topic and old.stream == new.stream:

@@ -87,6 +87,13 @@ def materialize(
     full: Annotated[
         bool, typer.Option("--full", help="Rebuild from the entire history, not just the new rows.")
     ] = False,
+    force: Annotated[
+        bool,
+        typer.Option(
+            "--force",
+            help="Go on if that empties a view, or takes over another installation's store.",
+        ),
+    ] = False,
     concurrency: Annotated[
         int, typer.Option(min=1, help="The maximum number of views to load at once.")
     ] = 2,
@@ -95,7 +102,7 @@ def materialize(
     """Load the history of views into the online store.
 
     Creates a new online version, updating only the entities with new rows where possible. Also
-    loads any earlier definitions of the view that deployed models were trained on. Pass
+    loads any earlier definitions of the view that models in use were trained on. Pass
     view@fingerprint to load a single definition.
 
     With several views, the JSON output is a list, and a view that fails does not stop the others.
@@ -104,22 +111,27 @@ def materialize(
         raise Usage("pass either views or --all", "For example: tondo features materialize buying")
     view = view or [each["metadata"]["name"] for each in current_client().resources("FeatureView")]
     if len(view) == 1 and not all_views:
-        result = current_client().materialize(view[0], until, full=full)
+        result = current_client().materialize(view[0], until, full=full, force=force)
         _print_materialize_notes(result)
         show_result(result, output, lambda: _format_materialize_result(result))
     else:
-        _materialize_several(list(dict.fromkeys(view)), until, full, concurrency, output)
+        _materialize_several(list(dict.fromkeys(view)), until, full, force, concurrency, output)
     suggest_next_command()
 
 
 def _materialize_several(
-    views: Sequence[str], until: str | None, full: bool, concurrency: int, output: Output
+    views: Sequence[str],
+    until: str | None,
+    full: bool,
+    force: bool,
+    concurrency: int,
+    output: Output,
 ) -> None:
     from tondo.app.data.service.concurrent_loads import load_concurrently
 
     # Import in this thread: other threads could see a partly initialized module.
     import_module("tondo.app.data.operations.features")
-    load, loads = partial(current_client().materialize, until=until, full=full), {}
+    load, loads = partial(current_client().materialize, until=until, full=full, force=force), {}
     with progress("materialize") as on_progress:
         for view, future in load_concurrently(views, load, concurrency):
             loads[view] = future

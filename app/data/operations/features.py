@@ -12,6 +12,7 @@ from tondo.app.data.results.statistics import ComputedStatistics
 from tondo.app.data.service import online, outage_snapshots, statistics
 from tondo.app.data.service.caller_features import resolve_caller_plan
 from tondo.app.data.service.ingest import parse_request_row, validate_request_row
+from tondo.app.data.service.materializing import materialize_with_older_versions
 from tondo.app.errors import usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
@@ -39,9 +40,13 @@ class Values(BaseModel):
 
 
 class MaterializeRequest(Until):
-    """A request to materialize a view. With ``full``, it is rebuilt from its entire history."""
+    """A request to materialize a view. With ``full``, it is rebuilt from its entire history.
+
+    ``force`` confirms that it may become empty, or replace another installation's values.
+    """
 
     full: bool = False
+    force: bool = False
 
 
 class Sample(BaseModel):
@@ -60,7 +65,9 @@ def materialize(
 ) -> MaterializeResult:
     """Loads a view's history into the online store."""
     until = parse_cutoff(platform.clock, request.until) if request.until else None
-    return online.materialize_with_older_versions(platform, view, until, advance, full=request.full)
+    return materialize_with_older_versions(
+        platform, view, until, advance, full=request.full, force=request.force
+    )
 
 
 @operation("POST", "/views/{view}/statistics", Role.DEVELOPER)

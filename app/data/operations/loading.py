@@ -74,10 +74,15 @@ def ingest(
     """Loads rows into a source's lake table."""
     if request.definitions:  # custom definitions could point the source at any table
         require_role(who, Role.OPERATOR, ALL_PROJECTS)
+    library = build_caller_library(platform, who, request.definitions)
+    zone = (
+        request.written.format.zone
+        or library.source(platform.resolve_name("Source", source)).format.zone
+    )
     with usage():
         replace_range = ALL_TIME if request.replace == "all" else None
         if request.replace not in (None, "all"):
-            replace_range = parse_time_range(str(request.replace))
+            replace_range = parse_time_range(str(request.replace), zone)
         if request.sync and (replace_range or request.stream or request.again):
             raise BadInput(
                 "sync cannot be combined with replace, stream or again", "Pass only sync."
@@ -88,7 +93,7 @@ def ingest(
             )
     return ingest_source(
         platform,
-        build_caller_library(platform, who, request.definitions),
+        library,
         source,
         [Path(file) for file in request.rows],
         span=replace_range,

@@ -61,6 +61,8 @@ class DerivedTableState(TypedDict):
     """When a table was last derived, why it is ``behind`` its inputs, and if it was ``checked``."""
 
     derivedAt: str | None
+    caughtUpAt: NotRequired[str | None]
+    completeUntil: NotRequired[str | None]
     behind: str | None
     checked: bool
     leakCheck: Literal["passed", "deferred", "inconclusive", "skipped"] | None

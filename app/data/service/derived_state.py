@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import pairwise
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 
 from tondo.app.catalog.derivations import derived_sources
 from tondo.app.data.results.lake import DerivedTableState
-from tondo.app.errors import NotFound, TondoError
+from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.times import format_time
 from tondo.features.definitions.joined import with_joined_sources
@@ -19,11 +19,16 @@ from tondo.features.derived.planning import (
     settings_reason,
     with_input_schema,
 )
-from tondo.features.derived.state import InputState, read_state, require_derived
+from tondo.features.derived.state import read_state, require_derived
 from tondo.features.findings import Finding
-from tondo.features.offline.lake import Lake, Snapshot
-from tondo.features.outside.table import open_external
-from tondo.features.values.naming import is_lake_table
+from tondo.features.offline.freshness import (
+    caught_up_at,
+    complete_until,
+    has_changed,
+    table_snapshots,
+)
+from tondo.features.offline.lake import Lake
+from tondo.features.values.naming import declared_table, is_lake_table
 
 
 def stored_source(platform: Platform, name: str) -> Source:
@@ -48,12 +53,6 @@ def check_derived_table(platform: Platform, table: str) -> None:
         require_derived(platform.lake(), source)
 
 
-def last_row_change(lake: Lake, table: str) -> Snapshot | None:
-    """Returns the latest commit that may have changed a table's rows, unlike a compaction."""
-    snapshots = _snapshots(lake, table)
-    return next(reversed([*snapshots[:1], *_row_changes(snapshots)]), None)
-
-
 def behind_reason(lake: Lake, source: Source, now: int, *, check_external: bool = True) -> str:
     """Returns why a derived table, or one that it reads, must be derived again, or "".
 
@@ -69,8 +68,13 @@ def describe_state(platform: Platform, source: Source) -> DerivedTableState:
     """Returns the state of a derived source's table."""
     lake = platform.lake()
     state = read_state(lake, source.table)
+    caught_up, end, now = None, None, platform.clock.now()
+    with suppress(TondoError):  # "behind" says that an input cannot be read
+        caught_up, end = caught_up_at(lake, source, now), complete_until(lake, source, now)
     return {
         "derivedAt": format_time(state.at) if state else None,
+        "caughtUpAt": format_time(caught_up) if state and caught_up else None,
+        "completeUntil": format_time(end.time) if end else None,
         "behind": behind_reason(lake, source, platform.clock.now()) or None,
         "checked": state is not None and state.check.status == "passed",
         "leakCheck": state.check.status if state else None,
@@ -89,7 +93,7 @@ def derived_table_warnings(
     for name, source in derived.items():
         state = read_state(lake, source.table, snapshots.get(source.table))
         is_latest = state == read_state(lake, source.table)  # else the past was requested
-        if is_latest and (reason := behind_reason(lake, source, platform.clock.now())):
+        if is_latest and (reason := _reader_reason(platform, source)):
             yield Finding(
                 "derived-behind",
                 f"derived table {source.table} is behind its inputs: {reason}",
@@ -119,6 +123,16 @@ def derived_table_warnings(
             )
 
 
+def _reader_reason(platform: Platform, source: Source) -> str:
+    """Like ``behind_reason``, for a model's copy of a source, which may be an earlier one."""
+    lake, now = platform.lake(), platform.clock.now()
+    for applied in derived_sources_of_table(platform, source.table):
+        if platform.has_current_rows(applied):
+            return behind_reason(lake, applied, now)
+    time = caught_up_at(lake, source, now)
+    return f"it lacks their changes since {format_time(time)}" if time < now else ""
+
+
 def upstream_snapshots(lake: Lake, snapshots: Mapping[str, int | None]) -> dict[str, int]:
     """Returns the snapshots that these were derived from, as far as the lake still records them."""
     result: dict[str, int] = {}
@@ -126,7 +140,10 @@ def upstream_snapshots(lake: Lake, snapshots: Mapping[str, int | None]) -> dict[
         if (
             is_lake_table(table)
             and (state := read_state(lake, table, snapshot))
-            and (snapshot is None or any(each.id == snapshot for each in _snapshots(lake, table)))
+            and (
+                snapshot is None
+                or any(each.id == snapshot for each in table_snapshots(lake, table))
+            )
         ):
             inputs = {each.table: each.snapshot for each in state.inputs.values()}
             result |= upstream_snapshots(lake, inputs) | inputs
@@ -135,7 +152,10 @@ def upstream_snapshots(lake: Lake, snapshots: Mapping[str, int | None]) -> dict[
 
 def input_snapshots_in_use(platform: Platform) -> set[int]:
     """Returns the input snapshots from which the next runs find out which days changed."""
-    states = (read_state(platform.lake(), s.table) for s in _applied_derived_sources(platform))
+    tables = {source.table for source in _applied_derived_sources(platform)}
+    states = (
+        read_state(platform.lake(), n) for n in platform.tables() if declared_table(n) in tables
+    )
     return {each.snapshot for state in states if state for each in state.inputs.values()}
 
 
@@ -153,7 +173,7 @@ def _direct_reason(lake: Lake, source: Source, now: int, check_external: bool) -
     inputs = {n: each for n, each in source.inputs.items() if check_external or each.at is None}
     try:
         names = [
-            each.name for n, each in inputs.items() if _has_changed(lake, each, state.inputs[n])
+            each.name for n, each in inputs.items() if has_changed(lake, each, state.inputs[n])
         ]
         if names:
             return f"{', '.join(names)} changed after {format_time(state.at)}"
@@ -166,28 +186,3 @@ def _direct_reason(lake: Lake, source: Source, now: int, check_external: bool) -
     except TondoError:  # the stored rows can still be read; deriving shows the error
         return "an input cannot be read"
     return reason or due_reason(state, now)
-
-
-def _has_changed(lake: Lake, source: Source, version: InputState) -> bool:
-    if source.at is not None:
-        return open_external(source).latest() != version.snapshot
-    snapshots = _snapshots(lake, source.table)
-    ids = [each.id for each in snapshots]
-    if version.snapshot not in ids:
-        return bool(snapshots)
-    since = snapshots[ids.index(version.snapshot) :]
-    return since[0].rows != version.rows or any(_row_changes(since))
-
-
-def _row_changes(snapshots: Sequence[Snapshot]) -> Iterator[Snapshot]:
-    for previous, snapshot in pairwise(snapshots):
-        has_expired_commits = previous.until != snapshot.at
-        if has_expired_commits or snapshot.kind == "replace" or snapshot.rows != previous.rows:
-            yield snapshot
-
-
-def _snapshots(lake: Lake, table: str) -> Sequence[Snapshot]:
-    try:
-        return lake.history(table).snapshots
-    except NotFound:
-        return ()

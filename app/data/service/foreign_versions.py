@@ -37,7 +37,7 @@ def check_can_replace(platform: Platform, views: Sequence[FeatureView]) -> None:
     """Raises Conflict if materializing would overwrite another installation's features."""
     for view in views:
         version = find_foreign_version(platform, view)
-        if version is not None and not _was_restored_after(platform, version.cut):
+        if version is not None and not was_restored_after(platform, version.cut):
             raise foreign_version_error(view)
 
 
@@ -51,7 +51,8 @@ def foreign_version_error(view: FeatureView) -> Conflict:
     )
 
 
-def _was_restored_after(platform: Platform, time: int) -> bool:
+def was_restored_after(platform: Platform, time: int) -> bool:
+    """Whether a backup was restored at or after a time (UTC µs)."""
     return any(
         (entry.kind, entry.name, entry.action) == (PLATFORM_KIND, "backup", "restore")
         and entry.outcome not in UNSUCCESSFUL_OUTCOMES

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from tondo.app.data.results.lake import ListedTable, MaintainedTable, TableSnapshot
 from tondo.app.data.service.derived_state import input_snapshots_in_use
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.data.service.row_retention import RowRetention
+from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.records import clear_record
 from tondo.app.quotas.service.data_usage import quota_pinned_snapshots
@@ -14,6 +17,7 @@ from tondo.app.user_code.service.storing import remove_unapplied_code
 from tondo.features.definitions.library import Library
 from tondo.features.durations import DAY, HOUR
 from tondo.features.offline.lake import Snapshot, table_not_found_error
+from tondo.features.offline.tables.expiring_duplicates import remove_duplicates_of_expiring
 from tondo.features.offline.tables.maintenance import (
     MaintenanceResult,
     Retention,
@@ -23,6 +27,7 @@ from tondo.features.offline.tables.maintenance import (
 )
 from tondo.features.offline.training_set import RECORD_FILE, load_training_set
 from tondo.features.system.progress import ProgressCallback
+from tondo.features.values.naming import declared_table
 from tondo.serving.prediction_logs.spool import SpoolCommitter
 
 _EXCHANGE_RETENTION = 7 * DAY
@@ -86,7 +91,7 @@ def maintain(
     for index, name in enumerate(targets):
         advance(name, index, len(targets))
         rules = RetentionRules(
-            retention, settings.unfinished_h * HOUR, *row_retention.for_table(name)
+            retention, settings.unfinished_h * HOUR, *row_retention.for_table(declared_table(name))
         )
         if is_trial:
             retention_plan = plan_retention(
@@ -100,6 +105,7 @@ def maintain(
                 }
             )
         else:
+            _remove_expiring_duplicates(platform, library, name, rules, now)
             results.append(
                 _maintenance_result(
                     maintain_table(lake, name, rules, pinned_snapshots, now, lambda step: None)
@@ -108,6 +114,25 @@ def maintain(
     if only is None and not is_trial:
         clear_record(platform.home, "maintain")
     return results
+
+
+def _remove_expiring_duplicates(
+    platform: Platform, library: Library, table: str, rules: RetentionRules, now: int
+) -> None:
+    for condition in rules.expired_rows_filter(now):
+        sources = [
+            s for each in (library, platform.library()) for s in each.sources() if s.table == table
+        ]
+        # A row must stay if any source of a shared table counts it.
+        meanings = {(s.id_columns, s.duplicate_window, s.available_at, s.lateness) for s in sources}
+        if (
+            len(meanings) == 1
+            and sources[0].id_columns
+            and sources[0].schema
+            and not sources[0].derived
+        ):
+            with suppress(Conflict):  # the table is locked, so nothing expires either
+                remove_duplicates_of_expiring(platform.iceberg_lake(), sources[0], condition.value)
 
 
 def referenced_snapshots(platform: Platform) -> frozenset[int]:

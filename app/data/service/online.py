@@ -5,25 +5,18 @@ from __future__ import annotations
 import shutil
 import threading
 from collections import defaultdict
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from tondo.app.catalog.names import VIEW
-from tondo.app.catalog.view_versions import ActiveDefinitions
 from tondo.app.data.results.online import MaterializeResult, OnlineValues
-from tondo.app.data.service.derived_state import derived_table_warnings
-from tondo.app.data.service.expired_rows import expired_view_warnings
-from tondo.app.data.service.foreign_versions import check_can_replace
-from tondo.app.data.service.materialization_review import review_stored_rows
 from tondo.app.data.service.newest_events import NewestEvents
 from tondo.app.data.service.old_data import stale_data_warnings
-from tondo.app.data.service.placement import guard_move, unknown_placed_views
-from tondo.app.errors import BadInput, Conflict, NotFound, TondoError, Unavailable
-from tondo.app.installation import entry_point
+from tondo.app.data.service.placement import guard_move
+from tondo.app.errors import Conflict, NotFound, TondoError, Unavailable
 from tondo.app.installation.actor_names import (
     EVENT_WRITER_NAME,
     PREDICTION_WRITER_NAME,
@@ -33,29 +26,27 @@ from tondo.app.installation.actor_names import (
 from tondo.app.installation.cluster import Cluster, actor_names, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import read_pending, wait_for_erasures
+from tondo.app.installation.store_owner import check_online_stores
 from tondo.app.streams.service.processors import get_running_actor, open_local_processors
-from tondo.features.batch.bad_value_remarks import without_tracebacks
 from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
+from tondo.features.derived.side_tables import locate_views
 from tondo.features.findings import Finding
-from tondo.features.findings.results import read_findings, set_findings, with_findings
-from tondo.features.offline.checks.text_constants import view_constant_remarks
+from tondo.features.findings.results import with_findings
 from tondo.features.offline.join import resolve_snapshots
 from tondo.features.offline.joining.staged_join import StageRunner
-from tondo.features.offline.lake import Lake, with_manifest_cache
+from tondo.features.offline.lake import Lake
 from tondo.features.online import Served
 from tondo.features.online.materialize import materialize as materialize_view
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.lake_reads import LakeReads
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
-from tondo.features.stream.topics.history import wait_for_history
 from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback
-from tondo.features.user_code.failures import FunctionUnavailable
 from tondo.serving.inputs.plan import RequestShape, provenance, request_shape
 from tondo.training.gallery.lock import WriterLock
 
@@ -64,103 +55,9 @@ if TYPE_CHECKING:
     from tondo.features.online.store import OnlineStore
     from tondo.features.stream.processor import StreamProcessor
 
-_WORKER_TIMEOUT_S, _TOPIC_TIMEOUT_S = 300.0, 60.0
+_WORKER_TIMEOUT_S = 300.0
 _LOCAL_STREAMS_LOCK = threading.Lock()
 """Concurrent loads take turns with local stream processors: a checkpoint has a single user."""
-
-
-def materialize_with_older_versions(
-    platform: Platform,
-    ref: str,
-    until: int | None,
-    on_progress: ProgressCallback,
-    *,
-    full: bool = False,
-) -> MaterializeResult:
-    """Materializes a view and any of its older definitions that are still in use.
-
-    ``ref`` is the view's name, or ``name@fingerprint`` for a single definition. ``until`` (UTC µs)
-    defaults to the current time, taken after any topic history has loaded. Raises NotFound for an
-    unknown view or fingerprint, and BadInput for an unused definition.
-    """
-    main_view, *older_views = _resolve_views(
-        platform.active_definitions(), platform.resolve_name(VIEW, ref)
-    )
-    if not full and not platform.home.is_former:  # a former home gets a more specific error
-        check_can_replace(platform, [main_view, *older_views])
-    for source in with_joined_sources([main_view.source]):
-        wait_for_history(
-            platform.lake(), source, 0 if platform.cluster() is None else _TOPIC_TIMEOUT_S
-        )
-    cutoff = platform.clock.now() if until is None else until
-    previous_versions = platform.online().versions(view_id(main_view))
-    result, *older_results = _materialize_definitions(
-        [main_view, *older_views],
-        lambda view: materialize(platform, view, cutoff, on_progress, full=full),
-    )
-    lake = with_manifest_cache(platform.lake())
-    base_cut = previous_versions[0].cut if previous_versions and "updatedKeys" in result else None
-    warnings = [
-        *_stale_view_warnings(platform, platform.library(), main_view, lambda: lake),
-        *read_findings(result),
-        *review_stored_rows(main_view, lake, base_cut),
-    ]
-    warnings += expired_view_warnings(platform, main_view, cutoff)
-    warnings += derived_table_warnings(platform, [main_view.source], {})
-    warnings += view_constant_remarks(main_view, lake)
-    if any(unknown_placed_views(platform)):  # without names: they may belong to another project
-        warnings.append(
-            Finding(
-                "unknown-name",
-                "online.placement lists a view that does not exist",
-                "Run: tondo doctor",
-                subject="online.placement",
-            )
-        )
-    if entry_point.is_background:  # erasure does not clean the logs of jobs
-        warnings = [*map(without_tracebacks, warnings)]
-        older_results = [
-            set_findings(each, map(without_tracebacks, read_findings(each)))
-            for each in older_results
-        ]
-    if older_results:
-        result["kept"] = list(older_results)
-    return set_findings(result, warnings)
-
-
-def _materialize_definitions(
-    views: Sequence[FeatureView], load: Callable[[FeatureView], MaterializeResult]
-) -> list[MaterializeResult]:
-    """Loads each definition of a view. A broken function is reported after the others are done."""
-    results, errors = [], []
-    for view in views:
-        try:
-            results.append(load(view))
-        except FunctionUnavailable as error:
-            errors.append(FunctionUnavailable(f"view {view_id(view)}: {error.what}", error.hint))
-    if errors:
-        raise errors[0]
-    return results
-
-
-def _resolve_views(definitions: ActiveDefinitions, ref: str) -> list[FeatureView]:
-    name, _, fingerprint = ref.partition("@")
-    library, older_views = (
-        definitions.library,
-        [v for v in definitions.retained_views() if v.name == name],
-    )
-    if not fingerprint:
-        return [library.view(name), *older_views]
-    library.meaning(name, fingerprint)
-    current_views = [view for view in library.views() if view.name == name]
-    if views := [
-        view for view in (*current_views, *older_views) if view.fingerprint == fingerprint
-    ]:
-        return views
-    raise BadInput(
-        f"{ref} is not used by any model or service",
-        "Promote a model version that was trained on this view, or pin the view in a service.",
-    )
 
 
 def materialize(
@@ -170,6 +67,8 @@ def materialize(
     advance: ProgressCallback,
     *,
     full: bool = False,
+    may_empty: bool = True,
+    online_id: str = "",
 ) -> MaterializeResult:
     """Materializes a view as a new online version, after stream workers have built its heads.
 
@@ -182,12 +81,15 @@ def materialize(
             f"{platform.home.root} was replaced by a restore, but shares the online store",
             "Set TONDO_HOME to the restored home. To return to this one, give it its old name.",
         )
-    store = platform.online()
+    store, online_id = platform.online(), online_id or view_id(view)
+    (view,) = locate_views(platform.lake(), [view])
     with (
         materialization_lock(platform, view, "materialize") as scratch,
-        guard_move(platform, store, view_id(view)),
+        guard_move(platform, store, online_id),
     ):
-        return _materialize(platform, store, view, cut, advance, scratch, full)
+        return _materialize(
+            platform, store, view, cut, advance, scratch, online_id, full=full, may_empty=may_empty
+        )
 
 
 @contextmanager
@@ -221,9 +123,12 @@ def _materialize(
     cutoff: int,
     on_progress: ProgressCallback,
     scratch: Path,
+    online_id: str,
+    *,
     full: bool,
+    may_empty: bool,
 ) -> MaterializeResult:
-    previous_versions = store.versions(view_id(view))[:1]
+    previous_versions = store.versions(online_id)[:1]
     cluster = platform.cluster()
     sources = with_joined_sources([view.source])
     if cluster is None:
@@ -247,6 +152,8 @@ def _materialize(
         run=None if cluster is None else _ray_runner(cluster, view, on_progress),
         scratch=scratch if cluster is None else platform.exchange() or scratch,
         full=full,
+        online_id=online_id,
+        may_empty=may_empty,
     )
     version = report.version
     later_versions = [
@@ -324,6 +231,7 @@ def read_online_features(
     explain: bool,
 ) -> OnlineValues:
     """Reads one row's online features. Falls back to the lake for historical timestamps."""
+    check_online_stores(platform)
     read_plan = plan if query_time is None else replace(plan, clock="replay")
     timestamp = platform.clock.now() if query_time is None else query_time
     reader = FeatureReader(read_plan, platform.online().reads, cache_us=0, clock=platform.clock)
@@ -367,13 +275,14 @@ def stale_service_warnings(platform: Platform, service: str) -> list[Finding]:
     with suppress(NotFound, Unavailable):  # a model may outlive its service; the store may be down
         views = {view_id(each.view): each.view for each in resolve(library, service).views}
         for view in views.values():
-            warnings += _stale_view_warnings(platform, library, view, platform.lake)
+            warnings += stale_view_warnings(platform, library, view, platform.lake)
     return warnings
 
 
-def _stale_view_warnings(
+def stale_view_warnings(
     platform: Platform, library: Library, view: FeatureView, open_lake: Callable[[], Lake]
 ) -> list[Finding]:
+    """Warns if an online view's data is older than its windows."""
     versions = platform.online().versions(view_id(view))
     if not versions:
         return []

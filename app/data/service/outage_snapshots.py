@@ -14,6 +14,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.records import clear_record
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.views import FeatureView
+from tondo.features.derived.side_tables import locate_views
 from tondo.features.durations import DAY
 from tondo.features.online.materialize import materialize
 from tondo.features.online.view_ids import view_id
@@ -42,7 +43,13 @@ def take_snapshots(
             try:
                 reports.append(
                     materialize(
-                        view, lake, store, now, now=now, progress=on_progress, scratch=scratch
+                        locate_views(lake, [view])[0],
+                        lake,
+                        store,
+                        now,
+                        now=now,
+                        progress=on_progress,
+                        scratch=scratch,
                     )
                 )
             except FunctionUnavailable as error:

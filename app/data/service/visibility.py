@@ -19,6 +19,7 @@ from tondo.app.operations.permissions import scope_to_caller
 from tondo.app.operations.project_lookup import projects_by_family
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX
 from tondo.features.offline.training_set import TrainingSet, list_training_sets
+from tondo.features.values.naming import declared_table
 from tondo.serving.prediction_logs.buffer import base_table_name, table_name
 
 
@@ -48,7 +49,7 @@ def table_filter(platform: Platform, caller: Identity) -> Callable[[str], bool]:
 
     def is_visible(table: str) -> bool:
         if (
-            table.removesuffix(DEAD_LETTERS_SUFFIX) in tables
+            declared_table(table).removesuffix(DEAD_LETTERS_SUFFIX) in tables
             or base_table_name(table) in visible_logs
         ):
             return True

@@ -25,6 +25,7 @@ from tondo.features.durations import DAY
 from tondo.features.language.derivation import time_dependent_features
 from tondo.features.language.expressions import uses_query_time
 from tondo.features.online.reader import FeatureReader
+from tondo.features.online.reads.grid import GridReader
 from tondo.features.system.clock import Clock
 from tondo.features.values.dtypes import to_arrow
 from tondo.serving.monitoring import DriftPolicy, FeatureDrift, Histogram, check
@@ -150,7 +151,9 @@ def _read_online_features(
     online_store: OnlineStore, clock: Clock, plan: ServicePlan, spine: pa.Table
 ) -> pa.Table | None:
     """Reads the online features for the requests, or returns None if any read fails."""
-    reader = FeatureReader(plan, online_store, cache_us=0, clock=clock)
+    reader = (GridReader if plan.grid else FeatureReader)(
+        plan, online_store, cache_us=0, clock=clock
+    )
     requests = spine.to_pylist()
     results = reader.read(requests, [clock.now()] * len(requests))
     if any("error" in result.states for result in results):

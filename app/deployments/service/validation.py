@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from tondo.app.catalog.deployment_status import ValidationVerdict, VersionCandidate
@@ -18,6 +18,7 @@ from tondo.app.errors import (
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.views import FeatureView
+from tondo.features.online.view_ids import view_id
 from tondo.training.artifacts import ArtifactStore
 from tondo.training.package import Package, load_package, validate_in_child
 from tondo.training.package.runtimes import check_gpu_support
@@ -34,6 +35,8 @@ class PackageValidator:
     timeout_s: float = 120.0
     is_online: Callable[[FeatureView], bool] = lambda view: True
     unfamiliar: Callable[[Package], str] = lambda package: ""
+    kept_views: Callable[[], Sequence[FeatureView]] = tuple
+    has_copy: Callable[[str], bool] = lambda online_id: True
     _last_package: Package | None = None
 
     def __call__(self, family: str, candidate: VersionCandidate) -> ValidationVerdict:
@@ -67,7 +70,9 @@ class PackageValidator:
         output_spec, hint, input_drift = package.manifest.answer, "", ""
         try:
             views = dict.fromkeys(view_plan.view for view_plan in package.plan.views)
-            if missing_views := [view.name for view in views if not self.is_online(view)]:
+            if missing_views := [
+                view.name for view in views if not self._is_ready(view, package.plan)
+            ]:
                 hint = "Run: " + "; ".join(f"tondo features materialize {v}" for v in missing_views)
             else:
                 input_drift = self._describe_input_drift(package)
@@ -76,6 +81,9 @@ class PackageValidator:
             hint = "The feature lookup failed and will be retried. Run: tondo status"
         output_kind = "" if output_spec.is_single else output_spec.kind
         return ValidationVerdict(hint=hint, answers=output_kind, unfamiliar=input_drift)
+
+    def _is_ready(self, view: FeatureView, plan: ServicePlan) -> bool:
+        return self.is_online(view) and (not plan.grid or self.has_copy(view_id(view, plan.grid)))
 
     def _describe_input_drift(self, package: Package) -> str:
         try:
@@ -100,6 +108,8 @@ class PackageValidator:
         """Rejects a model if a view definition that it was trained on is no longer available."""
         fingerprints = {view.name: view.fingerprint for view in library.views()}
         old_fingerprints = {view.fingerprint for view in library.earlier_views()}
+        if any(fingerprints.get(each.view.name) != each.view.fingerprint for each in plan.views):
+            old_fingerprints |= {view.fingerprint for view in self.kept_views()}
         for view in (view_plan.view for view_plan in plan.views):
             current_fingerprint, ref = (
                 fingerprints.get(view.name),

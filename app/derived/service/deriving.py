@@ -7,6 +7,7 @@ from contextlib import nullcontext
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.derivations import derived_sources
 from tondo.app.data.service.derived_state import behind_reason, stored_source
+from tondo.app.data.service.kept_tables import kept_tables, release_side_tables
 from tondo.app.data.service.online import land_stream, outdated_views
 from tondo.app.derived.results import DerivedTable, DeriveResult
 from tondo.app.derived.service.ray_job import derive_in_job
@@ -16,17 +17,20 @@ from tondo.app.derived.service.table_run import (
     source_project,
     unchanged_result,
 )
-from tondo.app.errors import BadInput
+from tondo.app.errors import BadInput, Conflict, NotFound, TondoError
 from tondo.app.installation.audit_log.record import audit_attempt
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.app.runs.service.training_quota import check_project_quota
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.planning import refresh_reason
+from tondo.features.derived.side_tables import locate_inputs
 from tondo.features.derived.state import read_state
+from tondo.features.errors import DefinitionError
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
 from tondo.features.system.progress import ProgressCallback
+from tondo.features.values.naming import declared_table
 
 
 def derive_with_upstream(
@@ -60,14 +64,17 @@ def derive_with_upstream(
                     subject=each.name,
                 )
             )
+    kept, failures = _update_kept_tables(platform, caller, name, on_progress, full=full)
     state = read_state(platform.lake(), source.table)
     has_rows_to_check = state is not None and state.check.status == "skipped" and not skip_check
     run = TableRun(name, full=full or has_rows_to_check, skip_check=skip_check)
     result = _update(platform, source, run, on_progress)
     if has_rows_to_check and not full:
         result["reason"] = "its rows had not been checked"
+    if failures:
+        raise failures[0]
     result = with_findings(result, remarks)
-    return {**result, "upstream": upstream}
+    return {**result, "upstream": upstream, "kept": kept}
 
 
 def run_table(platform: Platform, run: TableRun, on_progress: ProgressCallback) -> DerivedTable:
@@ -77,6 +84,40 @@ def run_table(platform: Platform, run: TableRun, on_progress: ProgressCallback) 
     if not run.is_erasure:
         check_project_quota(platform, source_project(platform, run.source))
     return derive_table(platform, run, on_progress)
+
+
+def _update_kept_tables(
+    platform: Platform, caller: Identity, name: str, on_progress: ProgressCallback, *, full: bool
+) -> tuple[list[DerivedTable], list[TondoError]]:
+    """Derives the earlier definitions in use. One that fails must not hold back the applied one."""
+    lake, tables = platform.lake(), kept_tables(platform.active_definitions()).values()
+    definitions = [stored_source(platform, name), *(each for each in tables if each.name == name)]
+    names = {each.name for each in derived_sources(definitions)}
+    results, failures = [], list[TondoError]()
+    for source in (each for each in tables if each.name in names):
+        if caller.may(Role.DEVELOPER, source_project(platform, source.name)):
+            state = read_state(lake, source.table) or read_state(lake, declared_table(source.table))
+            run = TableRun(
+                source.name,
+                full=full and source.name == name,
+                skip_check=state is not None and state.check.status == "skipped",
+                side_table=source.table,
+            )
+            try:
+                results.append(_update(platform, locate_inputs(lake, source), run, on_progress))
+            except (BadInput, Conflict, DefinitionError, NotFound) as error:
+                message = (
+                    f"{source.table} has an earlier definition of {source.name} that a model "
+                    f"still uses, and cannot be derived: {error.what}"
+                )
+                failures.append(
+                    Conflict(
+                        message,
+                        "Correct its input rows, or promote a version that was trained on the "
+                        "applied definition.",
+                    )
+                )
+    return results, failures
 
 
 def _update(
@@ -96,6 +137,9 @@ def _update(
             result = run_table(platform, run, on_progress)
     else:
         result = unchanged_result(platform.lake(), source)
+    if run.side_table:
+        return result
+    release_side_tables(platform, source, kept_tables(platform.active_definitions()))
     if platform.has_online_store:
         result["toMaterialize"] = outdated_views(platform, platform.library(), source)
     return result

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from tondo.app.catalog.definitions import build_library
 from tondo.app.catalog.resources import DEFINITIONS, resource_from_definition
 from tondo.app.data.service.derived_state import stored_source
+from tondo.app.data.service.kept_tables import kept_tables
 from tondo.app.data.service.load_lock import project_ingest_lock
 from tondo.app.derived.results import DerivedTable
 from tondo.app.errors import Conflict, DefinitionError
@@ -19,6 +20,7 @@ from tondo.app.quotas.policy.data import IncomingData
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.app.runs.service.compute_usage import new_standalone_usage_file, track_usage
 from tondo.features.definitions.sources import Source
+from tondo.features.derived.side_tables import locate_inputs, set_aside
 from tondo.features.derived.state import require_derived
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
@@ -26,6 +28,7 @@ from tondo.features.offline.checks.load_review import format_row_count
 from tondo.features.offline.ingest import dead_letter_name
 from tondo.features.offline.lake import Lake
 from tondo.features.system.progress import ProgressCallback
+from tondo.features.values.naming import declared_table
 
 if TYPE_CHECKING:
     from tondo.features.derived.engines import Cluster
@@ -34,12 +37,16 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class TableRun:
-    """A request to derive one source. No quota holds back the run of an erasure."""
+    """A request to derive one source. No quota holds back the run of an erasure.
+
+    ``side_table`` selects an earlier definition of the source instead of the applied one.
+    """
 
     source: str
     full: bool = False
     skip_check: bool = False
     is_erasure: bool = False
+    side_table: str = ""
 
 
 def source_project(platform: Platform, name: str) -> str:
@@ -52,14 +59,22 @@ def derive_table(platform: Platform, run: TableRun, on_progress: ProgressCallbac
     """Computes, checks and commits a table, after any other run on it has finished."""
     from tondo.features.derived.refresh import derive
 
-    source = stored_source(platform, run.source)
+    source, lake = stored_source(platform, run.source), platform.iceberg_lake()
+    kept = kept_tables(platform.active_definitions())
+    if run.side_table and run.side_table not in kept:
+        raise Conflict(f"no model version uses {run.side_table} any more", "Try again.")
+    if run.side_table:
+        source = locate_inputs(lake, kept[run.side_table])
     quota = StorageQuota.for_resource(platform, "Source", source.name)
     _check_not_held(platform, source)
+    for earlier in (each for each in kept.values() if each.name == run.source):
+        set_aside(lake, earlier)
     with ExitStack() as stack:
 
         def before_commit(typed_source: Source, rows: int, size: int) -> None:
             _check_not_held(platform, source)
-            _check_definitions(platform, source, typed_source)
+            if not run.side_table:
+                _check_definitions(platform, source, typed_source)
             if rows and not run.is_erasure:
                 stack.enter_context(project_ingest_lock(quota))
                 quota.check(IncomingData(rows, size))
@@ -70,7 +85,7 @@ def derive_table(platform: Platform, run: TableRun, on_progress: ProgressCallbac
             )
             stack.enter_context(track_usage(usage_file))
         report = derive(
-            platform.iceberg_lake(),
+            lake,
             source,
             full=run.full,
             check=not run.skip_check,
@@ -111,7 +126,7 @@ def _connect(platform: Platform) -> Cluster | None:
 def _check_not_held(platform: Platform, source: Source) -> None:
     """Raises Conflict if an input would bring erased rows back into the lake."""
     for erasure, tables in read_pending(platform.home).held_tables.items():
-        if source.table in tables:
+        if source.table in tables or declared_table(source.table) in tables:
             raise Conflict(
                 f"cannot derive {source.name}: it would bring back rows of erasure {erasure}",
                 "Complete that erasure first. For details, run: tondo features erasures",

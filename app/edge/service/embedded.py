@@ -8,6 +8,7 @@ import os
 import warnings
 import weakref
 from collections.abc import Collection, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from secrets import token_hex
 from typing import TYPE_CHECKING, Any, Self, cast
@@ -52,7 +53,7 @@ class LocalModel:
         family: The model's family.
         version: Its version number.
         signer: The public key that signed the file.
-        exported_at: When its features were read, or None if it has none.
+        exported_at: When its features were last current, or None if it has none.
     """
 
     def __init__(self, file: ModelFile, max_age: int, part: str, clock: Clock) -> None:
@@ -64,7 +65,6 @@ class LocalModel:
         self.exported_at = format_time(file.exported_at) if file.features else None
         self._file, self._refusal = file, ("", "")
         self._id_prefix, self._request_numbers = token_hex(10), itertools.count()
-        self._owns_processes = True
         store, stale_from = file.features or MemoryStore(), file.exported_at + max_age
         self._loader = ReplicaLoader(
             store,
@@ -73,13 +73,17 @@ class LocalModel:
             cache_us=_CACHE_US,
             shared_us=0,
             flush_us=_CACHE_US,
-            create_function_host=self._create_function_host,
             is_outdated=lambda: clock.now() > stale_from,
         )
         self._cache = ModelCache(self._loader.model, FOREVER, clock)
+        self._loader.create_function_host = partial(_create_function_host, self._cache)
         self._predictor = Predictor(clock, NullPredictionLog(), NullMetrics(), self._cache)
         self._predictor.may_wait = True
         self._slots = ModelSlots(self._predictor, self._cache, self._loader.service)
+        # Threads refer to the parts, but not to this object, so dropping it can stop them.
+        self._release = weakref.finalize(
+            self, _release, self._loader, self._slots, file, os.getpid()
+        )
         model = file.desired_model(file.family, part)
         try:
             loaded_model = self._cache.load(model).result()
@@ -146,10 +150,7 @@ class LocalModel:
     def close(self) -> None:
         """Stops any processes of the model's Python code, and removes the unpacked files."""
         self._refusal = f"{self.family} has been closed", "Load the file again."
-        if self._owns_processes:
-            self._loader.stop_functions()
-            self._slots.close()
-        self._file.close()
+        self._release()
 
     def _predict(self, body: object, explain: bool) -> PredictionResponse:
         self._require_open()
@@ -162,17 +163,25 @@ class LocalModel:
             raise Usage(*self._refusal)
 
     def _adapt_to_fork(self) -> None:
-        self._id_prefix, self._owns_processes = token_hex(10), False
+        self._id_prefix = token_hex(10)
         if self._file.has_code:  # its child processes answer only the parent
             self._refusal = (
                 f"{self.family} runs Python code, and was loaded before this process was forked",
                 "Call tondo.load in each worker process.",
             )
 
-    def _create_function_host(self) -> FunctionHost:
-        from tondo.serving.functions.host import FunctionHost
 
-        return FunctionHost(self._cache.reserve, NullExporter())
+def _create_function_host(cache: ModelCache) -> FunctionHost:
+    from tondo.serving.functions.host import FunctionHost
+
+    return FunctionHost(cache.reserve, NullExporter())
+
+
+def _release(loader: ReplicaLoader, slots: ModelSlots, file: ModelFile, owner_pid: int) -> None:
+    if os.getpid() == owner_pid:  # after a fork, the processes are still the parent's
+        loader.stop_functions()
+        slots.close()
+    file.close()
 
 
 def _adapt_all_to_fork() -> None:
@@ -198,7 +207,7 @@ def load(
         file: The path of the file.
         trust: The signing keys to accept. Without one, the file is only checked to be intact, and
             must not contain Python code.
-        max_age: How long after the export its features are reported as stale.
+        max_age: How long after its features were last current they are reported as stale.
         part: The tower of a retrieval model to load: ``query`` or ``item``.
     """
     age_limit = parse_duration(format_duration_arg(max_age) or DEFAULT_MAX_AGE)

@@ -38,7 +38,7 @@ class ModelFile:
 
     Attributes:
         features: The online features, unless the file was exported without them.
-        exported_at: When they were read (UTC µs).
+        exported_at: When they were last current (UTC µs).
         views: The names of the online views that the model needs.
         has_code: Whether it has Python functions or a Python model.
         scratch_folder: A temporary folder that the file cannot put anything into.

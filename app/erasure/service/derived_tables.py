@@ -15,6 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.catalog.derivations import derived_sources
+from tondo.app.data.service.kept_tables import kept_tables
 from tondo.app.derived.service.deriving import run_table
 from tondo.app.derived.service.ray_job import job_folders
 from tondo.app.derived.service.table_run import TableRun
@@ -28,11 +29,13 @@ from tondo.app.installation.jobs.files import read_error
 from tondo.app.installation.pending_erasures import edit_pending, read_pending
 from tondo.app.times import format_time
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Source
-from tondo.features.derived.state import DERIVED_KEY, read_state
+from tondo.features.derived.side_tables import empty_derived_table, locate_inputs
+from tondo.features.derived.state import read_state
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.tables.maintenance import EXPIRED, RetentionPlan
 from tondo.features.system.progress import ProgressCallback
+from tondo.features.values.naming import declared_table
 
 
 class DerivedTableEraser:
@@ -82,7 +85,9 @@ class DerivedTableEraser:
         """Cleans the recorded tables, upstream first. One that fails stays recorded."""
         if not (stale_tables := self._stale_tables()):
             return []
-        sources = {s.table: s for s in derived_sources(self._platform.library().sources())}
+        definitions = self._platform.active_definitions()
+        sources = {s.table: s for s in derived_sources(definitions.library.sources())}
+        sources |= kept_tables(definitions)
         results = list[LocationResult]()
         for table in dict.fromkeys([*sources, *stale_tables]):
             if table in stale_tables and table not in self._problems:
@@ -162,7 +167,7 @@ class DerivedTableEraser:
                 )
                 return
             mark_erased(self._platform, table)
-            record_views_of_table(self._scope, table)
+            record_views_of_table(self._scope, declared_table(table))
             yield from erase_copies(self._scope, table)
             try:
                 for name in {table, table + DEAD_LETTERS_SUFFIX}.intersection(lake.tables()):
@@ -188,18 +193,23 @@ class DerivedTableEraser:
     ) -> str:
         lake = self._platform.lake()
         if source is None:
-            for name in {table, table + DEAD_LETTERS_SUFFIX}.intersection(lake.tables()):
-                lake.replace(name, [], [])
-            # Without its state, a model of the deleted definition fails instead of reading nothing.
-            lake.append(table, lake.describe(table).schema.empty_table(), summary={DERIVED_KEY: ""})
+            empty_derived_table(lake, table)
             return "emptied, because no source derives it any more"
+        is_kept = table != declared_table(table)
+        source = locate_inputs(lake, source) if is_kept else source
         if any(each.table in self._stale_tables() for each in source.inputs.values()):
             raise Conflict(f"an input of {source.name} could not be cleaned")
         state = read_state(lake, table)
         skip_check = state is not None and state.check.status == "skipped"
         run_table(
             self._platform,
-            TableRun(source.name, full=True, skip_check=skip_check, is_erasure=True),
+            TableRun(
+                source.name,
+                full=True,
+                skip_check=skip_check,
+                is_erasure=True,
+                side_table=table if is_kept else "",
+            ),
             on_progress,
         )
         self._recomputed_tables.add(table)

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from tondo.app.catalog.resources import DEFINITIONS, Resource, StoredResource
+from tondo.app.data.service.kept_tables import kept_tables
 from tondo.app.data.service.origins import RowLineage, origins_from_summary
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
@@ -27,7 +28,9 @@ from tondo.features.definitions.views import (
     ServiceMember,
     ViewRole,
 )
+from tondo.features.derived.side_tables import in_side_table
 from tondo.features.language.derivation import feature_references
+from tondo.features.online.view_ids import base_view_id
 from tondo.features.values.dtypes import DType, from_arrow
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 
@@ -191,7 +194,7 @@ class Inventory:
 
     def view_versions(self, view_id: str) -> list[OwnedVersion[FeatureView]]:
         """Returns the versions matching ``name@fingerprint``, or all versions if none match."""
-        name, _, fingerprint = view_id.partition("@")
+        name, _, fingerprint = base_view_id(view_id).partition("@")
         versions = self.views.get(name, [])
         return [
             version for version in versions if matches_fingerprint(version.item, fingerprint)
@@ -290,7 +293,21 @@ def read_inventory(platform: Platform) -> Inventory:
         ]
         inventory = Inventory(catalog.list(*_INVENTORY_KINDS, "Run"), former_resources)
     inventory.batches.update(_batch_tables(platform))
+    _add_side_tables(platform, inventory)
     return inventory
+
+
+def _add_side_tables(platform: Platform, inventory: Inventory) -> None:
+    """Adds the tables of earlier definitions, also those that the erasure's own runs will start."""
+    derived = [
+        each for versions in inventory.sources.values() for each in versions if each.item.derived
+    ]
+    if not derived:
+        return
+    tables = {*platform.tables(), *kept_tables(platform.active_definitions())}
+    for version in derived:
+        if (source := in_side_table(version.item)).table in tables:
+            inventory.sources[source.name].insert(0, OwnedVersion(source, version.project, False))
 
 
 def _batch_tables(platform: Platform) -> Iterator[tuple[str, BatchTable]]:

@@ -28,6 +28,7 @@ from tondo.features.definitions.request_events import own_columns
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Entity, Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.values.dtypes import DType
+from tondo.features.values.naming import declared_table
 
 KeyOwnership = dict[KeyColumns, bool | None]
 """Maps columns to whether they contain the entity's keys, or to None if undecided."""
@@ -311,12 +312,16 @@ class KeyLineage:
         projects = frozenset(each.project for each in sources)
         batch = self.inventory.batches.get(table)
         if batch is None:
-            ownership = self._classify_columns(self._table_uses[table], projects, types, {})
+            ownership = self._classify_columns(
+                self._table_uses[declared_table(table)], projects, types, {}
+            )
             return self._build_verdict(table, projects, ownership)
         ownership = self._classify_batch(batch)
         if sources:  # the table may have other rows too
             possible_keys = [each for each, is_key in ownership.items() if is_key is not False]
-            source_ownership = self._classify_columns(self._table_uses[table], projects, types, {})
+            source_ownership = self._classify_columns(
+                self._table_uses[declared_table(table)], projects, types, {}
+            )
             ownership = source_ownership | {
                 each: None for each in possible_keys if not source_ownership.get(each)
             }

@@ -21,12 +21,14 @@ from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.key_mappings import key_expressions
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
+from tondo.features.derived.side_tables import locate_views
 from tondo.features.online.materialize import materialize
 from tondo.features.online.placement.markers import RESERVATION_SUFFIX
 from tondo.features.online.reads.erasure_mask import StaleView, key_digest
 from tondo.features.online.store import OnlineStore, Version
-from tondo.features.online.view_ids import view_id
+from tondo.features.online.view_ids import base_view_id, view_id
 from tondo.features.system.progress import ProgressCallback
+from tondo.features.values.naming import declared_table
 
 
 @dataclass(slots=True)
@@ -88,8 +90,8 @@ def rebuild_stale_views(
     for stale_view in stale_views:
         if not _remaining_versions(scope, stale_view):
             continue
-        if (view := views.get(stale_view.view)) is None:
-            fingerprint = stale_view.view.partition("@")[2]
+        if (view := views.get(base_view_id(stale_view.view))) is None:
+            fingerprint = base_view_id(stale_view.view).partition("@")[2]
             if consumers := platform.active_definitions().readers.get(fingerprint):
                 report.still_served[stale_view.view] = consumers
             else:
@@ -97,7 +99,7 @@ def rebuild_stale_views(
         elif (
             scope.shares_servers
             or _has_external_rows(view.source, survey)
-            or reads_table(view.source, pending.stale_tables)
+            or reads_table(view.source, {*map(declared_table, pending.stale_tables)})
         ):
             report.skipped.add(view.name)
         elif view.name not in report.failed:
@@ -202,10 +204,12 @@ def _rebuild(
     lake, now, cut = platform.lake(), platform.clock.now(), store.versions(stale_view.view)[0].cut
     if stale_view.is_outage_snapshot:
         with online.materialization_lock(platform, view, "outage") as scratch:
-            materialize(view, lake, store, cut, now=now, scratch=scratch, full=True)
+            materialize(
+                locate_views(lake, [view])[0], lake, store, cut, now=now, scratch=scratch, full=True
+            )
     else:
         if stale_view.has_shared_ids and view.source.stream is not None:
             cut = now  # replaying the log would count former duplicates that never reached the lake
-        online.materialize(platform, view, cut, on_progress, full=True)
+        online.materialize(platform, view, cut, on_progress, full=True, online_id=stale_view.view)
     for version in store.versions(stale_view.view)[1:]:  # a rollback must not reach them
         store.drop(version)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from tondo.app.catalog.platform_parts import MAINTENANCE, SNAPSHOTS
+from tondo.app.catalog.platform_parts import MAINTENANCE, ONLINE_STORE, SNAPSHOTS
 from tondo.app.installation.jobs.records import JobKind
 
 
@@ -23,6 +23,7 @@ JOB_KINDS: Mapping[JobKind, JobDescription] = {
         "experiment adapt {}", "Experiment/{}", "adapting the traffic split"
     ),
     "maintain": JobDescription("lake maintain", MAINTENANCE, "lake maintenance", "lake"),
+    "repair": JobDescription("features repair", ONLINE_STORE, "repairing online views", "views"),
     "rollout": JobDescription(
         "rollout check {}", "Deployment/{}", "comparing the rollout's outcomes"
     ),

@@ -10,6 +10,7 @@ This prevents mistakes, not attacks. A job runs as the platform's user, and can 
 from __future__ import annotations
 
 import hmac
+import os
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
@@ -42,6 +43,8 @@ AUTOMATION_PREFIXES = ("Schedule/", "Rule/", "Source/")
 _SEAL_PURPOSE, _PROOF_PURPOSE = "seal", "proof"
 JOBS_ADDRESS_VARIABLE, _SERVE_ADDRESS_VARIABLE = "RAY_API_SERVER_ADDRESS", "RAY_DASHBOARD_ADDRESS"
 """The variables that set the server address for Ray's job client and the Serve CLI."""
+_KEEP_ENVIRONMENT_VARIABLE = "SPT_NOENV"
+"""Stops a Ray worker's title from overwriting the environment that its subprocesses look up."""
 _JOB_CLIENT_SCHEME = "tondo.app.installation.jobs.clients://"
 _SERVE_DENIED_MESSAGE = (
     "Serve's commands need the operator role. In a job, deploy models with: tondo deploy"
@@ -155,6 +158,7 @@ def submitter_variables(submitter: Submitter | None) -> dict[str, str]:
     payload = urlsafe_b64encode(orjson.dumps(asdict(submitter))).decode()
     return {
         SUBMITTER_VARIABLE: f"{payload}.{_sign(file.read_bytes(), _SEAL_PURPOSE, payload)}",
+        _KEEP_ENVIRONMENT_VARIABLE: "1",
         JOBS_ADDRESS_VARIABLE: _JOB_CLIENT_SCHEME + (submitter.dashboard or "auto"),
         **({} if submitter.was_operator else {_SERVE_ADDRESS_VARIABLE: _SERVE_DENIED_MESSAGE}),
     }
@@ -162,7 +166,7 @@ def submitter_variables(submitter: Submitter | None) -> dict[str, str]:
 
 def is_set_by_platform(name: str, value: object) -> bool:
     """Returns whether a job's environment variable was set by Tondo rather than the user."""
-    return name == SUBMITTER_VARIABLE or str(value).startswith(
+    return name in (SUBMITTER_VARIABLE, _KEEP_ENVIRONMENT_VARIABLE) or str(value).startswith(
         (_JOB_CLIENT_SCHEME, _SERVE_DENIED_MESSAGE)
     )
 
@@ -215,9 +219,10 @@ def _read_ancestor_submitter() -> str:
     This covers subprocesses that were started with an empty environment.
     """
     with suppress(psutil.Error):
-        for ancestor in psutil.Process().parents():
+        # The leader of its process group remains when the process in between has ended.
+        for pid in (*(each.pid for each in psutil.Process().parents()), os.getpgrp()):
             with suppress(psutil.Error, OSError):  # it has exited, or belongs to another user
-                if signed_value := ancestor.environ().get(SUBMITTER_VARIABLE):
+                if signed_value := psutil.Process(pid).environ().get(SUBMITTER_VARIABLE):
                     return str(signed_value)
     return ""
 

@@ -9,6 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.access.roles import Identity
+from tondo.app.catalog.view_versions import version_grid
 from tondo.app.data.service.derived_state import check_derived_table
 from tondo.app.data.service.origins import RowLineage
 from tondo.app.errors import BadInput, NotFound
@@ -78,8 +79,10 @@ def select_active_entities(
     if coverage.until is None:
         hint = f"Run: tondo features ingest {dated_source.name} FILE"
         raise BadInput(f"source {dated_source.name!r} has no events", hint)
-    end = _end_of_data(schedule, coverage.until)
-    time = min(now, end) if at is None else at
+    grid, requested_time = version_grid(version), now if at is None else at
+    end = grid.around(coverage.until)[2] if grid else _end_of_data(schedule, coverage.until)
+    requested_time = grid.floor(requested_time) if grid else requested_time
+    time = min(requested_time, end) if at is None else requested_time
     with staging_folder(platform.home.training_sets) as scratch:
         rows = regular_rows(
             source,
@@ -100,7 +103,7 @@ def select_active_entities(
         span = f"{format_time(coverage.start)} and {format_time(end)}"
         raise BadInput(f"no entity has {condition}", f"Set --at to a time between {span}.")
     remarks = [Finding("row-selection", f"Scored each entity with {condition}.")]
-    if (now if at is None else at) > end:
+    if requested_time > end:
         effect = "entities may seem less active than they are"
         if at is None:
             effect = "the predictions are for that date. To choose another time, set --at"

@@ -32,9 +32,11 @@ from tondo.app.installation.table_owners import (
     resolve_batch_table,
 )
 from tondo.app.models.results import BatchPredictionResult
+from tondo.app.models.service.batch_features import frozen_view_warnings, join_for_model
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.features.batch.bad_value_remarks import bad_value_remarks
 from tondo.features.definitions.sources import Source
+from tondo.features.derived.side_tables import locate_plan
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
 from tondo.features.offline.checks.empty_features import empty_feature_remarks
@@ -145,7 +147,7 @@ def _write_predictions(
     digest = version.package(part)
     artifact_path = platform.artifacts().path
     package = load_package(artifact_path(digest), digest)
-    plan, output_spec = package.plan, package.manifest.answer
+    plan, output_spec = locate_plan(platform.lake(), package.plan), package.manifest.answer
     model = BatchModel(version.family, version.version, digest, artifact_path, run_id)
     is_table, lake = is_lake_table(destination), platform.lake()
     path = platform.home.reports / "predictions.parquet" if is_table else Path(destination)
@@ -173,12 +175,13 @@ def _write_predictions(
         rows = cast_spine_file(
             plan, rows, time_column, file_format, folder / "typed.parquet", remarks
         )
-        join_report = create_join(platform, on_progress)(
-            plan, rows, joined_path, time_column=time_column
+        join_report = join_for_model(
+            create_join(platform, on_progress), plan, rows, joined_path, time_column
         )
         check_columns(pq.read_schema(joined_path).names, output_spec)
         value_remarks = [
             *(() if isinstance(spine, str) else spine.remarks),
+            *frozen_view_warnings(platform, version, package.plan),
             *bad_value_remarks(plan, join_report.bad_values, join_report.rows),
             *empty_feature_remarks(plan, joined_path),
             *expired_join_warnings(platform, plan, rows, time_column, join_report.snapshots),

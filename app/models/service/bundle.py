@@ -48,7 +48,7 @@ class ServedAs(TypedDict):
 
 
 class ServingRecord(TypedDict):
-    """How to serve a file with features, which were read at ``exported_at`` (UTC µs)."""
+    """How to serve a file with features, which were current at ``exported_at`` (UTC µs)."""
 
     exported_at: int
     models: list[ServedAs]

@@ -25,6 +25,7 @@ from tondo.app.models.service.bundle import (
     open_bundle,
     write_bundle,
 )
+from tondo.app.models.service.export_freshness import features_current_at
 from tondo.app.models.service.exported_code import export_code, importing_code
 from tondo.app.models.service.exported_features import FeatureChoice, export_features, served_as
 from tondo.app.operations.code_permission import authorize_code_upload
@@ -32,6 +33,8 @@ from tondo.app.operations.declaring import local_identity
 from tondo.app.operations.project_lookup import projects_by_family
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service.request import RunRequest
+from tondo.features.findings import Finding
+from tondo.features.findings.results import with_findings
 from tondo.features.system.progress import ProgressCallback
 from tondo.training.gallery import ModelVersion, check_not_pruned, from_data, to_data
 from tondo.training.package import load_package, validate_in_child
@@ -65,10 +68,13 @@ def export_version(
         file = Path(folder, "version")
         record: BundleRecord = {"version": to_data(version), "held": failure}
         paths |= export_code(platform, paths["package"], Path(folder))
-        views = None
+        views, warnings = None, list[Finding]()
         if features is not None:
-            models, now = served_as(platform, version.family), platform.clock.now()
-            record["serving"] = {"exported_at": now, "models": models}
+            current_at, warnings = features_current_at(platform, version)
+            record["serving"] = {
+                "exported_at": current_at,
+                "models": served_as(platform, version.family),
+            }
             paths[FEATURES_FILE] = Path(folder, FEATURES_FILE)
             views = export_features(platform, version, features, paths[FEATURES_FILE])
         key = write_bundle(file, record, paths, platform.home.signing_key)
@@ -77,7 +83,7 @@ def export_version(
     result: ExportedModel = {"version": version.name, "file": str(out), "bytes": size, "key": key}
     if views is not None:
         result["features"] = views
-    return result
+    return with_findings(result, warnings)
 
 
 def import_file(

@@ -19,8 +19,10 @@ from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.audit_log.record import audit_attempt
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import read_pending, wait_for_erasures
+from tondo.app.installation.store_owner import check_online_stores
 from tondo.app.models.results import ExportedView
 from tondo.app.models.service.bundle import ServedAs
+from tondo.app.models.service.export_freshness import load_missing_grid_copies
 from tondo.app.models.service.package_plans import package_plans, stored_views
 from tondo.app.operations.permissions import mask_not_found
 from tondo.app.operations.project_lookup import projects_by_family
@@ -85,6 +87,8 @@ def export_features(
     selections = {} if keys is None else _select_entities(plans, keys)
     details = f"{version.name}, {'all entities' if keys is None else f'{len(keys):,} keys'}"
     wait_for_erasures(platform.home)
+    check_online_stores(platform)
+    load_missing_grid_copies(platform, plans[0], choice.advance)
     erasures, store, results = _erasure_stamp(platform), platform.online(), list[ExportedView]()
     with (
         audit_attempt(platform, "ModelFamily", version.family, "export features", details),
@@ -94,8 +98,10 @@ def export_features(
         for index, online_version in enumerate(online_versions):
             view = views[online_version.view]
             choice.advance(f"export {view.name}", index, len(views))
-            selection, columns = selections.get(online_version.view, (None, []))
+            selection, columns = selections.get(view_id(view), (None, []))
             state = copy.apply(view_changes(store, online_version, selection=selection), selection)
+            if online_version.view != view_id(view):
+                continue
             results.append(
                 {
                     "view": view.name,

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.views import FeatureView
-from tondo.features.online.view_ids import view_id
+from tondo.features.online.view_ids import online_views
 from tondo.training.package.manifest import parse_manifest
 from tondo.training.package.package import MANIFEST_FILE, read_json
 
@@ -23,4 +23,4 @@ def package_plans(package: Path) -> list[ServicePlan]:
 
 def stored_views(plans: Iterable[ServicePlan]) -> dict[str, FeatureView]:
     """Returns the views that the plans read from the online store, by id."""
-    return {view_id(each.view): each.view for plan in plans for each in plan.views}
+    return {name: view for plan in plans for name, view in online_views(plan).items()}

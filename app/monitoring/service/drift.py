@@ -46,6 +46,7 @@ from tondo.app.monitoring.service.watched_version import resolve_monitored_versi
 from tondo.app.runs.service.training_quota import TrainingQuotas
 from tondo.app.times import format_time
 from tondo.features.algebra.view import to_micros_array
+from tondo.features.derived.side_tables import locate_plan
 from tondo.features.durations import duration
 from tondo.features.errors import DamagedData
 from tondo.features.offline.shuffle.row_sample import RowSample
@@ -285,7 +286,7 @@ def _check_sources(
 ) -> tuple[Freshness, ...]:
     """Measures the freshness of features and labels. Adds a label's delay to ``omissions``."""
     freshness: tuple[Freshness, ...] = ()
-    sources = [view.view.source for view in package.plan.views]
+    sources = [view.view.source for view in locate_plan(platform.lake(), package.plan).views]
     if spec.rows == "labelled" and (delay := label_delay(family.resource if family else None)):
         from tondo.app.monitoring.service.outcomes import load_live_model
 
@@ -512,7 +513,9 @@ def _read_window(
     """Returns a sample of a window's served or labeled rows, and the timestamp column's name."""
     if spec.rows == "served":
         return read_served_rows(platform.lake(), package, version, window), "at"
-    return read_labeled_rows(platform, spec.family, package.plan, window)
+    return read_labeled_rows(
+        platform, spec.family, locate_plan(platform.lake(), package.plan), window
+    )
 
 
 def _describe_sample(subject: str, sample: RowSample, kind: str) -> list[str]:

@@ -12,6 +12,7 @@ from tondo.app.monitoring.results.drift import SourceFreshness
 from tondo.app.times import format_time
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.events import open_event_table
+from tondo.features.offline.freshness import complete_until
 from tondo.features.offline.lake import Condition, Lake
 
 
@@ -39,6 +40,9 @@ def check_freshness(
     """Returns each source's freshness at time ``as_of``, looking back up to ``max_age`` µs."""
     latest_arrivals: dict[str, int | None] = {}
     for source in sources:
+        if source.derived is not None and (end := complete_until(lake, source, as_of)):
+            # A query that selects rare events is only quiet while its inputs keep coming.
+            latest_arrivals[source.name] = end.time if end.time >= as_of - max_age else None
         if source.name not in latest_arrivals:
             column, events = source.available_at, open_event_table(source, lake)
             time_filters = (Condition(column, ">=", as_of - max_age), Condition(column, "<", as_of))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 
 import numpy as np
@@ -27,6 +28,7 @@ from tondo.app.monitoring.results.served import (
 from tondo.app.times import format_time
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
+from tondo.features.derived.side_tables import locate_plan
 from tondo.features.durations import duration
 from tondo.features.errors import Unavailable
 from tondo.features.findings import Finding
@@ -46,6 +48,8 @@ from tondo.features.online.recomputing.function_check import (
 )
 from tondo.features.online.recomputing.recomputed_calls import RecomputedCalls
 from tondo.features.online.recomputing.rejoined import rejoin_events
+from tondo.features.online.store import Version
+from tondo.features.online.view_ids import online_views
 from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback
 from tondo.serving.prediction_logs.records import fixed_columns
@@ -106,16 +110,18 @@ def _rows_by_plan(
     platform: Platform, lake: MaintainedLake, plan: ServicePlan
 ) -> Iterator[tuple[ServicePlan, LoggedRows]]:
     """Groups logged rows by feature plan. Versions without a package use the current plan."""
-    plans = {plan.fingerprint: (plan, set[served_log.FamilyVersion]())}
+    plans = {(plan.fingerprint, plan.grid): (plan, set[served_log.FamilyVersion]())}
     with platform.gallery() as gallery:
         for version in served_log.served_versions(lake, plan.name):
             model_plans = served_log.load_version_plans(platform.artifacts(), gallery, version)
             for model_plan in model_plans or [plan]:
-                plans.setdefault(model_plan.fingerprint, (model_plan, set()))[1].add(version)
+                plans.setdefault((model_plan.fingerprint, model_plan.grid), (model_plan, set()))[
+                    1
+                ].add(version)
     for model_plan, versions in plans.values():
         log_rows = served_log.read_logged_rows(lake, model_plan, versions)
         if log_rows is not None:
-            yield model_plan, log_rows
+            yield locate_plan(lake, model_plan), log_rows
 
 
 def _compare_with_offline(
@@ -142,7 +148,10 @@ def _comparable_rows(
 ) -> LoggedRows:
     views = read_pending(platform.home).stale_views
     stale = [version for view in views if not view.is_outage_snapshot for version in view.versions]
-    return comparable_rows(plan, lake, rows, platform.clock.now(), stale)
+    online = list[Version]()
+    with suppress(Unavailable):
+        online += (each for name in online_views(plan) for each in platform.online().versions(name))
+    return comparable_rows(plan, lake, rows, platform.clock.now(), stale, online)
 
 
 def _with_backfills(
@@ -302,6 +311,7 @@ def _recompute_features(
             "Features can be recomputed only for versions whose package still exists.",
         )
     flush_to_lake(platform, platform.library())
+    plan = locate_plan(lake, plan)
     log_rows = _comparable_rows(platform, lake, plan, served_log.to_logged_rows(row, plan))
     features = _compare_row(lake, plan, log_rows)
     if any(feature["same"] is False for feature in features.values()):

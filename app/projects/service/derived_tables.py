@@ -17,6 +17,7 @@ from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.derived.state import read_state
 from tondo.features.values.dtypes import DType
+from tondo.features.values.naming import declared_table
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 
 
@@ -40,12 +41,19 @@ def check_derived_tables(platform: Platform, resources: Sequence[Resource]) -> N
                     and not _is_outdated(platform, definition)
                 ):
                     continue
+                if definition.table != declared_table(definition.table) and not definition.at:
+                    raise Conflict(
+                        f"the name {definition.table} is reserved for earlier definitions of "
+                        "derived tables",
+                        "Give the source another table=.",
+                    )
                 if has_table:
                     _check_takeover(platform, definition)
                 if definition.derived is not None and (
                     schema := _infer_schema(platform, definition)
                 ):
-                    platform.check_source(replace(definition, schema=schema))
+                    if has_table:
+                        _check_stored_rows(platform, replace(definition, schema=schema))
                     schemas[definition.name] = schema
             elif isinstance(definition, FeatureView) and definition.source.name in schemas:
                 library = Library()
@@ -71,6 +79,22 @@ def _check_takeover(platform: Platform, source: Source) -> None:
             f"deriving source {source.name!r} would overwrite the rows in {source.table}",
             "Give the source another table=.",
         )
+
+
+def _check_stored_rows(platform: Platform, source: Source) -> None:
+    """Raises the Conflict that a run would, if the stored rows cannot be replaced."""
+    from tondo.features.derived import planning, scope
+    from tondo.features.offline.lake import source_table_spec
+
+    lake, spec = platform.iceberg_lake(), source_table_spec(source)
+    stored = lake.describe(source.table).spec
+    stored.without(stored.retyped_columns(spec)).missing_columns(spec)
+    try:
+        versions = planning.input_versions(lake, source)
+    except (Conflict, NotFound):  # an input has yet to be loaded or derived
+        return
+    state, horizon = read_state(lake, source.table), planning.find_horizon(source, versions)
+    scope.limit_to_retention(lake, source, state, None, horizon, platform.clock.now())
 
 
 def _infer_schema(platform: Platform, source: Source) -> dict[str, DType] | None:

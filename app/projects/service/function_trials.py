@@ -241,6 +241,10 @@ def _for_generated_rows(spec: FunctionSpec, report: TrialReport) -> TrialReport:
             full_hint = f"{each.hint} {hint}" if each.code == "function-fails" else each.hint
             yield Finding(each.code, each.message, full_hint)
 
+    # Raising an error on made-up values proves nothing, unlike a crash or a wrong type.
+    if report.fails_on_all_rows and not spec.examples:
+        message = f"function {spec.name} was not tried, because it rejects all generated rows"
+        return replace(report, refusals=[], warnings=[Finding("function-fails", message, hint)])
     return replace(
         report, refusals=[*explain(report.refusals)], warnings=[*explain(report.warnings)]
     )

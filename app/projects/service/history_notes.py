@@ -6,17 +6,21 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from tondo.app.catalog.changes import CREATE, MEANING
+from tondo.app.catalog.changes import CREATE, DELETE, MEANING
+from tondo.app.catalog.definitions import extract_definitions
+from tondo.app.catalog.kept_views import frozen_reason, frozen_view_finding, superseded_views
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.results import (
     ChangeSet,
     ResourceChange,
 )
 from tondo.app.catalog.specs import parse_version_reference
+from tondo.app.catalog.view_versions import versions_in_use
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
+from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import TondoError
@@ -51,7 +55,45 @@ def with_history_notes(
             notes += _new_column_notes(platform, sources.get(change["name"]))
         changes.append({**change, "consequences": [*change["consequences"], *notes]})
     change_set = {**change_set, "changes": changes}
-    return with_findings(change_set, _replacement_warnings(platform, resources))
+    warnings = [
+        *_replacement_warnings(platform, resources),
+        *_frozen_warnings(platform, resources, changes),
+    ]
+    return with_findings(change_set, warnings)
+
+
+def _frozen_warnings(
+    platform: Platform, resources: Sequence[Resource], changes: Sequence[ResourceChange]
+) -> Iterator[Finding]:
+    """Warns about model versions in use whose features the change would stop updating."""
+    if not any(
+        each["kind"] == "Source" and each["action"] in (DELETE, MEANING) for each in changes
+    ):
+        return
+    deleted = {f"{each['kind']}/{each['name']}" for each in changes if each["action"] == DELETE}
+    with platform.catalog() as catalog, platform.gallery() as registry:
+        visibility = Visibility(platform.identity, catalog.resources("Project"))
+        planned = {
+            r.address: r
+            for r in (*catalog.resources("ModelFamily", "Source"), *resources)
+            if r.address not in deleted
+        }
+        families = {
+            r.name for r in planned.values() if r.kind == "ModelFamily" and visibility.is_visible(r)
+        }
+        versions = {
+            v.name: v for _, v in versions_in_use(catalog, registry) if v.family in families
+        }
+    if not versions:
+        return
+    old, new = platform.library(), Library()
+    new.add(*extract_definitions(each for each in planned.values() if each.kind == "Source"))
+    for view in superseded_views(Library(), versions.values(), platform.artifacts().path):
+        if (reason := frozen_reason(view, new)) and not frozen_reason(view, old):
+            users = (
+                v for v in versions.values() if view.fingerprint in v.lineage.features.values()
+            )
+            yield from (frozen_view_finding(version, view, reason) for version in users)
 
 
 def _replacement_warnings(platform: Platform, resources: Sequence[Resource]) -> Iterator[Finding]:

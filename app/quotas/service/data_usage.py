@@ -26,6 +26,7 @@ from tondo.features.durations import DAY, HOUR
 from tondo.features.offline.tables.footprint import Footprint, iter_batch_loads
 from tondo.features.offline.tables.maintenance import MaintainedLake
 from tondo.features.stream.log import EventLog
+from tondo.features.values.naming import declared_table
 from tondo.serving.prediction_logs.buffer import base_table_name, table_name
 
 _EVENT_SAMPLE_SIZE = 32
@@ -133,7 +134,10 @@ class UsageMeter:
         (lake, footprints), definitions = self._lake, self._load_definitions(project)
         ingested_tables, prediction_logs = dict[str, Footprint](), list[Footprint]()
         for name, version in lake.versions().items():
-            table, log_table = name.removesuffix(DEAD_LETTERS_SUFFIX), base_table_name(name)
+            table, log_table = (
+                declared_table(name).removesuffix(DEAD_LETTERS_SUFFIX),
+                base_table_name(name),
+            )
             if name in definitions.tables or table in definitions.tables:
                 ingested_tables[name] = footprints.get(name, version)
             elif definitions.logs.get(log_table) == project:

@@ -14,7 +14,6 @@ from tondo.app.errors import BadInput
 from tondo.app.replay.results.replay import ReplayedFeature
 from tondo.app.replay.service.candidate import Candidate
 from tondo.app.replay.service.feature_changes import position_roles
-from tondo.app.replay.service.history_changes import with_joined_views
 from tondo.app.replay.service.parts import LogPart, ValueState, value_states
 from tondo.app.replay.service.reproduction import (
     ALTERED_PREFIX,
@@ -31,6 +30,7 @@ from tondo.features.definitions.plan import OutputFeature, select_outputs
 from tondo.features.offline.lake import Lake
 from tondo.features.online.position_join.event_buckets import Backfills, Mapper
 from tondo.features.online.position_join.join import PositionJoin
+from tondo.features.online.recomputing.backfills import with_joined_views
 from tondo.features.online.recomputing.comparable import expired_before
 from tondo.features.values.dtypes import to_arrow
 

@@ -17,10 +17,9 @@ from tondo.app.replay.service.reasons import Reason
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.queries import Mask
 from tondo.features.definitions.derivations import upstream_sources
-from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.offline.ingest import ERASED_AT_KEY, REPLACED_AT_KEY
-from tondo.features.online.recomputing.backfills import Backfill, find_backfill
+from tondo.features.online.recomputing.backfills import Backfill, find_backfill, with_joined_views
 from tondo.features.online.recomputing.comparable import expired_before
 from tondo.features.online.recomputing.served_events import NEVER
 from tondo.features.online.view_ids import view_id
@@ -118,12 +117,6 @@ class HistoryChanges:
 
     def _mark(self, table: str, key: str) -> int:
         return int(self._marks.get(table, {}).get(key, -NEVER))
-
-
-def with_joined_views(view: ViewPlan) -> tuple[ViewPlan, ...]:
-    """Returns a view, followed by those that provide its joined columns."""
-    plan = join_plan(view.view.source, view.source_columns)
-    return (view, *(plan.views if plan else ()))
 
 
 def _first_requests(parts: Sequence[LogPart], role: str) -> dict[tuple[int, int], int]:

@@ -18,7 +18,6 @@ from tondo.app.projects.service.permissions import resolve_resources
 from tondo.app.replay.service.candidate import Candidate, version_candidate
 from tondo.app.replay.service.candidate_settings import choose_settings
 from tondo.app.replay.service.feature_changes import model_inputs
-from tondo.app.replay.service.history_changes import with_joined_views
 from tondo.app.replay.service.model_summary import ModelChange, ModelFileSummary, find_model_change
 from tondo.app.replay.service.project_data import DataFileSummary, describe_unloaded
 from tondo.app.replay.service.scoring import load_version
@@ -35,6 +34,7 @@ from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.state import require_derived
 from tondo.features.offline.lake import source_table_spec
+from tondo.features.online.recomputing.backfills import with_joined_views
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import short_name
 from tondo.serving.errors import Forbidden

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import numpy as np
 import pyarrow as pa
 
 from tondo.app.installation.compose import Platform
 from tondo.features.batch.queries import Mask, to_contiguous
+from tondo.features.derived.side_tables import locate_plan
 from tondo.features.online.consistency import equal_mask
 from tondo.training.gallery import ModelVersion
 from tondo.training.package import Package, load_package
@@ -20,7 +23,9 @@ def load_version(
     with platform.gallery() as gallery:
         version = gallery.get(family, reference)
     digest = version.package(tower)
-    return version, load_package(platform.artifacts().path(digest), digest)
+    package = load_package(platform.artifacts().path(digest), digest)
+    manifest = replace(package.manifest, plan=locate_plan(platform.lake(), package.plan))
+    return version, replace(package, manifest=manifest)
 
 
 def different_values(old: pa.ChunkedArray, new: pa.Array) -> Mask:

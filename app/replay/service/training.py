@@ -39,7 +39,7 @@ from tondo.training.rows.learnable_rows import (
     drop_rows_outside_splits,
     with_fixed_split,
 )
-from tondo.training.rows.spine import read_spine, spine_table
+from tondo.training.rows.spine import complete_rows, read_spine, spine_table
 from tondo.training.run import RunInputs, RunPorts, run_steps
 
 
@@ -120,7 +120,9 @@ def _build_frame(
         )
     if labeled_spine is None:
         table = spine_table(model, lake)
-        rows = read_spine(model, table, table.latest(), [plan], sources)
+        rows = read_spine(
+            model, table, table.latest(), [plan], sources, complete_rows(model, lake, sources)
+        )
         if known_until is not None:
             rows = rows.filter(read_times(rows, model.spine.time) < known_until)
     else:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import tempfile
 from collections import ChainMap
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -18,7 +17,7 @@ from tondo.app.data.service.derived_state import (
 )
 from tondo.app.data.service.large_work import create_join
 from tondo.app.data.service.origins import record_origin
-from tondo.app.errors import BadInput, NotFound
+from tondo.app.errors import BadInput
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import wait_for_erasures
@@ -35,6 +34,7 @@ from tondo.features.batch.queries import Ints, Mask
 from tondo.features.definitions.fingerprint import plan_covers
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.derived.side_tables import locate_plan
 from tondo.features.offline.join import Join, create_local_join, resolve_snapshots
 from tondo.features.offline.training_set import build_training_set, staging_folder
 from tondo.training.canvas import CanvasModel
@@ -52,7 +52,7 @@ from tondo.training.rows.labeled_spine import (
 )
 from tondo.training.rows.learnable_rows import check_rows, drop_rows_outside_splits
 from tondo.training.rows.sampling import sample_spine
-from tondo.training.rows.spine import read_spine, spine_columns, spine_table
+from tondo.training.rows.spine import complete_rows, read_spine, spine_columns, spine_table
 from tondo.training.scoring.segments import external_segments, resolve_segment_plan
 
 
@@ -85,18 +85,6 @@ class RowSource:
         plan = resolve_segment_plan(self.model, plans[self.model.service], self._library())
         store_plan_functions(self.platform, [plan])
         return plan
-
-    def find_unapplied_plan(self) -> ServicePlan | None:
-        """Returns the model's service as the project's files define it, if that is not applied.
-
-        Raises the error of a project that cannot be loaded.
-        """
-        applied = resolve(self._library(), self.model.service)
-        with suppress(NotFound):  # the service may belong to another project
-            library = preview_library(self.platform, find_project_dir(self.file))
-            if (plan := resolve(library, self.model.service)).fingerprint != applied.fingerprint:
-                return plan
-        return None
 
     def _library(self) -> Library:
         library = self.platform.library()
@@ -206,7 +194,14 @@ class RowSource:
         if self.spine is None:
             rows = spine_table(self.model, self.platform.lake())
             sources = self.platform.library().sources()
-            spine = read_spine(self.model, rows, rows.latest(), required_plans, sources)
+            spine = read_spine(
+                self.model,
+                rows,
+                rows.latest(),
+                required_plans,
+                sources,
+                complete_rows(self.model, self.platform.lake(), sources),
+            )
         else:
             spine = self.spine.rows
         check_rows(self.model, spine)
@@ -258,6 +253,7 @@ class RowSource:
         snapshots = ChainMap(*(frame.record["snapshots"] for frame in frames))
 
         def join_rows(plan: ServicePlan, rows: pa.Table) -> pa.Table:
+            plan = locate_plan(lake, plan)
             pinned_snapshots = {**resolve_snapshots(plan, lake), **snapshots}
             with tempfile.TemporaryDirectory(dir=self.folder) as folder:
                 source, target = Path(folder, "spine.parquet"), Path(folder, "joined.parquet")

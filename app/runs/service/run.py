@@ -32,6 +32,7 @@ from tondo.app.runs.service.compute_usage import USAGE_FILE, Usage, track_usage
 from tondo.app.runs.service.constant_remarks import model_constant_remarks
 from tondo.app.runs.service.costs import run_costs
 from tondo.app.runs.service.isolated_steps import IsolatedStepRunner
+from tondo.app.runs.service.project_edits import ProjectEdits, find_project_edits
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.rows import RowSource
 from tondo.app.runs.service.runs import record_run
@@ -64,6 +65,7 @@ from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.checks.narrowed_rows import narrowed_row_remarks
 from tondo.training.definition.gpus import check_gpu_requests
 from tondo.training.definition.parameters import check_parameters
+from tondo.training.definition.spine_checks import spine_warnings
 from tondo.training.gallery import Gallery, ModelVersion, aliases_of
 from tondo.training.gates.comparison import frame_for_service
 from tondo.training.gates.import_leakage import IMPORTED_KEY
@@ -142,6 +144,7 @@ class Run:
     format_progress: ProgressFormatter = field(default_factory=ProgressFormatter)
     recorded_inputs: RunInputs | None = None
     spine: LabeledSpine | None = None
+    edits: ProjectEdits = field(default_factory=ProjectEdits)
 
     @property
     def folder(self) -> Path:
@@ -158,7 +161,7 @@ class Run:
         try:
             with run_folder.cancellation_scope(self.folder):
                 with locate_user_errors(find_import_roots(self.file)[1]):
-                    result = self._execute()
+                    result = self._check_edits_and_execute()
                 detail = {name: result[name] for name in _RECORDED_FIELDS if name in result}
                 is_unchanged = bool(result.get("nothingToDo"))
                 is_new_version = bool(result["version"]) and not is_unchanged
@@ -185,6 +188,18 @@ class Run:
     def _record_final_status(self, phase: str, message: str, usage: Usage, **detail: Any) -> None:
         with suppress(TondoError):  # do not mask the original error
             self._record_status(phase, message, usage, **detail)
+
+    def _check_edits_and_execute(self) -> TrainingResult:
+        """Says which definitions are used before the work starts, which can take hours."""
+        if self.recorded_inputs is not None:
+            return self._execute()
+        run = replace(self, edits=find_project_edits(self.platform, self.model, self.file))
+        for warning in (warnings := run._edit_warnings()):
+            self._report_progress(Progress(warning.message))
+        result = run._execute()
+        if not warnings or "backtest" in result:  # a backtest has its own findings
+            return result
+        return set_findings(result, [*warnings, *read_findings(result)])
 
     def _execute(self) -> TrainingResult:
         if self.request.file is not None:
@@ -218,7 +233,7 @@ class Run:
         model = replace(model, baselines=()) if self.request.is_trial else model
         if model.spine.has_delay and self.recorded_inputs is None:
             return replace(self, model=model)._train_on_delayed_labels()
-        model = with_fixed_split(model, self.platform.lake())
+        model = with_fixed_split(model, self.platform.lake(), self.platform.library().sources())
         return replace(self, model=model)._train_and_evaluate()
 
     def _train_on_delayed_labels(self) -> TrainingResult:
@@ -270,7 +285,7 @@ class Run:
         data_remarks = [*map(without_tracebacks, self._data_remarks(inputs))]
         inputs = replace(inputs, segment_plan=self._row_source.resolve_segment_plan(inputs.plans))
         result = run_model(model, inputs, ports)
-        result = replace(result, remarks=(*result.remarks, *data_remarks, *self._project_remarks()))
+        result = replace(result, remarks=(*result.remarks, *data_remarks))
         if self.request.search is not None:
             add_to_report(result.report)
         previous_champion = aliases_of(gallery.history(model.family)).get(CHAMPION)
@@ -292,19 +307,11 @@ class Run:
             result, self.request.run_id, is_promoted, views_to_materialize, digest
         )
 
-    def _project_remarks(self) -> Iterator[Finding]:
-        """Warns if the project that was passed defines other features than those that were used."""
-        if self.request.project is None or self.recorded_inputs is not None:
-            return
-        with suppress(TondoError):  # tondo plan reports why a project does not load
-            if self._row_source.find_unapplied_plan() is not None:
-                yield Finding(
-                    "unapplied-features",
-                    f"The project changes the features of {self.model.service}, but this "
-                    "version has the applied ones",
-                    "To use the changes, run tondo apply and train again.",
-                    subject=self.model.service,
-                )
+    def _edit_warnings(self) -> list[Finding]:
+        """Returns the warning about edits that this run does not use."""
+        return self.edits.warnings(
+            self.model.service, "To use the changes, run tondo apply and train again."
+        )
 
     def _data_remarks(self, inputs: RunInputs) -> list[Finding]:
         """Returns data quality warnings for the joined features and their source tables."""
@@ -330,6 +337,7 @@ class Run:
             *model_constant_remarks(self.model, plan, lake, folder),
             *stored_data_remarks((view_plan.view for view_plan in plan.views), lake, snapshots),
             *self._spine_remarks(plan),
+            *(() if self.spine else spine_warnings(self.model, [plan])),
             *(narrowed_row_remarks(Path(champion_set.folder), folder) if champion_set else ()),
         ]
 

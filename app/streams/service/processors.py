@@ -69,6 +69,10 @@ def open_processor(
     from tondo.features.stream.snapshots import open_checkpoint
 
     stream = str(source.stream)
+    if any(join.view.source.derived for view in views for join in view.source.joined_views):
+        from tondo.features.derived.side_tables import locate_views
+
+        views = locate_views(platform.lake(), views)
     snapshots = platform.snapshots(stream, partition)
     checkpoint = open_checkpoint(checkpoint_folder(platform) / stream / str(partition), snapshots)
     try:

@@ -13,7 +13,7 @@ from statistics import mean
 
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
-from tondo.app.data.service.online import materialize_with_older_versions
+from tondo.app.data.service.materializing import materialize_with_older_versions
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.examples.bench import report

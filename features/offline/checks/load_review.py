@@ -174,7 +174,9 @@ def tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator
     order_columns = (source.event_time, source.available_at, *filter(None, [source.sequence]))
     names = [*dict.fromkeys((*view.key_inputs, *order_columns))]
     value_columns = [name for name in source.given_columns if name in columns and name not in names]
-    if source.has_facts or len(value_columns) < 2 or not {*names} <= source.columns.keys():
+    # Tied events are ordered by value, so a window that splits them keeps the largest.
+    least = 1 if any(each.event_count for each in aggregations) else 2
+    if source.has_facts or len(value_columns) < least or not {*names} <= source.columns.keys():
         return
     extra_columns = [*dict.fromkeys([*source.id_columns, *order_columns])]
 
@@ -185,15 +187,20 @@ def tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator
         )
 
     conflicts = find_conflicts(read_valid, source, names, value_columns)
-    if len(conflicts.columns) > 1:
+    if len(conflicts.columns) >= least:
         has_event_window = any(each.event_count for each in aggregations)
         features = "first(), last() and events()" if has_event_window else "first() and last()"
         key_prefix = f"{', '.join(view.key_inputs)} and " if view.key_inputs else ""
+        effect = (
+            "may take their values from different rows"
+            if conflicts.columns[1:]
+            else "take the largest values to be the newest"
+        )
         yield Finding(
             "event-order",
             f"rows with the same {key_prefix}{source.event_time} differ in "
             f"{', '.join(conflicts.columns[:_MAX_COLUMNS_SHOWN])}, so {features} in "
-            f"{view.name} may take their values from different rows",
+            f"{view.name} {effect}",
             "To break ties, set sequence= in the source",
             subject=view.name,
         )

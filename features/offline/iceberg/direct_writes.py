@@ -33,8 +33,11 @@ def plan_layout(
     schema = iceberg_schema(spec)
     if table is not None:
         schema, stored_spec = table.schema(), to_table_spec(spec.name, table)
-        if new_fields := stored_spec.missing_columns(normalize_spec(spec)):
+        retyped = stored_spec.retyped_columns(normalize_spec(spec))
+        if new_fields := stored_spec.without(retyped).missing_columns(normalize_spec(spec)):
             transaction = MetadataTransaction(table)
+            for name in retyped:
+                transaction.update_schema().delete_column((name,)).commit()
             with transaction.update_schema() as update:
                 update.union_by_name(iceberg_schema(TableSpec(spec.name, new_fields)))
             schema = transaction.result().schema()

@@ -187,6 +187,15 @@ class IcebergLake:
             while self._add_missing_columns(table):
                 pass
 
+    def drop_columns(self, name: str, columns: Sequence[str]) -> None:
+        """Removes columns from a table, and from what its earlier snapshots return."""
+        for column in columns:
+            table = self._table(name)
+            transaction = MetadataTransaction(table)
+            transaction.update_schema().delete_column((column,)).commit()
+            with self.writing(name), translate_storage_errors(name):
+                self._metadata_store.commit(table, transaction.result())
+
     def _add_missing_columns(self, table: TableSpec) -> bool:
         """Adds missing columns to a table. Returns False if no columns were missing."""
         current_table = self._table(table.name)
@@ -285,6 +294,11 @@ class IcebergLake:
         """Replaces the rows that match ``where`` with ``data``, in one snapshot."""
         with self.rewriting(name):
             return replace_rows(self, name, where, data, digest, summary or {})
+
+    def remove(self, name: str, where: Sequence[Condition], matches: RowMatcher) -> int:
+        """Removes the matching rows from the files that ``where`` selects, and counts them."""
+        with self.rewriting(name):
+            return replace_rows(self, name, where, [], "", {}, matches).removed
 
     def compact(self, name: str, told: StepCallback | None = None) -> CompactionResult:
         """Merges the small files of each bucket."""

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 import pyarrow as pa
+import pyarrow.compute as pc
 from pyiceberg.manifest import DataFile, ManifestEntry
 from pyiceberg.table import Transaction
 from pyiceberg.table.snapshots import Operation
@@ -20,6 +21,7 @@ from tondo.features.offline.lake import (
     REMOVED_ROWS_KEY,
     ArrowRows,
     Condition,
+    RowMatcher,
     StepCallback,
     exclude_rows,
 )
@@ -43,8 +45,12 @@ def replace_rows(
     data: ArrowRows,
     digest: str,
     summary: Mapping[str, str],
+    matches: RowMatcher | None = None,
 ) -> ReplaceResult:
-    """Replaces the rows that match ``where`` with ``data``, rewriting one file at a time."""
+    """Replaces the rows that match ``where`` with ``data``, rewriting one file at a time.
+
+    With ``matches``, that selects the rows, and ``where`` only their files.
+    """
     old_files: list[DataFile] = []
     removed_count = 0
 
@@ -52,7 +58,11 @@ def replace_rows(
         nonlocal removed_count
         for file in lake.files(name, where=where):
             old_rows = lake.read(name, [file])
-            remaining_rows = exclude_rows(old_rows, where)
+            remaining_rows = (
+                old_rows.filter(pc.invert(matches(old_rows)))
+                if matches
+                else exclude_rows(old_rows, where)
+            )
             if remaining_rows.num_rows < old_rows.num_rows:
                 old_files.append(file.data)
                 removed_count += old_rows.num_rows - remaining_rows.num_rows

@@ -8,13 +8,13 @@ from datetime import date, timedelta
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from tondo.features.algebra.view import to_micros_array, typed_columns, valid_events
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
+from tondo.features.language.zones import local_times
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.loading.known_rows import Mask, UInt64Array, row_digests
@@ -22,13 +22,14 @@ from tondo.features.offline.loading.known_rows import Mask, UInt64Array, row_dig
 _MAX_DAYS_SHOWN = 5
 
 
-def count_rows_by_day(times: Iterable[pa.ChunkedArray]) -> Counter[int]:
-    """Counts the non-null times per UTC day, keyed by days since 1970."""
+def count_rows_by_day(times: Iterable[pa.ChunkedArray], zone: str | None) -> Counter[int]:
+    """Counts the non-null times per day in a zone or in UTC, keyed by days since 1970."""
     day_counts = Counter[int]()
     for column in times:
-        unique_days, counts = np.unique(
-            to_micros_array(column.drop_null()) // DAY, return_counts=True
-        )
+        micros = to_micros_array(column.drop_null())
+        if zone not in (None, "UTC") and len(micros):
+            micros = np.asarray(local_times(micros, pa.repeat(zone, len(micros))).values)
+        unique_days, counts = np.unique(micros // DAY, return_counts=True)
         day_counts.update(dict(zip(unique_days.tolist(), counts.tolist(), strict=True)))
     return day_counts
 
@@ -38,6 +39,7 @@ def check_no_emptied_days(
     new_counts: Counter[int],
     rejected_times: Iterable[pa.ChunkedArray],
     reasons: Mapping[str, int],
+    zone: str | None,
 ) -> None:
     """Raises BadInput if a day would become empty because its new rows were all rejected.
 
@@ -46,7 +48,7 @@ def check_no_emptied_days(
     times = list(rejected_times)
     emptied_days = old_counts.keys() - new_counts.keys()
     if not any(column.null_count for column in times):
-        emptied_days &= count_rows_by_day(times).keys()
+        emptied_days &= count_rows_by_day(times, zone).keys()
     if emptied_days:
         cause = "; ".join(f"{reason} ({count:,})" for reason, count in reasons.items())
         raise BadInput(
@@ -152,7 +154,9 @@ def check_no_revived_duplicates(
     was_active = np.isin(hash_ids(active_after, identity), hash_ids(active_before, identity))
     revived_rows = active_after.filter(pa.array(~was_active))
     if revived_rows.num_rows:
-        days = _format_days(count_rows_by_day([revived_rows[source.event_time]]))
+        days = _format_days(
+            count_rows_by_day([revived_rows[source.event_time]], source.format.zone)
+        )
         raise BadInput(
             f"replacing would activate duplicates on {days}: they have the same "
             f"{', '.join(source.id_columns)} as rows that would be removed "
@@ -195,24 +199,4 @@ def _format_days(days: Iterable[int]) -> str:
         f"{text} and {len(sorted_days) - _MAX_DAYS_SHOWN:,} more days"
         if len(sorted_days) > _MAX_DAYS_SHOWN
         else text
-    )
-
-
-def utc_day_remarks(span: tuple[int, int], zone: str | None) -> Iterator[Finding]:
-    """Warns if the range is a UTC day that differs from the local day in ``zone``."""
-    start_us, end_us = span
-    if zone is None or start_us % DAY or end_us - start_us != DAY:
-        return
-    midnights = pa.array(span, pa.timestamp("us"))
-    local_midnights = pc.assume_timezone(
-        midnights, zone, ambiguous="earliest", nonexistent="latest"
-    )
-    if local_midnights.cast(pa.int64()).to_pylist() == [start_us, end_us]:
-        return
-    start, stop = pa.array(span, pa.timestamp("us", zone)).to_pylist()
-    yield Finding(
-        "replaced-data",
-        f"{midnights[0].as_py():%Y-%m-%d} is interpreted as a UTC day. In {zone}, it runs from "
-        f"{start:%Y-%m-%d %H:%M} to {stop:%Y-%m-%d %H:%M}. For the local day, use --replace "
-        + "/".join(time.isoformat() for time in local_midnights.to_pylist()),
     )

@@ -8,6 +8,7 @@ a read of a view that has moved returns the marker without an extra round trip.
   store was the default.
 * A *reservation* assigns an unpublished version number to a store. It has its own view id, so that
   it does not replace the current version.
+* The *owner* is the installation that the whole store belongs to.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from tondo.features.online.store import OnlineReads, OnlineStore, Version
 STORE_NAMES = ("embedded", "redis", "cassandra")
 """Markers refer to a store by its index here, so the order must not change."""
 RESERVATION_SUFFIX = "#move"
+_OWNER_VIEW = f"#owner{RESERVATION_SUFFIX}"  # listings of all releases skip this suffix
 _CLAIM_NUMBER = 2_000_000_000
 _FIRST_REDIRECT_NUMBER = _CLAIM_NUMBER + 1
 # With these cuts, reads never select the version behind a redirect, or a claim behind a version.
@@ -95,6 +97,18 @@ def reserve(store: OnlineStore, view: str, destination: Destination) -> None:
     name = view + RESERVATION_SUFFIX
     _publish(store, Version(name, destination.number, STORE_NAMES.index(destination.store)))
     _drop_previous(store, name)
+
+
+def read_owner(store: OnlineReads) -> int | None:
+    """Returns the id of the installation that a store belongs to, if it has one."""
+    return next((each.snapshot for each in store.versions(_OWNER_VIEW)), None)
+
+
+def set_owner(store: OnlineStore, installation: int) -> None:
+    """Records the installation that a store belongs to."""
+    number = max((each.number for each in store.versions(_OWNER_VIEW)), default=0) + 1
+    _publish(store, Version(_OWNER_VIEW, number, 0, snapshot=installation))
+    _drop_previous(store, _OWNER_VIEW)
 
 
 def discard_attempts(store: OnlineStore, view: str, number: int) -> None:

@@ -36,6 +36,7 @@ from tondo.features.online.store import (
     TailSummary,
     Version,
 )
+from tondo.features.online.view_ids import first_version_number
 
 _log = logging.getLogger("tondo.features")
 
@@ -66,7 +67,7 @@ class PlacedStore(OnlineStore, ScannableStore):
         """Prepares a view's next version, which moves the view if it is in the wrong store."""
         self.recover(view)
         location, target = self.locate(view), self.placement.store_for(view)
-        origin, number = self.stores[location.store], _next_number(location)
+        origin, number = self.stores[location.store], _next_number(view, location)
         reservation = self._pending_reservation(view, location)
         if target == location.store and reservation is None:
             return LoadPlan(number)
@@ -91,7 +92,9 @@ class PlacedStore(OnlineStore, ScannableStore):
         reservation = self._pending_reservation(view, location)
         if reservation is not None and reservation.store != location.store:
             # This write settles a commit that timed out, but could still take effect.
-            markers.discard_attempts(self.stores[location.store], view, _next_number(location))
+            markers.discard_attempts(
+                self.stores[location.store], view, _next_number(view, location)
+            )
             if self.locate(view) == location:
                 self._cancel_move(view, location.store, reservation)
             location = self.locate(view)
@@ -190,7 +193,11 @@ class PlacedStore(OnlineStore, ScannableStore):
 
     def _pending_reservation(self, view: str, location: Location) -> Destination | None:
         reservation = markers.read_reservation(self.stores[location.store], view)
-        return reservation if reservation and reservation.number >= _next_number(location) else None
+        return (
+            reservation
+            if reservation and reservation.number >= _next_number(view, location)
+            else None
+        )
 
     def _route(self, version: Version) -> str:
         """Returns the name of a version's store, which never changes after publication."""
@@ -215,8 +222,8 @@ class PlacedStore(OnlineStore, ScannableStore):
         return self.stores[name]
 
 
-def _next_number(location: Location) -> int:
-    return max((version.number for version in location.versions), default=0) + 1
+def _next_number(view: str, location: Location) -> int:
+    return max((each.number + 1 for each in location.versions), default=first_version_number(view))
 
 
 @contextmanager

@@ -103,7 +103,8 @@ class RequestEventReader(ViewReader):
             is_expired = values[position][1] == "expired"
             if is_expired and newest_event_time(slot, NEVER, value, order) == NEVER:
                 continue
-            result, state = finish_partial(slot.algebra, slot.algebra.add(partial, value, order))
+            stored = slot.algebra.empty() if is_expired else partial
+            result, state = finish_partial(slot.algebra, slot.algebra.add(stored, value, order))
             values[position] = (slot.decay(result, now) if slot.decay else result), state
         for position, evaluator in self._dependents:
             values[position] = evaluator.value(values, {}, now)

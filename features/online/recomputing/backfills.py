@@ -8,6 +8,7 @@ from dataclasses import dataclass
 import numpy as np
 import pyarrow as pa
 
+from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake
@@ -60,3 +61,9 @@ def find_backfill(view: ViewPlan, lake: Lake, snapshot: int, cut: int) -> Backfi
 
 def _digests(rows: pa.Table) -> Words:
     return np.asarray(row_digests([column.combine_chunks() for column in rows.columns])[0])
+
+
+def with_joined_views(view: ViewPlan) -> tuple[ViewPlan, ...]:
+    """Returns a view, followed by those that provide its joined columns."""
+    plan = join_plan(view.view.source, view.source_columns)
+    return (view, *(plan.views if plan else ()))

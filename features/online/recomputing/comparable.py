@@ -13,14 +13,15 @@ from tondo.features.batch.queries import Mask
 from tondo.features.definitions.plan import ServicePlan, ViewPlan, select_outputs
 from tondo.features.durations import DAY
 from tondo.features.language.previous import previous_reach
+from tondo.features.offline.events import open_event_table
 from tondo.features.offline.ingest import ERASED_AT_KEY, REPLACED_AT_KEY
 from tondo.features.offline.lake import Lake
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN, LoggedRows
-from tondo.features.online.recomputing.backfills import Backfill, find_backfill
+from tondo.features.online.recomputing.backfills import Backfill, find_backfill, with_joined_views
 from tondo.features.online.recomputing.served_events import NEVER
 from tondo.features.online.served import NOWHERE
 from tondo.features.online.store import OnlineReads, Version
-from tondo.features.online.view_ids import view_id
+from tondo.features.online.view_ids import base_view_id, online_views, view_id
 
 _Exclusion = tuple[str, Mask, str]
 """A role, the rows for which it cannot be recomputed, and the reason."""
@@ -29,14 +30,21 @@ _NOT_SERVED = "they were errors or substitutes. To see why, run: tondo explain R
 
 
 def comparable_rows(
-    plan: ServicePlan, lake: Lake, rows: LoggedRows, now: int, stale: Collection[Version] = ()
+    plan: ServicePlan,
+    lake: Lake,
+    rows: LoggedRows,
+    now: int,
+    stale: Collection[Version] = (),
+    online: Collection[Version] = (),
 ) -> LoggedRows:
     """Leaves out the values whose events were replaced, erased or expired by ``now`` (UTC µs).
 
-    ``stale`` are the versions that an erasure could not rebuild.
+    ``stale`` are the versions that an erasure could not rebuild, and ``online`` those that exist.
     """
     not_served = sum(int((~mask).sum()) for mask in rows.checked.values())
-    exclusions = [each for view in plan.views for each in _changed(plan, view, lake, rows, stale)]
+    exclusions = [
+        each for view in plan.views for each in _changed(plan, view, lake, rows, stale, online)
+    ]
     exclusions += [each for view in plan.views for each in _expired(view, rows, now)]
     return _leave_out(plan, replace(rows, left_out=Counter({_NOT_SERVED: not_served})), exclusions)
 
@@ -49,13 +57,13 @@ def with_backfills(
     The snapshot of a dropped version is unknown, so its values are left out if it may lack any.
     """
     backfills: dict[str, dict[int, Backfill]] = {}
-    exclusions: list[_Exclusion] = []
+    exclusions = [each for view in plan.views for each in _untracked(plan, view, lake, store, rows)]
     for view in (each for each in plan.views if each.view.source.at is None):
         table, positions = view.view.source.table, rows.positions[view.role]
         commit_times = {each.id: each.at for each in lake.history(table).snapshots}
         snapshots = {
             (version.number, version.cut): version.snapshot
-            for version in store.versions(view_id(view.view))
+            for version in _versions(plan, view, store)
             if not version.snapshot or version.snapshot in commit_times
         }
         for number, cut in sorted({(p.version, p.cut) for p in positions if p != NOWHERE}):
@@ -75,6 +83,41 @@ def with_backfills(
     return _leave_out(plan, replace(rows, backfills=backfills), exclusions)
 
 
+def _versions(plan: ServicePlan, view: ViewPlan, store: OnlineReads) -> list[Version]:
+    names = (name for name, each in online_views(plan).items() if each == view.view)
+    return [version for name in names for version in store.versions(name)]
+
+
+def _untracked(
+    plan: ServicePlan, view: ViewPlan, lake: Lake, store: OnlineReads, rows: LoggedRows
+) -> Iterator[_Exclusion]:
+    """Finds changes to the past of external and joined tables, which the check cannot undo."""
+    positions, name = rows.positions[view.role], view.view.name
+    snapshots = {(each.number, each.cut): each.snapshot for each in _versions(plan, view, store)}
+    for reader in with_joined_views(view):
+        source, served = reader.view.source, {(p.version, p.cut) for p in positions if p != NOWHERE}
+        if reader is view and source.at is not None:
+            latest = open_event_table(source, lake).latest()
+            changed = {each for each in served if snapshots.get(each) != latest}
+        elif reader is not view and source.at is None:
+            changed = {each for each in served if _changed_before(reader, lake, each[1])}
+        else:
+            continue
+        reason = (
+            f"{source.table} changed after {name} was materialized. To compare later requests, "
+            f"run: tondo features materialize {name}"
+        )
+        yield view.role, np.array([(p.version, p.cut) in changed for p in positions], bool), reason
+
+
+def _changed_before(view: ViewPlan, lake: Lake, cut: int) -> bool:
+    """Whether rows that were available before ``cut`` may have been loaded or replaced after it."""
+    commits = lake.history(view.view.source.table).snapshots
+    snapshot = [0, *(each.id for each in commits if each.at <= cut)][-1]
+    was_replaced = any(each.kind == "replace" and each.at > cut for each in commits)
+    return was_replaced or find_backfill(view, lake, snapshot, cut) is not None
+
+
 def _leave_out(plan: ServicePlan, rows: LoggedRows, exclusions: list[_Exclusion]) -> LoggedRows:
     """Applies each exclusion to the outputs that read its role, directly or through a key."""
     checked, left_out = dict(rows.checked), rows.left_out.copy()
@@ -92,11 +135,16 @@ def _leave_out(plan: ServicePlan, rows: LoggedRows, exclusions: list[_Exclusion]
 
 
 def _changed(
-    plan: ServicePlan, view: ViewPlan, lake: Lake, rows: LoggedRows, stale: Collection[Version]
+    plan: ServicePlan,
+    view: ViewPlan,
+    lake: Lake,
+    rows: LoggedRows,
+    stale: Collection[Version],
+    online: Collection[Version],
 ) -> Iterator[_Exclusion]:
     name, table, positions = view.view.name, view.view.source.table, rows.positions[view.role]
     hint = f"To compare later requests, run: tondo features materialize {name}"
-    if numbers := [each.number for each in stale if each.view == view_id(view.view)]:
+    if numbers := [each.number for each in stale if base_view_id(each.view) == view_id(view.view)]:
         is_stale = np.isin([p.version for p in positions], numbers)
         yield view.role, is_stale, f"an erasure has not rebuilt {name}. {hint}"
     if view.view.source.at is not None:  # nothing records which of its rows were replaced
@@ -109,7 +157,11 @@ def _changed(
 
     if REPLACED_AT_KEY in marks:
         reason = f"rows of {table} were replaced after {name} was materialized. {hint}"
-        yield view.role, is_cut_before(REPLACED_AT_KEY), reason
+        # A version can have an early cut although it was built after the replacement.
+        later = {s.id for s in lake.history(table).snapshots if s.at > int(marks[REPLACED_AT_KEY])}
+        rebuilt = {(each.number, each.cut) for each in online if each.snapshot in later}
+        is_older = np.array([(p.version, p.cut) not in rebuilt for p in positions], dtype=bool)
+        yield view.role, is_cut_before(REPLACED_AT_KEY) & is_older, reason
     if ERASED_AT_KEY in marks:
         # An erasure cleans or rebuilds views at their old cuts, so later requests are comparable.
         is_earlier = is_cut_before(ERASED_AT_KEY)

@@ -146,7 +146,7 @@ class MessageAccounting:
         cursor: PartitionCursor,
         progress: FeedProgress,
     ) -> None:
-        """Tracks Debezium snapshots, and adds a warning if one may duplicate earlier rows."""
+        """Tracks Debezium snapshots, and raises Stopped if one may duplicate earlier rows."""
         was_in_snapshot, id_columns = cursor.is_in_snapshot, self._source.id_columns
         has_stable_ids = id_columns and not any(
             n.startswith(("source.", "kafka.", "ts_")) for n in id_columns
@@ -156,12 +156,17 @@ class MessageAccounting:
         if table not in cursor.snapshot_tables:
             cursor.snapshot_tables.append(table)
         is_deduplicated = has_stable_ids and self._source.duplicate_window is None
-        if (was_in_snapshot is False or has_restarted) and not is_deduplicated:
-            progress.notices.setdefault(
-                "snapshot",
+        is_accepted = is_deduplicated or message.offset < cursor.tolerated_until
+        if (was_in_snapshot is False or has_restarted) and not is_accepted:
+            text = (
                 f"Debezium started another snapshot at offset {message.offset} of partition "
-                f"{message.partition}, so previously sent rows count twice. If that affects "
-                "your features, take a snapshot into a new topic, and read it into a new table.",
+                f"{message.partition}, so previously sent rows would count twice"
+            )
+            progress.notices["snapshot"] = text
+            raise Stopped(
+                text,
+                "If that affects your features, take a snapshot into a new topic, and read it "
+                f"into a new table. Otherwise, run: tondo features resume {self._source.name}",
             )
         cursor.is_in_snapshot = stage != "last"
 

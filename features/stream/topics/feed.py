@@ -157,9 +157,9 @@ class TopicFeed:
                 )
         if not start:
             actions += [f"acknowledged that {text}" for text in progress.notices.values()]
-            if "snapshot" in progress.notices:  # incremental snapshots do not mark their start
-                for cursor in progress.cursors.values():
-                    cursor.is_in_snapshot = False
+            if "snapshot" in progress.notices:
+                for partition, cursor in progress.cursors.items():
+                    cursor.tolerated_until = offset_ranges[partition][1]
             progress.notices = {}
         if not dry_run:
             self._save_progress(progress)

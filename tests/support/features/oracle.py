@@ -178,6 +178,14 @@ def _aggregate(
     plan: ViewPlan, spec: Aggregation, events: list[Row], q: int, lag: int = 0
 ) -> Answer:
     seen = bool(events)
+    stored, own = (
+        [e for e in events if not e.get(IS_REQUEST)],
+        [e for e in events if e.get(IS_REQUEST)],
+    )
+    if own and stored and _aggregate(plan, spec, stored, q, lag)[1] == "expired":
+        far_future = q + 10**18  # only an event that counts can expire
+        if _aggregate(plan, spec, own, far_future, lag)[1] == "expired":
+            events = own
     if spec.window is not None:
         events = in_time_window(plan, spec, events, q)
     if spec.event_count is not None:

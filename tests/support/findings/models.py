@@ -232,3 +232,12 @@ def stored_name(lab):
     )
     store.apply(lab.file("q/project.yaml", resource("Project", "q")).parent)
     store.write_predictions("p.m:1", "lake.rows", lab("lake.taken", "lake.free"), time="t")
+
+
+@case
+def frozen_features(lab):
+    from tests.support.app.lineage_shop import LineageShop
+
+    shop = LineageShop(lab.folder)
+    shop.train()
+    shop.edit(lab(("lake.orders", "lake.others"), ("amount * 1", "amount * 2")))

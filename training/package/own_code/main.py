@@ -116,6 +116,7 @@ class ModelInvoker:
 
     def __init__(self, model: Any, about: Mapping[str, Any]) -> None:
         self._model, self._columns = model, about["columns"]
+        self._types = about.get("frame_types")
         self._answer = about.get("answer", {})
         self._outputs: list[str] = about.get("outputs", [])
         self.result_names: list[str] | None = None
@@ -136,7 +137,8 @@ class ModelInvoker:
         self, numbers: Any, other_columns: Mapping[str, Sequence[Any]]
     ) -> tuple[Any, Any]:
         """Calls the model and returns its scores, plus their index if the rows were reordered."""
-        result = self._model.predict(frame_of(self._columns, numbers.copy(), other_columns))
+        rows = frame_of(self._columns, numbers.copy(), other_columns)
+        result = self._model.predict(rows.astype(self._types) if self._types else rows)
         try:
             return self._parse_result(_to_pandas(result), len(numbers))
         except (IndexError, KeyError, TypeError, ValueError) as error:

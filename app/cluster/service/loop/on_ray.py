@@ -30,6 +30,7 @@ from tondo.app.automation.service.periodic_tasks import (
     close_lost_runs,
 )
 from tondo.app.automation.service.refresh_schedules import DERIVED_TABLES, RefreshScheduler
+from tondo.app.automation.service.repair_scheduler import RepairScheduler
 from tondo.app.automation.service.rule_events import AuditedRegistry
 from tondo.app.automation.service.rules import create_rule_engine
 from tondo.app.automation.service.schedules import TrainingScheduler
@@ -138,6 +139,8 @@ def build_plane(home: str) -> ControlPlane:
         platform.library,
         timeout_s=settings.validation_timeout_s,
         is_online=partial(is_online_for_model, platform),
+        kept_views=lambda: platform.active_definitions().kept,
+        has_copy=lambda online_id: bool(platform.online().versions(online_id)),
         unfamiliar=partial(describe_input_drift, platform),
     )
     return ControlPlane(
@@ -204,6 +207,10 @@ def _build_chores(
                 RolloutCheckScheduler(catalog, clock, partial(jobs.start, "rollout")),
             ),
             "Erase": (5 * SECOND, ErasureScheduler(platform.home, clock, start_erasure)),
+            "Repair": (
+                5 * SECOND,
+                RepairScheduler(platform, partial(jobs.start, "repair"), alerting.record_repairs),
+            ),
             "RetryJob": (_CHORE_INTERVAL, jobs),
             "WatchJobs": (5 * MINUTE, partial(check_for_stuck_jobs, platform)),
             "BeginRun": (_CHORE_INTERVAL, training_scheduler),

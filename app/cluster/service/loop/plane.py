@@ -60,6 +60,7 @@ from tondo.app.installation.actor_names import (
     stream_actor_names,
 )
 from tondo.app.installation.table_size import TableSize
+from tondo.app.llm.service.prompt_features import AdapterServices
 from tondo.app.slo.policy.service_levels import ROLLOUT_FREEZE_TIERS
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.serial import to_canonical_json, to_data
@@ -125,6 +126,7 @@ class ControlPlane:
 
     def __post_init__(self) -> None:
         self._service = ControlService(self.catalog, self.gallery, self.sizes)
+        self._adapter_services = AdapterServices(self.catalog, self.gallery, self.artifacts)
         self._load_tracker = LoadTracker()
         self._idle_tracker = IdleTracker()
         self._gpu_models: set[str] = set()
@@ -300,7 +302,7 @@ class ControlPlane:
             lacks_schema = any(source.schema is None for source in library.sources())
             # A missing table may be created at any time, and then its services can be planned.
             self._definitions_cache = (None if lacks_schema else key, library, plans)
-        return self._definitions_cache[1], self._definitions_cache[2]
+        return self._definitions_cache[1], (*self._definitions_cache[2], *self._adapter_services())
 
     def _execute(self, action: ReconcileAction) -> None:
         if isinstance(action, Remember):
@@ -434,7 +436,11 @@ class ControlPlane:
         return estimated_bytes(self.artifacts.size(root_digest))
 
     def _projects(self) -> Mapping[str, str]:
-        return projects_by_subject(self.catalog.resources(*SERVED_KINDS))
+        projects = projects_by_subject(self.catalog.resources(*SERVED_KINDS))
+        for subject in (f"features/{plan['name']}" for plan in self._adapter_services()):
+            if owner := projects.get(subject.partition("@")[0]):
+                projects[subject] = owner
+        return projects
 
     def _serving_policies(self, models: Iterable[ServedModelVersion]) -> tuple[ServingPolicy, ...]:
         kinds = ("Chain", "Deployment", "Project")

@@ -29,7 +29,7 @@ from tondo.app.llm.service.hosting.attempts import RETRY_DELAY, Attempts
 from tondo.app.llm.service.hosting.gateway_facts import GatewayFacts, read_gateway_facts
 from tondo.app.llm.service.hosting.port import ModelServers, ServerObservation
 from tondo.app.llm.service.hosting.statuses import Health, server_health
-from tondo.app.llm.service.prompt_features import PromptFeatureCheck
+from tondo.app.llm.service.prompt_features import pinned_prompt
 from tondo.features.definitions.fingerprint import fingerprint_of
 from tondo.genai_gateway.hosting.routes import HostedModel, write_hosted_models
 from tondo.training.gallery import Gallery, check_not_pruned
@@ -64,7 +64,6 @@ class HostingController:
         self._platform, self._catalog, self._gallery = platform, catalog, gallery
         self._servers, self._clock = servers, platform.clock
         self._attempts = Attempts(platform.clock, wake)
-        self._current_prompt = PromptFeatureCheck(platform, catalog)
         self._manifest = lru_cache(1_024)(self._read_manifest)
         self._failures: dict[str, tuple[int, int]] = {}
         """For each failed model, when it is deployed again, and the delay before that."""
@@ -201,7 +200,11 @@ class HostingController:
         if base.health.phase == FAILED:
             health = base.health._replace(message=f"its base has failed: {base.health.message}")
         route = _route(resource.name, resource.spec["base"], policy, health)
-        route = replace(route, project=resource.project)
+        route = replace(
+            route,
+            project=resource.project,
+            caller_features=resource.spec.get("caller_features", True),
+        )
         if serving is None:
             return replace(route, problem=health.message, hint=health.hint), health
         try:
@@ -209,10 +212,7 @@ class HostingController:
         except TondoError as error:
             health = Health(FAILED, error.what, error.hint)
             return replace(route, problem=error.what, hint=error.hint), health
-        prompt, problem = self._current_prompt(manifest)
-        if health.phase == READY and problem:
-            hint = f"Run: tondo train {state.family} --promote"
-            health = Health(DEGRADED, f"{health.message}, {problem}", hint)
+        prompt = pinned_prompt(manifest.prompt, manifest.plan)
         route = replace(route, version=serving.version, adapter=serving.digest, prompt=prompt)
         return route, health
 

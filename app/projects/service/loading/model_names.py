@@ -61,8 +61,7 @@ def _column_warnings(
     yield from _unmatched_warnings(
         f"{address}: without", model.without, [*(model.columns or outputs)]
     )
-    if model.spine.has_delay:
-        yield from _delay_warnings(model, plan, library)
+    yield from _delay_warnings(model, plan, library)
     spine_columns = _spine_columns(model, library, plan)
     if spine_columns:
         yield from _spine_warnings(address, model.spine, spine_columns)
@@ -90,7 +89,7 @@ def _delay_warnings(model: CanvasModel, plan: ServicePlan, library: Library) -> 
         yield Finding("unknown-name", f"ModelFamily/{error.what}", error.hint, subject=model.family)
     yield from (
         each.about(model.family, f"ModelFamily/{model.family}: ")
-        for each in spine_warnings(model, [plan])
+        for each in spine_warnings(model, [plan], row_source(model.spine, library.sources()))
     )
 
 

@@ -10,7 +10,6 @@ from pathlib import Path
 
 from tondo.app.data.service.derived_state import derived_table_warnings
 from tondo.app.data.service.origins import record_origin
-from tondo.app.errors import TondoError
 from tondo.app.installation.cluster import connect
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service import run_folder
@@ -65,7 +64,7 @@ class BacktestRun(Run):
         assert options is not None
         # --label-delay decides which rows are known. It adds no gaps, as tondo train would not.
         delayed_model = with_label_delay(model, options.label_delay)
-        service, service_warnings = self._choose_service()
+        service = self._edited_service or self._row_source.resolve_plans()[model.service]
         store_plan_functions(self.platform, [service])  # the service may not be applied
         reader = replace(self._row_source, model=delayed_model)
         join = reader.create_join()
@@ -92,41 +91,29 @@ class BacktestRun(Run):
             result["training_rows"] += f" Labels are known after {duration(options.label_delay)}."
         source_warnings = self._source_warnings(service, plan.folds[0].start)
         result = with_findings(
-            result, [*service_warnings, *spine.remarks, *source_warnings, *remarks]
+            result, [*self._edit_warnings(), *spine.remarks, *source_warnings, *remarks]
         )
         result["on_ray"] = self.cluster is not None
         return result
 
-    def _choose_service(self) -> tuple[ServicePlan, list[Finding]]:
-        """Returns the features to test, and a warning if the applied ones differ from the files."""
-        applied = self._row_source.resolve_plans()[self.model.service]
-        try:
-            unapplied = self._row_source.find_unapplied_plan()
-        except TondoError as error:
-            return applied, [
-                Finding(
-                    "unapplied-features",
-                    f"The applied features were used, not the project's: {error.what}.",
-                    subject=self.model.service,
-                )
-            ]
-        if unapplied is None:
-            return applied, []
-        if self.request.project is not None:
-            return unapplied, [
-                Finding(
-                    "unapplied-features",
-                    "The features are the project's, which differ from those applied.",
-                    subject=self.model.service,
-                )
-            ]
-        return applied, [
-            Finding(
-                "unapplied-features",
-                "The project's features have changed, but the applied ones were used",
-                "To test the change, pass the project's folder with --project.",
-                subject=self.model.service,
+    @property
+    def _edited_service(self) -> ServicePlan | None:
+        return None if self.request.project is None else self.edits.plan
+
+    def _edit_warnings(self) -> list[Finding]:
+        edits, service = self.edits, self.model.service
+        hint = "To test the change, run tondo apply."
+        if self._edited_service is None:
+            return edits.warnings(
+                service,
+                "To test the change, pass the project's folder with --project."
+                if edits.plan
+                else hint,
             )
+        text = "The features are the project's, which differ from those applied."
+        return [
+            Finding("unapplied-features", text, subject=service),
+            *replace(edits, features=()).warnings(service, hint),
         ]
 
     def _create_context(self, service: ServicePlan, folder: Path) -> RunContext:

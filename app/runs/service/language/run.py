@@ -127,7 +127,6 @@ class LanguageRun(Run):
             *_personal_data_remarks(render_prompts(model.family, prompt, splits["test"])),
             *([_DATE_REMARK] if tokenizer.adds_date else []),
             *map(without_tracebacks, self._data_remarks(inputs)),
-            *self._project_remarks(),
         ]
         result = with_findings(result, remarks)
         result["toMaterialize"] = unmaterialized_views(self.platform.online(), frame.plan)

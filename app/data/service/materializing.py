@@ -1,0 +1,228 @@
+"""Materializes a view together with its earlier definitions and grid copies that are in use."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
+from functools import partial
+
+from tondo.app.catalog.definitions import service_view_names
+from tondo.app.catalog.names import VIEW
+from tondo.app.catalog.view_versions import ActiveDefinitions, grids_in_use
+from tondo.app.data.results.online import MaterializeResult
+from tondo.app.data.service.derived_state import derived_table_warnings
+from tondo.app.data.service.expired_rows import expired_view_warnings
+from tondo.app.data.service.foreign_versions import check_can_replace
+from tondo.app.data.service.materialization_review import review_stored_rows
+from tondo.app.data.service.online import land_stream, materialize, stale_view_warnings
+from tondo.app.data.service.online_records import record_skipped, record_version
+from tondo.app.data.service.placement import unknown_placed_views
+from tondo.app.errors import Conflict, NotFound, TondoError
+from tondo.app.installation import entry_point
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.store_owner import claim_online_stores
+from tondo.features.batch.bad_value_remarks import without_tracebacks
+from tondo.features.definitions.derivations import upstream_sources
+from tondo.features.definitions.grid import Grid
+from tondo.features.definitions.joined import with_joined_sources
+from tondo.features.definitions.views import FeatureView
+from tondo.features.derived.side_tables import locate_views
+from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
+from tondo.features.findings.results import read_findings, set_findings
+from tondo.features.offline.checks.text_constants import view_constant_remarks
+from tondo.features.offline.freshness import caught_up_at, newest_row
+from tondo.features.offline.lake import with_manifest_cache
+from tondo.features.online.view_ids import view_id
+from tondo.features.stream.topics.history import wait_for_history
+from tondo.features.system.file_locks import file_lock
+from tondo.features.system.progress import ProgressCallback
+from tondo.features.user_code.failures import FunctionUnavailable
+
+_TOPIC_TIMEOUT_S = 60.0
+
+
+def materialize_with_older_versions(
+    platform: Platform,
+    ref: str,
+    until: int | None,
+    on_progress: ProgressCallback,
+    *,
+    full: bool = False,
+    force: bool = False,
+) -> MaterializeResult:
+    """Materializes a view and any of its older definitions that are still in use.
+
+    ``ref`` is the view's name, or ``name@fingerprint`` for a single definition. ``until`` (UTC µs)
+    defaults to the current time, taken after any topic history has loaded. Raises NotFound for an
+    unknown view or fingerprint, and BadInput for an unused definition. ``force`` allows emptying a
+    view in use, and taking over the online store of another installation.
+    """
+    ref, definitions = platform.resolve_name(VIEW, ref), platform.active_definitions()
+    views = [locate_views(platform.lake(), [each])[0] for each in _resolve_views(definitions, ref)]
+    main_view = views[0]
+    if not platform.home.is_former:  # a former home gets a more specific error
+        claim_online_stores(platform, force=force)
+        if not (full or force):
+            check_can_replace(platform, views)
+    for source in with_joined_sources([main_view.source]):
+        wait_for_history(
+            platform.lake(), source, 0 if platform.cluster() is None else _TOPIC_TIMEOUT_S
+        )
+    cutoff = platform.clock.now() if until is None else until
+    previous_versions = platform.online().versions(view_id(main_view))
+    is_used = any(main_view.name in service_view_names(s) for s in definitions.library.services())
+    load = partial(
+        load_view,
+        platform,
+        until=until,
+        on_progress=on_progress,
+        full=full,
+        may_empty=force or not is_used,
+    )
+    with repair_lock(platform, main_view.name, shared=True):
+        result, *older_results = _materialize_definitions(views, load)
+    if "@" not in ref:
+        record_skipped(platform.home, ref, [*map(view_id, views)])
+    lake = with_manifest_cache(platform.lake())
+    base_cut = previous_versions[0].cut if previous_versions and "updatedKeys" in result else None
+    warnings = [
+        *stale_view_warnings(platform, platform.library(), main_view, lambda: lake),
+        *read_findings(result),
+        *review_stored_rows(main_view, lake, base_cut),
+    ]
+    warnings += expired_view_warnings(platform, main_view, cutoff)
+    warnings += derived_table_warnings(platform, [main_view.source], {})
+    warnings += view_constant_remarks(main_view, lake)
+    if any(unknown_placed_views(platform)):  # without names: they may belong to another project
+        warnings.append(
+            Finding(
+                "unknown-name",
+                "online.placement lists a view that does not exist",
+                "Run: tondo doctor",
+                subject="online.placement",
+            )
+        )
+    if entry_point.is_background:  # erasure does not clean the logs of jobs
+        warnings = [*map(without_tracebacks, warnings)]
+        older_results = [
+            set_findings(each, map(without_tracebacks, read_findings(each)))
+            for each in older_results
+        ]
+    if older_results:
+        result["kept"] = list(older_results)
+    return set_findings(result, warnings)
+
+
+def load_view(
+    platform: Platform,
+    view: FeatureView,
+    until: int | None,
+    on_progress: ProgressCallback,
+    *,
+    full: bool = False,
+    may_empty: bool = False,
+) -> MaterializeResult:
+    """Materializes one definition of a view, and its copy for each grid that it is read on."""
+    cut = _caught_up_cut(platform, view) if until is None else until
+    may_empty = may_empty or until is not None or view.source.keep is not None
+    result = materialize(platform, view, cut, on_progress, full=full, may_empty=may_empty)
+    record_version(platform.home, view, result["version"], until)
+    with platform.catalog() as catalog, platform.gallery() as gallery:
+        grids = grids_in_use(catalog, gallery).get(view.fingerprint, ())
+    for grid in grids:
+        load_grid_copy(platform, view, grid, until, on_progress, full=full, may_empty=True)
+    return result
+
+
+def load_grid_copy(
+    platform: Platform,
+    view: FeatureView,
+    grid: Grid,
+    until: int | None,
+    on_progress: ProgressCallback,
+    *,
+    full: bool = False,
+    may_empty: bool = False,
+) -> None:
+    """Materializes a view as of the latest time of a grid."""
+    cut = grid.floor(platform.clock.now() if until is None else until)
+    cut = min(cut, _caught_up_cut(platform, view))
+    materialize(
+        platform,
+        view,
+        cut,
+        on_progress,
+        full=full,
+        may_empty=may_empty,
+        online_id=view_id(view, grid),
+    )
+
+
+def repair_lock(
+    platform: Platform, name: str, *, shared: bool = False
+) -> AbstractContextManager[int]:
+    """Makes commands and repairs of a view wait for each other, instead of failing."""
+    folder = platform.home.run / "repair"
+    folder.mkdir(parents=True, exist_ok=True)
+    return file_lock(folder / name, shared=shared)
+
+
+def _caught_up_cut(platform: Platform, view: FeatureView) -> int:
+    """Returns now, or the time since which a derived table has lacked rows of its inputs.
+
+    Online values age from their cut, so loading such a table again does not make them fresher.
+    """
+    derived = [each for each in with_joined_sources([view.source]) if each.derived is not None]
+    if not derived or view.source.stream is not None:
+        return platform.clock.now()
+    for source in {s.name: s for each in derived for s in upstream_sources(each)}.values():
+        if source.stream is not None:
+            land_stream(platform, platform.library().source(source.name))
+    lake, now = platform.lake(), platform.clock.now()
+    times = ((each, caught_up_at(lake, each, now)) for each in derived)
+    cut = min(
+        (max(time, newest_row(lake, each, now) + 1) for each, time in times if time < now),
+        default=now,
+    )
+    return min(
+        now, max([cut, *(each.cut for each in platform.online().versions(view_id(view))[:1])])
+    )
+
+
+def _materialize_definitions(
+    views: Sequence[FeatureView], load: Callable[[FeatureView], MaterializeResult]
+) -> list[MaterializeResult]:
+    """Loads each definition of a view. One that fails is reported after the others are done."""
+    results, errors = [], list[TondoError]()
+    for view in views:
+        try:
+            results.append(load(view))
+        except FunctionUnavailable as error:
+            errors.append(FunctionUnavailable(f"view {view_id(view)}: {error.what}", error.hint))
+        except (Conflict, NotFound) as error:
+            errors.append(error)
+    if errors:
+        raise errors[0]
+    return results
+
+
+def _resolve_views(definitions: ActiveDefinitions, ref: str) -> list[FeatureView]:
+    name, _, fingerprint = ref.partition("@")
+    library, older_views = (
+        definitions.library,
+        [v for v in definitions.retained_views() if v.name == name],
+    )
+    if not fingerprint:
+        was_deleted = older_views and all(view.name != name for view in library.views())
+        return older_views if was_deleted else [library.view(name), *older_views]
+    current_views = [view for view in library.views() if view.name == name]
+    if views := [
+        view for view in (*current_views, *older_views) if view.fingerprint == fingerprint
+    ]:
+        return views
+    library.meaning(name, fingerprint)
+    raise BadInput(
+        f"{ref} is not used by any model or service",
+        "Promote a model version that was trained on this view, or pin the view in a service.",
+    )

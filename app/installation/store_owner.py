@@ -1,0 +1,44 @@
+"""Keeps two installations from using the same Redis prefix or Cassandra keyspace."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from secrets import randbits
+
+from tondo.app.errors import Conflict
+from tondo.app.installation.compose import Platform
+from tondo.features.errors import DamagedData, Unavailable
+from tondo.features.online.placement import markers
+from tondo.features.system.file_locks import file_lock
+from tondo.features.system.files import read_or_create
+
+_SETTINGS = {"cassandra": "online.cassandra_keyspace", "redis": "online.redis_prefix"}
+
+
+def check_online_stores(platform: Platform) -> None:
+    """Raises Conflict if a server's online store belongs to another installation."""
+    for name in platform.settings.online.servers:
+        with suppress(Unavailable, DamagedData):  # reads and loads report that themselves
+            owner = markers.read_owner(platform.online_backend(name))
+            if owner not in (None, _installation_id(platform)):
+                raise Conflict(
+                    f"the {name} online store belongs to another installation",
+                    f"Give this one its own {_SETTINGS[name]}. If it replaces the other, run: "
+                    "tondo features materialize --all --force",
+                )
+
+
+def claim_online_stores(platform: Platform, *, force: bool = False) -> None:
+    """Takes the stores that have no owner or, with ``force``, all. Raises Conflict for others."""
+    for name in platform.settings.online.servers:
+        own_id = _installation_id(platform)
+        with file_lock(platform.home.installation_id), suppress(Unavailable, DamagedData):
+            owner = markers.read_owner(store := platform.online_backend(name))
+            if owner is None or (force and owner != own_id):
+                markers.set_owner(store, own_id)
+    check_online_stores(platform)
+
+
+def _installation_id(platform: Platform) -> int:
+    platform.home.make()
+    return int(read_or_create(platform.home.installation_id, str(randbits(62))))

@@ -1,0 +1,72 @@
+"""Works out how current the features in an export are. Copying them does not make them fresher."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from tondo.app.catalog.kept_views import trained_plan
+from tondo.app.data.service.derived_state import derived_table_warnings
+from tondo.app.data.service.materializing import load_grid_copy, repair_lock
+from tondo.app.data.service.online_records import read_online_records
+from tondo.app.errors import TondoError
+from tondo.app.installation.compose import Platform
+from tondo.app.models.service.batch_features import frozen_view_warnings
+from tondo.app.times import format_time
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.derived.side_tables import locate_plan
+from tondo.features.durations import DAY
+from tondo.features.findings import Finding
+from tondo.features.offline.freshness import copy_caught_up_at
+from tondo.features.online.scanning import probe, watermark
+from tondo.features.online.view_ids import view_id
+from tondo.features.system.progress import ProgressCallback
+from tondo.training.gallery import ModelVersion
+
+
+def load_missing_grid_copies(
+    platform: Platform, plan: ServicePlan, on_progress: ProgressCallback
+) -> None:
+    """Loads a forecast's grid copies, unless they were loaded together with their views."""
+    store, grid = platform.online(), plan.grid
+    for view in (each.view for each in locate_plan(platform.lake(), plan).views) if grid else ():
+        with repair_lock(platform, view.name):
+            versions, copies = store.versions(view_id(view)), store.versions(view_id(view, grid))
+            if grid and versions:
+                time = watermark(versions[0], store.head_positions(versions[0]))
+                if not copies or copies[0].cut < grid.floor(time):
+                    load_grid_copy(platform, view, grid, time, on_progress)
+
+
+def features_current_at(platform: Platform, version: ModelVersion) -> tuple[int, list[Finding]]:
+    """Returns until when (UTC µs) a version's online views have all rows, and any warnings."""
+    lake, now = platform.lake(), platform.clock.now()
+    plan = trained_plan(platform.artifacts().path(version.digest))
+    views = [each.view for each in locate_plan(lake, plan).views]
+    frozen = [*frozen_view_warnings(platform, version, plan)]
+    times, warnings = (
+        [now],
+        [*frozen, *derived_table_warnings(platform, (v.source for v in views), {})],
+    )
+    for view in views if plan.clock != "replay" else ():  # a replay chooses its own times
+        cells = probe(platform.online(), view_id(view))
+        if (online := cells.version) is None:
+            continue
+        time = watermark(online, cells.positions)
+        if not (frozen or online.partitions):
+            with suppress(TondoError):  # an external table may be out of reach
+                time = copy_caught_up_at(lake, view.source, online.snapshot, online.cut, now)
+        times.append(time)
+        record = read_online_records(platform.home, view.name).get(online.view)
+        is_abandoned = record is not None and record.was_skipped and time < now
+        if is_abandoned or now - time > min(plan.max_staleness or DAY, DAY):
+            hint = f"`tondo features materialize {view.name}`, and export again."
+            warnings.append(
+                Finding(
+                    "old-data",
+                    f"view {view.name} is behind its source: it lacks the rows since "
+                    f"{format_time(time)}",
+                    f"Give {version.name} an alias, run {hint}" if is_abandoned else f"Run {hint}",
+                    subject=view.name,
+                )
+            )
+    return min(times), warnings

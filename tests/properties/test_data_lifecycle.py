@@ -1,0 +1,214 @@
+"""In any order of changes, the champion gets the inputs that it was trained on."""
+
+import copy
+import random
+import shutil
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from tests.support.app.lineage_shop import DAY, KEYS, TODAY, LineageShop, is_returned
+from tondo.features.derived.side_tables import locate_plan
+from tondo.features.offline.join import create_local_join
+
+QUERIES = {
+    "amount * 1 AS x": lambda amount: amount,
+    "amount * 1 AS x, -amount AS unread": lambda amount: amount,
+    "amount * 3 AS x": lambda amount: amount * 3,
+    "amount / 2 AS x": lambda amount: amount / 2,
+}
+AGGREGATIONS = {"sum": sum, "max": max}
+STEPS = [
+    "load",
+    "late_rows",
+    "correct",
+    "edit_view",
+    "edit_sql",
+    "edit_sql",
+    "derive",
+    "derive",
+    "materialize",
+    "materialize",
+    "train",
+    "promote",
+    "erase",
+    "undo",
+    "back_up",
+    "restore",
+]
+
+
+@dataclass
+class Expected:
+    """The reference: which orders each copy has seen, and how each version is defined."""
+
+    queries: list = field(default_factory=lambda: ["amount * 1 AS x"])
+    aggregation: str = "sum"
+    days_ago: int = 30
+    versions: list = field(default_factory=list)
+    champion: int = 0
+    changes: list = field(default_factory=list)
+    """The orders after each change, and a time at which it was complete."""
+    derived: int = 0
+    online: int = 0
+    is_derived: bool = True
+
+
+class Machine:
+    def __init__(self, folder, run, seed):
+        self.shop, self.run, self.random = LineageShop(folder), run, random.Random(seed)
+        self.state = Expected()
+        self.note_change()
+        self.train()
+        self.back_up()
+
+    def note_change(self):
+        self.state.changes.append((self.shop.orders, datetime.now(UTC)))
+
+    def load(self):
+        self.state.days_ago -= 2
+        self.shop.load(self.state.days_ago + 2, self.state.days_ago)
+        self.note_change()
+
+    def late_rows(self):
+        self.shop.load(50, 49, step=2)
+        self.note_change()
+
+    def correct(self):
+        day = (TODAY - self.random.randrange(40, 70) * DAY).date()
+        rows = [
+            row | {"amount": row["amount"] + 1_000}
+            for row in self.shop.orders
+            if row["ts"].date() == day
+        ]
+        self.shop.store.ingest("orders", rows, replace=str(day))
+        self.shop.orders = [*rows, *(row for row in self.shop.orders if row["ts"].date() != day)]
+        self.note_change()
+
+    def edit_view(self):
+        old = self.state.aggregation
+        (self.state.aggregation,) = AGGREGATIONS.keys() - {old}
+        self.shop.edit((f"{old}(col", f"{self.state.aggregation}(col"))
+
+    def edit_sql(self):
+        self.use_query(
+            self.random.choice([q for q in QUERIES if q != self.state.queries[-1]]), apply=True
+        )
+
+    def undo(self):
+        if len(self.state.queries) > 1:
+            self.shop.store.undo("Source", "clean")
+            self.use_query(self.state.queries[-2], apply=False)
+
+    def use_query(self, query, apply):
+        self.shop.edit((self.state.queries[-1], query), apply=apply)
+        self.state.queries.append(query)
+        self.state.is_derived = False
+
+    def derive(self):
+        self.shop.derive()
+        self.state.derived, self.state.is_derived = len(self.state.changes) - 1, True
+
+    def materialize(self):
+        if not self.state.is_derived:
+            self.derive()
+        self.shop.store.materialize("v")
+        self.state.online = self.state.derived
+
+    def train(self):
+        self.derive()
+        assert "could not be compared" not in str(self.shop.train())
+        self.state.champion = len(self.state.versions)
+        self.state.versions.append((self.state.queries[-1], self.state.aggregation))
+        rows = self.shop.training_rows()
+        assert len(rows) > 100
+        assert [row["__label"] for row in rows] == [is_returned(row["ts"]) for row in rows]
+        self.materialize()
+
+    def promote(self):
+        self.state.champion = self.random.randrange(len(self.state.versions))
+        self.shop.store.promote(f"p.m:{self.state.champion + 1}", reason="test", force=True)
+        self.derive()
+        self.materialize()
+
+    def erase(self):
+        key = self.random.choice(self.shop.orders)["cid"]
+        self.command("features", "erase", "customer", "--key", f"cid={key}", "--yes")
+        self.shop.orders = [row for row in self.shop.orders if row["cid"] != key]
+        self.note_change()
+        self.state.derived = self.state.online = len(self.state.changes) - 1
+        self.state.is_derived = True
+        self.back_up()  # an earlier backup would have the customer
+
+    def back_up(self):
+        folder = self.shop.folder / f"backup-{self.random.random()}"
+        self.command("backup", str(folder))
+        self.backup = folder, copy.deepcopy(self.state), self.shop.text, self.shop.orders
+
+    def restore(self):
+        folder, state, self.shop.text, self.shop.orders = self.backup
+        self.command("restore", str(folder))
+        for former_home in self.shop.folder.glob("home.before-*"):
+            shutil.rmtree(former_home)
+        self.state = copy.deepcopy(state)
+        self.shop.edit(apply=False)
+
+    def command(self, *arguments):
+        result = self.run(*arguments)
+        assert result.code == 0, result
+
+    def reference(self, change, before):
+        query, aggregation = self.state.versions[self.state.champion]
+        rows = [row for row in self.state.changes[change][0] if row["ts"] < before]
+        groups = (
+            [QUERIES[query](row["amount"]) for row in rows if row["cid"] == key] for key in KEYS
+        )
+        return [AGGREGATIONS[aggregation](values) if values else None for values in groups]
+
+    def check(self):
+        shop, state, now = self.shop, self.state, datetime.now(UTC)
+        served = shop.online()
+        cut = datetime.fromtimestamp(served[0].positions["v"].cut / 1e6, UTC)
+        expected = self.reference(state.online, cut)
+        assert [row.values[0] for row in served] == expected
+        with shop.export() as model:
+            answers = [model.predict({"cid": key}, explain=True) for key in KEYS]
+            assert [each["provenance"][0]["v__x"]["value"] for each in answers] == expected
+            current_at = datetime.fromisoformat(model.exported_at)
+        if missed := state.changes[state.online + 1 :]:
+            assert max(cut, current_at) <= missed[0][1], "a copy claims a change that it lacks"
+        elif expected == self.reference(state.online, now):
+            assert {each["degradation"]["level"] for each in answers} == {0}, "quiet is not stale"
+        self.check_batch(self.reference(state.derived, now), now)
+
+    def check_batch(self, expected, now):
+        shop, package, lake = self.shop, self.shop.package(), self.shop.platform.lake()
+        rows = pa.table({"cid": KEYS, "event_time": [now] * len(KEYS)})
+        spine, joined = shop.folder / "rows.parquet", shop.folder / "joined.parquet"
+        pq.write_table(rows, spine)
+        create_local_join(lake)(
+            locate_plan(lake, package.plan), spine, joined, time_column="event_time"
+        )
+        assert pq.read_table(joined)["v__x"].to_pylist() == expected
+        scores = package.open_runtime().predict(package.prepare([[value] for value in expected]))
+        predictions = shop.store.predict_rows("p.m@champion", rows)["prediction"]
+        assert predictions.to_pylist() == pytest.approx(scores)
+
+
+@pytest.mark.thorough
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(n, marks=pytest.mark.release) for n in range(1, 5))]
+)
+def test_the_champions_inputs_equal_the_reference_after_every_step(
+    tmp_path, tondo, reported, monkeypatch, seed
+):
+    monkeypatch.setenv("TONDO_HOME", str(tmp_path / "home"))
+    machine = Machine(tmp_path, tondo, seed)
+    for step in machine.random.sample(2 * STEPS, 2 * len(STEPS)):
+        print(step)
+        getattr(machine, step)()
+        machine.check()

@@ -1,0 +1,211 @@
+"""Freshness, lineage, kept definitions, grids and repairs, as a user meets them."""
+
+import gc
+from dataclasses import replace
+from datetime import UTC, datetime
+
+import duckdb
+import pytest
+
+from tests.support.app.lineage_shop import DAY, KEYS, TODAY, LineageShop, is_returned
+from tests.support.findings.cases import Lab, day, row
+from tondo.app.alerts.service.background_check import refresh
+from tondo.app.automation.service.repair_scheduler import RepairScheduler
+from tondo.app.client.local import Store
+from tondo.app.data.service.repairs import find_repairs
+from tondo.app.errors import TondoError
+from tondo.features.testing import ManualClock
+
+pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("reported")]
+FORECAST = (
+    'Spine(orders, every=days(1), {}label=Label(orders, count(), within=days(1), on="cid")), '
+    'answer="value"'
+)
+
+
+def effects(plan) -> str:
+    return " ".join(text for change in plan["changes"] for text in change["consequences"])
+
+
+def test_only_a_change_to_columns_in_use_needs_a_side_table_and_a_new_model(tmp_path):
+    shop = LineageShop(tmp_path)
+    shop.train()
+    assert not shop.edit(('FROM orders"', '/* all */ FROM orders"'))["counts"]["meaning"]
+    assert "retrained" not in effects(shop.edit(("int}", 'int, "note": str}, optional=["note"]')))
+    assert shop.derive()["mode"] == "unchanged"
+    assert "retrained" not in effects(shop.edit((" AS x", " AS x, 1 AS one")))
+    assert shop.derive()["kept"] == []
+
+    assert "retrained" in effects(shop.edit(("amount * 1", "amount / 2")))
+    (kept,) = shop.derive()["kept"]
+    shop.load(30, 29)
+    assert [(each["mode"], each["rows"]) for each in shop.derive()["kept"]] == [
+        ("incremental", len(shop.orders))
+    ]
+
+    shop.train()
+    assert shop.derive()["kept"] == []
+    assert shop.platform.lake().describe(kept["table"]).rows == 0
+
+
+def test_a_change_further_upstream_keeps_the_whole_chain(tmp_path):
+    second = (
+        'last = Source("last", table="lake.last", event_time="ts", derived=Select("FROM clean", '
+        "inputs=[clean]))\nv = F"
+    )
+    shop = LineageShop(tmp_path, ("v = F", second), ("source=clean", "source=last"))
+    shop.derive("last"), shop.train()
+    shop.edit(("amount * 1", "amount * 5"))
+    shop.load(30, 29)
+    assert len(shop.derive("last")["kept"]) == 2
+    shop.store.materialize("v")
+    assert sum(each.values[0] for each in shop.online()) == sum(
+        each["amount"] for each in shop.orders
+    )
+
+
+def test_a_champion_keeps_the_options_of_its_source(tmp_path):
+    shop = LineageShop(tmp_path, ("source=clean", "source=orders"), ('col("x")', 'col("amount")'))
+    shop.train()
+    shop.load(30, 29)
+    shop.edit(('table="lake.orders",', 'table="lake.orders", event_id="cid",'))
+    shop.store.materialize("v")
+    assert sum(each.values[0] for each in shop.online()) == sum(
+        each["amount"] for each in shop.orders
+    )
+
+
+@pytest.mark.parametrize(("since", "level"), [(30, 1), (60, 0)], ids=["stalled", "late row"])
+def test_values_are_as_old_as_the_rows_that_their_table_lacks(tmp_path, since, level):
+    shop = LineageShop(tmp_path, ("[v])", "[v], max_staleness=days(2))"))
+    shop.train()
+    shop.load(since, since - 1)
+    shop.store.materialize("v")
+    assert shop.online()[0].substitutes == ["stale" if level else "none"]
+    model = shop.export()
+    assert model.predict({"cid": KEYS[0]})["degradation"]["level"] == level
+    folder = model._file.folder
+    del model
+    gc.collect()
+    assert not folder.exists()
+
+
+def test_a_derived_label_without_a_declared_delay_is_complete(tmp_path):
+    shop = LineageShop(tmp_path, spine='Spine(examples, label="y")')
+    shop.train()
+    assert {each["__label"] == is_returned(each["ts"]) for each in shop.training_rows()} == {True}
+
+
+def test_training_says_first_that_it_ignores_an_edit(tmp_path):
+    shop = LineageShop(tmp_path)
+    assert "unapplied-features" not in str(shop.train())
+    shop.edit(("sum(col", "max(col"), ("3 DAY", "4 DAY"), apply=False)
+    first = shop.train()["findings"][0]
+    assert first["code"] == "unapplied-features"
+    assert "v:x" in first["message"]
+    assert "source examples" in first["message"]
+
+
+@pytest.mark.parametrize("on_grid", [True, False])
+def test_a_forecast_ignores_the_events_since_its_last_regular_time(tmp_path, on_grid):
+    shop = LineageShop(tmp_path, spine=FORECAST.format("" if on_grid else "on_grid=False, "))
+    shop.load(30, 0)
+    shop.train()
+    now = datetime.now(UTC)
+    shop.store.ingest("orders", [{"cid": KEYS[0], "ts": now, "amount": -(10**6)}])
+    shop.derive(), shop.store.materialize("v")
+    with shop.export() as model:
+        answer = model.predict({"cid": KEYS[0]}, explain=True)
+    total = sum(each["amount"] for each in shop.orders if each["cid"] == KEYS[0])
+    assert answer["provenance"][0]["v__x"]["value"] == total - (0 if on_grid else 10**6)
+    assert answer["degradation"]["level"] == 0
+    rows = [{"cid": KEYS[0], "event_time": datetime.now(UTC)}]
+    (scored,) = shop.store.predict_rows("p.m@champion", rows).to_pylist()
+    assert scored["event_time"] == rows[0]["event_time"]
+    assert [scored["prediction"]] == pytest.approx(answer["predictions"])
+
+    assert find_repairs(shop.platform) == []
+    tomorrow = replace(shop.platform, clock=ManualClock(int((now + DAY).timestamp() * 1e6)))
+    assert [each.problem for each in find_repairs(tomorrow)] == [""] * on_grid
+    assert len(Store(tomorrow).repair()) == on_grid
+    assert find_repairs(tomorrow) == []
+
+
+def test_an_undo_of_a_query_is_repaired(tmp_path):
+    shop = LineageShop(tmp_path)
+    shop.derive(), shop.store.materialize("v")
+    shop.edit(("amount * 1", "amount * 2"))
+    assert find_repairs(shop.platform) == []
+    shop.load(30, 29), shop.derive(), shop.store.materialize("v")
+    shop.store.undo("Source", "clean")
+    assert len(shop.store.repair()) == 1
+    total = sum(each["amount"] for each in shop.orders if each["cid"] == KEYS[0])
+    assert shop.store.get("svc", {"cid": KEYS[0]})["values"] == {"v__x": total}
+
+
+def test_the_control_loop_reports_and_repairs_a_view_after_an_undo(tmp_path):
+    lab = Lab(tmp_path).apply().load(row())
+    lab.store.materialize("v")
+    lab.apply("sum(col('x'))").load(row(2)).store.materialize("v")
+    lab.store.undo("FeatureView", "v")
+    alerts = []
+    scheduler = RepairScheduler(
+        lab.store._platform, lambda: bool(lab.store.repair()), alerts.extend
+    )
+    refresh(scheduler.check, wait=60_000_000)
+    assert scheduler()
+    assert not scheduler()
+    assert (alerts[0].resource, alerts[0].kind) == ("FeatureView/v", "repair")
+    assert lab.store.get("svc", {"k": "a"})["values"] == {"v__y": 2}
+    assert find_repairs(lab.store._platform) == []
+
+
+def test_a_refresh_that_would_empty_a_view_waits_for_force(tmp_path):
+    lab = Lab(tmp_path).apply().load(row())
+    lab.store.materialize("v")
+    lab.store._platform.lake().replace("lake.events", [], [])
+    with pytest.raises(TondoError, match="--force"):
+        lab.store.materialize("v", full=True)
+    assert lab.store.get("svc", {"k": "a"})["values"] == {"v__y": 1}
+    assert lab.store.materialize("v", force=True)["keys"] == 0
+
+
+@pytest.mark.parametrize("feature", ["count()", "sum(col('x'))", "mean(col('x')).over(days(9000))"])
+def test_a_before_image_without_its_row_is_an_error(tmp_path, feature):
+    lab = Lab(tmp_path).apply(feature, source="before_image='flag', available_at='known'")
+    lab.load(row(flag=True)).store.materialize("v")
+    assert lab.store.get("svc", {"k": "a"})["states"] == {"v__y": "error"}
+    assert lab.store.join([{"k": "a", "t": day(9)}], "svc", time="t")["v__y"].to_pylist() == [None]
+
+
+def test_a_request_does_not_revive_expired_events(tmp_path):
+    lab = Lab(tmp_path).apply("count().including_request()", view="ttl=days(1)")
+    lab.load(row(), row(2)).store.materialize("v")
+    assert lab.store.get("svc", {"k": "a"})["values"] == {"v__y": 1}
+    rows = [{"k": "a", "t": day(number)} for number in (3, 9)]
+    assert lab.store.join(rows, "svc", time="t")["v__y"].to_pylist() == [3, 1]
+
+
+def test_retention_deletes_a_duplicate_with_its_original(tmp_path):
+    lab = Lab(tmp_path).apply("count().over(days(5))", source="event_id='s', keep=days(10)")
+    recent = (TODAY - DAY).isoformat()
+    lab.load(row(), row(t=recent), row(t=recent, s="b")).store.maintain()
+    assert lab.store._platform.lake().scan("lake.events")["s"].to_pylist() == ["b"]
+
+
+def test_a_correction_in_a_database_reaches_a_derived_table(tmp_path):
+    def run(sql):
+        with duckdb.connect(tmp_path / "shop.db") as db:
+            db.execute(sql)
+
+    run("CREATE TABLE o AS SELECT TIMESTAMPTZ '2025-01-01 00:00:00Z' AS t, 10 AS x")
+    more = (
+        f"o = Source('o', at=Query('duckdb://{tmp_path}/shop.db', 'o'), event_time='t', "
+        "schema=dict(t='time', x=int))\nd = Source('d', table='lake.d', event_time='t', "
+        "derived=Select('FROM o', inputs=[o]))"
+    )
+    store = Lab(tmp_path).apply(more=more).store
+    assert [store.derive("d", skip_check=True)["mode"] for _ in "12"] == ["full", "unchanged"]
+    run("UPDATE o SET x = 1")
+    store.derive("d", skip_check=True)
+    assert store._platform.lake().scan("lake.d")["x"].to_pylist() == [1]
