@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import atexit
 import gc
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -16,7 +17,14 @@ def collect_garbage_rarely() -> None:
     By default, it scans the modules again and again while they load, and several times at exit.
     """
     gc.set_threshold(_ALLOCATIONS_PER_COLLECTION)
-    atexit.register(gc.freeze)
+    atexit.register(_prepare_exit)
+
+
+def _prepare_exit() -> None:
+    if "duckdb" in sys.modules:
+        gc.unfreeze()  # DuckDB prints every object of its own that was not collected
+    else:
+        gc.freeze()
 
 
 @contextmanager
@@ -32,5 +40,6 @@ def fast_imports() -> Iterator[None]:
         yield
     finally:
         gc.freeze()
+        atexit.register(_prepare_exit)
         if was_enabled:
             gc.enable()

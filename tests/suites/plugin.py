@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import gc
 import json
 import re
@@ -56,6 +57,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 def pytest_collection_finish() -> None:
     """Exempts the libraries and the tests themselves from garbage collections."""
     gc.freeze()
+    atexit.register(gc.unfreeze)  # DuckDB prints every object of its own that was not collected
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)  # around all other hooks
