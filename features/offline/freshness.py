@@ -35,9 +35,9 @@ class DataEnd(NamedTuple):
     source: str
 
 
-def caught_up_at(lake: Lake, source: Source, now: int) -> int:
+def caught_up_at(lake: Lake, source: Source, now: int, snapshot: int | None = None) -> int:
     """Returns the time up to which a table reflects its inputs: ``now``, if they are only quiet."""
-    state = read_state(lake, source.table) if source.derived else None
+    state = read_state(lake, source.table, snapshot) if source.derived else None
     if state is None:
         return now
     times = [now, state.due or now]
@@ -124,6 +124,8 @@ def _missed_since(lake: Lake, source: Source, snapshot: int, read_at: int) -> in
         return read_at
     changes = _row_changes(snapshots[ids.index(snapshot) :])
     changed_at = next((before.until or read_at for before, _ in changes), read_at)
+    # A derived table changes only some time after its inputs.
+    changed_at = caught_up_at(lake, source, changed_at, snapshot)
     end = max((last for _, last, _ in _spans(lake, source, snapshot)), default=NEVER)
     spans = () if source.has_facts else _spans(lake, source, None)
     if not any(last > end for _, last, _ in spans):

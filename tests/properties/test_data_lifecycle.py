@@ -3,8 +3,11 @@
 import copy
 import random
 import shutil
+import subprocess
+import sys
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -58,8 +61,8 @@ class Expected:
 
 
 class Machine:
-    def __init__(self, folder, run, seed):
-        self.shop, self.run, self.random = LineageShop(folder), run, random.Random(seed)
+    def __init__(self, folder, seed):
+        self.shop, self.random = LineageShop(folder), random.Random(seed)
         self.state = Expected()
         self.note_change()
         self.train()
@@ -154,11 +157,11 @@ class Machine:
         for former_home in self.shop.folder.glob("home.before-*"):
             shutil.rmtree(former_home)
         self.state = copy.deepcopy(state)
+        self.shop.open()
         self.shop.edit(apply=False)
 
     def command(self, *arguments):
-        result = self.run(*arguments)
-        assert result.code == 0, result
+        subprocess.run([Path(sys.executable).with_name("tondo"), *arguments], check=True)
 
     def reference(self, change, before):
         query, aggregation = self.state.versions[self.state.champion]
@@ -204,10 +207,10 @@ class Machine:
     "seed", [0, *(pytest.param(n, marks=pytest.mark.release) for n in range(1, 5))]
 )
 def test_the_champions_inputs_equal_the_reference_after_every_step(
-    tmp_path, tondo, reported, monkeypatch, seed
+    tmp_path, reported, monkeypatch, seed
 ):
     monkeypatch.setenv("TONDO_HOME", str(tmp_path / "home"))
-    machine = Machine(tmp_path, tondo, seed)
+    machine = Machine(tmp_path, seed)
     for step in machine.random.sample(2 * STEPS, 2 * len(STEPS)):
         print(step)
         getattr(machine, step)()

@@ -45,8 +45,8 @@ class LineageShop:
 
     def __init__(self, folder: Path, *edits: tuple[str, str], spine: str = SPINE) -> None:
         self.folder, self.project, self.text = folder, folder / "p", DEFINITIONS
-        self.store, self.random = tondo.open(folder / "home"), random.Random(0)
-        self.platform, self.orders = self.store._platform, []
+        self.random, self.orders = random.Random(0), []
+        self.open()
         (self.project / "models/m").mkdir(parents=True)
         (self.project / "models/m/model.py").write_text(MODEL.format(spine))
         (self.project / "project.yaml").write_text(
@@ -57,6 +57,10 @@ class LineageShop:
         returned = (row for row in self.orders if is_returned(row["ts"]))
         rows = [{"cid": row["cid"], "ts": row["ts"], "back": row["ts"] + DAY} for row in returned]
         self.store.ingest("returns", [row for row in rows if row["back"] < TODAY - 36 * DAY])
+
+    def open(self) -> None:
+        self.store = tondo.open(self.folder / "home")
+        self.platform = self.store._platform
 
     def edit(self, *edits: tuple[str, str], apply: bool = True):
         for old, new in edits:
