@@ -658,11 +658,11 @@ def replace_range(
     )
     missing_columns = _missing_columns(lake, plan)
     columns = [*dict.fromkeys([*missing_columns, *source.given_columns])]
+    format = (format or Format()).over(source.format)
     old_days, old_values, old_rows = _count_range(
         table, time_column, columns, conditions, format.zone
     )
     new_days, new_values = Counter[int](), Counter[str]()
-    format = (format or Format()).over(source.format)
 
     def validate_rows(stored_rows: DuplicateChecker) -> Iterator[pa.Table]:
         has_outside_id = stored_rows.id_matcher_outside_range(*span)
