@@ -188,8 +188,12 @@ def _format_counts(counts: Mapping[str, int], total_label: str) -> str:
 def view_error_causes(view: ViewPlan) -> ErrorCauses:
     """Returns the possible error causes of each planned feature. Most have none."""
     columns = view.view.source.view_columns
+    retractions = ["more before-images than rows"] if view.view.source.before_image else []
     causes = {
-        f"{view.role}:{name}": tuple(dict.fromkeys(_aggregation_causes(aggregation, columns)))
+        f"{view.role}:{name}": (
+            *dict.fromkeys(_aggregation_causes(aggregation, columns)),
+            *retractions,
+        )
         for name, aggregation in view.aggregations.items()
     }
     for name, expr in view.derived:

@@ -29,6 +29,7 @@ from tondo.features.batch.queries import (
 )
 from tondo.features.batch.reachable_events import aggregates_function_results, reachable_events
 from tondo.features.batch.request_events import RequestEvents
+from tondo.features.batch.retractions import match_retractions
 from tondo.features.batch.series import WindowSeries, window_events
 from tondo.features.batch.sums import AggregateResult
 from tondo.features.definitions.plan import ViewPlan
@@ -228,7 +229,7 @@ def _prepare_events(
         events = deduplicate_facts(events, plan.view)
     if known_from is None or source.has_facts:
         known_from = to_micros_array(events.column(source.available_at))
-    return events, known_from
+    return match_retractions(plan.view, events, known_from)
 
 
 def _keys_and_times(plan: ViewPlan, spine: pa.Table) -> tuple[list[pa.Array], pa.Array]:

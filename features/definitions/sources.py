@@ -432,6 +432,11 @@ class Source(ByValue, SuggestsAttributes):
         return self.event_time == VALID_FROM_COLUMN
 
     @property
+    def matches_retractions(self) -> bool:
+        """Whether a before-image counts only with its row. A stream's worker has no old rows."""
+        return self.before_image is not None and self.stream is None
+
+    @property
     def named_columns(self) -> tuple[str, ...]:
         """The columns that the source's options refer to, such as its time and id columns."""
         option_columns = (self.sequence, *self.id_columns, self.bucket_by, self.before_image)

@@ -252,6 +252,17 @@ class FeatureView(Computed, SuggestsAttributes):
         """The source columns that are part of the entity key as they are."""
         return tuple(name for name in self.event_key_columns if not is_computed_column(name))
 
+    @property
+    def retraction_columns(self) -> tuple[str, ...]:
+        """The columns whose values a before-image shares with the row that it retracts."""
+        names = {name for each in self.aggregations.values() for name in each.columns()}
+        return tuple(sorted(name for name in names if name != self.source.before_image))
+
+    def needs_history(self, aggregations: Mapping[str, Aggregation] | None = None) -> bool:
+        """Whether what an event contributes depends on its entity's earlier events, of any age."""
+        selected = self.aggregations if aggregations is None else aggregations
+        return self.source.matches_retractions or uses_previous(*selected.values())
+
     def columns_read(
         self, aggregations: Mapping[str, Aggregation] | None = None
     ) -> tuple[str, ...]:
@@ -264,6 +275,8 @@ class FeatureView(Computed, SuggestsAttributes):
             names += aggregation.columns()
         if uses_previous(*(self.aggregations if aggregations is None else aggregations).values()):
             names += PreviousColumns.from_view(self).inputs
+        if source.matches_retractions:
+            names += self.retraction_columns
         return tuple(dict.fromkeys([*names, *source.join_keys(names)]))
 
     def as_(self, role: str, key: KeyMapping) -> ViewRole:

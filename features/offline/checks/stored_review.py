@@ -191,6 +191,11 @@ def before_image_remarks(
     read: LoadReader, source: Source, views: Sequence[FeatureView]
 ) -> Iterator[Finding]:
     """Warns about before-images that have no matching row to retract."""
+    effect = "subtracts such rows anyway, so its values are wrong, or have the state error"
+    if source.matches_retractions:
+        effect = (
+            "ignores such a row, unless another has its entity and either its time or its values"
+        )
     for view in {view.name: view for view in views}.values() if source.before_image else ():
         columns = _retraction_match_columns(view)
         if not columns:  # a count of all rows
@@ -199,9 +204,7 @@ def before_image_remarks(
             yield Finding(
                 "before-images",
                 f"{source.table} has {format_row_count(count)} with {source.before_image} = "
-                f"true but no earlier row with the same {', '.join(columns)}. {view.name} "
-                "subtracts such rows anyway, so its values are wrong, and counts can be "
-                "negative",
+                f"true but no earlier row with the same {', '.join(columns)}. {view.name} {effect}",
                 "Load the missing rows, for example from a full snapshot taken before the "
                 "first change",
                 subject=view.name,
@@ -212,9 +215,8 @@ def _retraction_match_columns(view: FeatureView) -> list[str]:
     """Returns the columns used to match a before-image to the row that it retracts."""
     aggregations = view.aggregations.values()
     has_window = any(aggregation.window is not None for aggregation in aggregations)
-    values = sorted({name for aggregation in aggregations for name in aggregation.columns()})
-    names = dict.fromkeys([*view.key_inputs, *[view.source.event_time] * has_window, *values])
-    return [name for name in names if name != view.source.before_image]
+    times = [view.source.event_time] * has_window
+    return [*dict.fromkeys([*view.key_inputs, *times, *view.retraction_columns])]
 
 
 def count_unmatched_before_images(

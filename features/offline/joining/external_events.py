@@ -22,7 +22,6 @@ from tondo.features.batch.order import run_starts
 from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
-from tondo.features.language.previous import uses_previous
 from tondo.features.offline.events import EventFile, EventFiles, open_event_table
 from tondo.features.offline.joining.spine import spine_parts
 from tondo.features.offline.joining.staged_join import StageRunner
@@ -169,7 +168,7 @@ def build_scan_conditions(
     """Returns scan conditions that select every event needed by one source's views.
 
     Rows that share an event id all have to be read up to the last query time, because the first of
-    them decides whether the others count. So do rows that may be another's previous event.
+    them decides whether the others count. So do rows that a later event may refer to.
     """
     views = list(views)
     source, operator = views[0].view.source, "<=" if inclusive else "<"
@@ -177,7 +176,7 @@ def build_scan_conditions(
         return [Condition(source.event_time, "in", [])]
     start, end = span
     availability_filter = Condition(source.available_at, operator, end)
-    if source.event_id is not None or any(uses_previous(*v.aggregations.values()) for v in views):
+    if source.event_id is not None or any(v.view.needs_history(v.aggregations) for v in views):
         return [availability_filter]
     conditions = [availability_filter]
     if source.event_time != source.available_at:

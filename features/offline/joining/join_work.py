@@ -21,7 +21,6 @@ from tondo.features.algebra.view import (
 from tondo.features.batch.queries import to_int64_array
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
-from tondo.features.language.previous import uses_previous
 from tondo.features.offline.events import EventFile, iter_file_tables, read_files
 from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.offline.shuffle.exchange import (
@@ -185,8 +184,8 @@ def split_task(task: BucketRange, split_times: Sequence[int]) -> list[BucketRang
 
 def _is_windowed(view: ViewPlan, feature: str) -> bool:
     feature_plan = ViewPlan.from_view(view.role, view.view, view.key_columns, (feature,))
-    if uses_previous(*feature_plan.aggregations.values()):
-        return False  # a previous event can be of any age
+    if view.view.needs_history(feature_plan.aggregations):
+        return False
     return all(aggregation.window is not None for aggregation in feature_plan.aggregations.values())
 
 

@@ -35,7 +35,6 @@ from tondo.features.batch.cells.layout import earliest_reachable_time
 from tondo.features.batch.hashing import hash_rows
 from tondo.features.batch.order import Ints, Mask
 from tondo.features.definitions.views import FeatureView
-from tondo.features.language.previous import uses_previous
 from tondo.features.offline.joining.staged_join import StageRunner
 from tondo.features.offline.shuffle.exchange import ExchangePath, read_partition, write_partitioned
 from tondo.features.reading.piece import row_ranges
@@ -209,7 +208,7 @@ class _Shuffle:
         """
         source = self.view.source
         is_kept = to_micros_array(events.column(source.event_time)) >= self.earliest_time
-        if source.has_facts or is_kept.all() or uses_previous(*self.view.aggregations.values()):
+        if source.has_facts or is_kept.all() or self.view.needs_history():
             return events
         codes = id_codes(composite_ids(event_keys(self.view, events)))
         row_by_entity = np.empty(codes.max() + 1, dtype=np.int64)

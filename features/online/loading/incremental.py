@@ -17,7 +17,6 @@ from tondo.features.algebra.view import ViewAlgebra, valid_events
 from tondo.features.batch.previous_events import with_previous
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import DamagedData, NotFound
-from tondo.features.language.previous import uses_previous
 from tondo.features.language.zones import TZDATA_VERSION
 from tondo.features.offline.joining.staged_join import StageRunner
 from tondo.features.offline.lake import Condition, Lake, filter_rows, with_manifest_cache
@@ -74,7 +73,7 @@ class IncrementalLoad:
         self._view, self._lake, self._store = view, with_manifest_cache(lake), store
         self._base, self._version = base, version
         # A cell does not hold its last event, and a backfill changes what later events contribute.
-        self._recomputes_cells = uses_previous(*view.aggregations.values())
+        self._recomputes_cells = view.needs_history()
         # Calls can cost far more than merging, so such a view computes as few events as it can.
         self._calls_functions = bool(event_functions(view))
         self.entities = self.updated_entities = 0
@@ -135,8 +134,9 @@ class IncrementalLoad:
         if self._recomputes_cells:
             history = changed_histories(view, self._lake, self._version.snapshot, cut, blocks)
             if history is None:
-                raise FullLoadRequired("previous() needs too many events of the changed entities")
-            if self._calls_functions and not events.has_backfills():
+                reader = "before_image=" if view.source.before_image else "previous()"
+                raise FullLoadRequired(f"{reader} needs too many events of the changed entities")
+            if self._calls_functions and not (view.source.before_image or events.has_backfills()):
                 history, self._recomputes_cells = self._since_base(history), False
             return tail_cells(view, history, cut)
         first_block, second_block = next(blocks), next(blocks, None)

@@ -15,6 +15,7 @@ from tondo.features.batch.cells.encoding import prefix_sums
 from tondo.features.batch.cells.layout import SortedEvents, earliest_reachable_time, pack_cells
 from tondo.features.batch.cells.suffixes import split_by_size
 from tondo.features.batch.previous_events import with_previous
+from tondo.features.batch.retractions import match_retractions
 from tondo.features.batch.tile_updates import group_by_entity, tile_updates
 from tondo.features.definitions.views import FeatureView
 from tondo.features.online.store import Cell
@@ -37,6 +38,7 @@ def tail_cells(
     """Aggregates events in memory and yields one cell per entity, sorted by key."""
     algebra, source = ViewAlgebra(view), view.source
     with shared_calls():
+        events, _ = match_retractions(view, events, to_micros_array(events[source.available_at]))
         events = with_previous(view, deduplicate_facts(events, view), view.aggregations.values())
         columns = typed_columns(events, source, algebra.columns)
         key_columns = event_keys(view, pa.table(columns))

@@ -15,7 +15,6 @@ from tondo.features.batch.kernel import AS_OF_COLUMN
 from tondo.features.batch.queries import Ints, entity_codes, to_int64_array
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import Source
-from tondo.features.language.previous import uses_previous
 from tondo.features.offline.joining.join_work import assign_id_buckets
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
 from tondo.features.offline.shuffle.spill import SPILL_BUCKETS, SpillBuffer
@@ -89,7 +88,7 @@ def with_duplicates(ids: Ints, rows: Ints, buckets: Ints) -> tuple[Ints, Ints]:
 
 def _earliest_window_start(views: Sequence[ViewPlan], keys: pa.Table) -> int:
     """Returns the earliest event time (UTC µs) that can affect any of the requests."""
-    if any(uses_previous(*view.aggregations.values()) for view in views):
+    if any(view.view.needs_history(view.aggregations) for view in views):
         return -NEVER
     first_request = int(to_micros_array(keys.column(AS_OF_COLUMN)).min())
     starts = (

@@ -144,7 +144,7 @@ def _without_cancelled(plan: ViewPlan, rows: list[Row]) -> list[Row]:
         same = [
             row for row in left if repr([row[n] for n in names]) == repr([image[n] for n in names])
         ]
-        left = [row for row in left if row is not same[0]]
+        left = [row for row in left if not same or row is not same[0]]
     return left
 
 
