@@ -14,6 +14,8 @@ from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.llm.service.hosting import gateway_facts
 from tondo.app.llm.service.hosting.controller import HostingController
 from tondo.app.llm.service.hosting.port import ServerObservation
+from tondo.app.llm.service.prompt_features import AdapterServices
+from tondo.features.definitions.serial import from_data
 from tondo.features.durations import MINUTE
 from tondo.genai_gateway.hosting.spec import HostingError
 
@@ -138,23 +140,20 @@ def test_an_adapter_that_can_no_longer_be_loaded_is_not_ready(world, cause):
     assert (world.state(), world.route()["problem"]) == ("Ready: serving version 1 on tiny", "")
 
 
-def test_a_change_of_the_prompts_service_is_reported(world):
+def test_a_route_keeps_the_features_that_its_version_was_trained_on(world):
     world.add_adapter()
     world.promote_new_version()
-
-    def state_after(old, new):
-        world.desk.edit("definitions.py", old, new)
-        world.store.apply(world.desk.project)
-        return world.state()
-
-    assert state_after('f.col("amount") * 2', 'f.col("amount") * 3').startswith("Ready")
-    assert state_after('request={"text": str,', 'request={"channel": str, "text": str,').endswith(
-        "whose callers must now also send channel"
-    )
-    assert "channel" in world.route()["prompt"]["features"]["request"]
-    assert state_after("f.days(90)) > 0", "f.days(9)) > 0").endswith(
-        "other definitions of history:is_repeat"
-    )
+    state, route, platform = world.state(), world.route(), world.desk.platform
+    trained = platform.library().view("history")
+    world.desk.edit("definitions.py", 'request={"text"', 'request={"channel": str, "text"')
+    world.desk.edit("definitions.py", "f.days(90)) > 0", "f.days(9)) > 0")
+    world.store.apply(world.desk.project)
+    assert (world.state(), world.route()) == (state, route)
+    with platform.catalog() as catalog, platform.gallery() as gallery:
+        (plan,) = map(from_data, AdapterServices(catalog, gallery, platform.artifacts())())
+    assert plan.name == route["prompt"]["features"]["service"]
+    (kept,) = platform.active_definitions().retained_views()
+    assert kept.fingerprint == plan.views[0].view.fingerprint == trained.fingerprint
 
 
 def test_a_failed_update_is_shown_and_tried_again_although_old_replicas_answer(world):

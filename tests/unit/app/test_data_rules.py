@@ -3,6 +3,8 @@
 import gc
 from dataclasses import replace
 from datetime import UTC, datetime
+from itertools import product
+from random import Random
 
 import duckdb
 import pytest
@@ -10,10 +12,14 @@ import pytest
 from tests.support.app.lineage_shop import DAY, KEYS, TODAY, LineageShop, is_returned
 from tests.support.findings.cases import Lab, day, row
 from tondo.app.alerts.service.background_check import refresh
+from tondo.app.automation.service.backlogs import Backlogs
 from tondo.app.automation.service.repair_scheduler import RepairScheduler
 from tondo.app.client.local import Store
 from tondo.app.data.service.repairs import find_repairs
 from tondo.app.errors import TondoError
+from tondo.app.times import parse_time
+from tondo.features.stream.checkpoint import Checkpoint
+from tondo.features.stream.latest_events import LatestEvents
 from tondo.features.testing import ManualClock
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("reported")]
@@ -171,9 +177,9 @@ def test_a_refresh_that_would_empty_a_view_waits_for_force(tmp_path):
 
 
 @pytest.mark.parametrize("feature", ["count()", "sum(col('x'))", "mean(col('x')).over(days(9000))"])
-def test_a_before_image_without_its_row_is_an_error(tmp_path, feature):
+def test_more_before_images_than_rows_are_an_error(tmp_path, feature):
     lab = Lab(tmp_path).apply(feature, source="before_image='flag', available_at='known'")
-    lab.load(row(flag=True)).store.materialize("v")
+    lab.load(row(), row(flag=True), row(flag=True, known=day(2))).store.materialize("v")
     assert lab.store.get("svc", {"k": "a"})["states"] == {"v__y": "error"}
     assert lab.store.join([{"k": "a", "t": day(9)}], "svc", time="t")["v__y"].to_pylist() == [None]
 
@@ -209,3 +215,53 @@ def test_a_correction_in_a_database_reaches_a_derived_table(tmp_path):
     run("UPDATE o SET x = 1")
     store.derive("d", skip_check=True)
     assert store._platform.lake().scan("lake.d")["x"].to_pylist() == [1]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_before_image_counts_only_once_its_row_has_arrived(tmp_path, seed):
+    random = Random(seed)
+    lab = Lab(tmp_path).apply("sum(col('x'))", source="before_image='flag', available_at='known'")
+    rows = [
+        row(number, k=key, x=2.0**number, flag=flag, known=day(random.randrange(10, 20)))
+        for key, number, flag in product("abc", range(1, 9), (False, True))
+        if random.random() < 0.6
+    ]
+    for today in range(10, 20):
+        if arrived := [each for each in rows if each["known"] == day(today)]:
+            lab.load(*arrived).store.materialize("v", until=day(today + 1))
+    for key, today in product("abc", (13, 16, 20)):
+        known = [each for each in rows if each["k"] == key and each["known"] < day(today)]
+        left = {each["x"] for each in known} - {each["x"] for each in known if each["flag"]}
+        joined = lab.store.join([{"k": key, "t": day(today)}], "svc", time="t")
+        assert joined["v__y"].to_pylist() == [sum(left) or None]
+        if today == 20:
+            assert lab.store.get("svc", {"k": key})["values"] == {"v__y": sum(left) or None}
+
+
+@pytest.mark.parametrize(("date", "left"), [("2025-01-02", "evening"), ("2025-01-02Z", "night")])
+def test_a_replaced_day_is_in_the_zone_of_its_source(tmp_path, date, left):
+    lab = Lab(tmp_path).apply(source="times='America/New_York'")
+    lab.load(row(t="2025-01-01 22:00", s="evening"), row(t="2025-01-02 22:00", s="night"))
+    lab.load(row(t="2025-01-02 12:00", s="noon"), replace=date)
+    assert {*lab.store._platform.lake().scan("lake.events")["s"].to_pylist()} == {left, "noon"}
+
+
+def test_a_schedule_renews_a_quiet_view_before_it_turns_stale(tmp_path):
+    lab, clock = Lab(tmp_path).apply("count().over(days(4))").load(row()), ManualClock(0)
+    platform, backlogs = replace(lab.store._platform, clock=clock), []
+    with platform.catalog() as catalog:
+        for _ in range(3):
+            backlogs.append(Backlogs(platform, catalog).for_view("v"))
+            clock.advance(86_400_000_000)
+    assert backlogs[0] == backlogs[1] != backlogs[2]
+
+
+@pytest.mark.parametrize(("lateness", "chains"), [("days(1)", 3), ("None", 9)])
+def test_previous_forgets_the_events_that_no_new_one_can_reach(tmp_path, lateness, chains):
+    feature = "sum(previous(col('x'), by='s', within=days(2)))"
+    lab = Lab(tmp_path).apply(feature, source=f"available_at='known', lateness={lateness}")
+    platform = lab.load(*(row(n, s=str(n)) for n in range(1, 10))).store._platform
+    with Checkpoint(tmp_path / "checkpoint") as checkpoint:
+        latest = LatestEvents(platform.library().view("v"), checkpoint, "v")
+        latest.save_history(platform.lake().scan("lake.events"), parse_time(day(10)))
+        assert len([*checkpoint.scan(latest.space)]) == chains

@@ -107,6 +107,19 @@ def test_an_adapter_exists_only_for_its_project(world):
     run(scenario())
 
 
+def test_an_adapter_can_refuse_features_from_its_callers(world):
+    body = {"prompt": {"id": "triage", "variables": {"customer": "c1", "count": 9}}}
+
+    async def scenario():
+        async with world.gateway():
+            assert await world.answer(body) == "digest1: v1 9"
+            world.host(replace(adapter(1), caller_features=False))
+            assert (await world.chat(body)).status == 400
+            assert await world.answer(BY_PROMPT) == "digest1: v1 3"
+
+    run(scenario())
+
+
 @pytest.mark.parametrize("route", ["", "triage", "cached"])
 def test_a_promotion_never_mixes_one_versions_template_with_anothers_weights(world, route):
     body = BY_PROMPT | ({"model": route} if route else {})

@@ -41,6 +41,16 @@ def test_code_that_needs_declared_types_gets_a_warning(tmp_path: Path, is_conver
 
 
 @pytest.mark.thorough
+def test_code_can_ask_for_its_declared_types(tmp_path):
+    types = "(rows.leg__evening.dtype.name, rows.carrier_delay__flights_3h.dtype.name)"
+    result = f"[float({types} == ('boolean', 'Int64'))] * len(rows)"
+    package = package_of(tmp_path, result, declared_types=True)
+    rows = package.prepare_table(package.samples())
+    assert {*package.open_runtime().predict(rows)} == {1}
+    assert not [*declared_type_remarks(package, rows)]
+
+
+@pytest.mark.thorough
 def test_unnamed_quantiles_that_cross_or_are_missing(tmp_path: Path) -> None:
     """The package is valid, and the remarks count what is sorted."""
     result = "rows[['carrier_delay__mean_3h', 'carrier_delay__flights_3h']].to_numpy()"

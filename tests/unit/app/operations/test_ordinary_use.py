@@ -138,7 +138,8 @@ def test_a_subprocess_with_its_own_environment_acts_as_the_submitter(tondo_home:
     variables = submitter_variables(Submitter("key:ann", str(tondo_home), "http://127.0.0.1:1"))
     child = "from tondo.app.installation.jobs.submitters import *; print(current_submitter().name)"
     job = (
-        "import os, subprocess, sys;"
+        "import os, subprocess, sys, ray;"
+        "ray._raylet.setproctitle('ray::' + 'task' * 500);"  # as a worker does
         "kept = {k: v for k, v in os.environ.items() if k in ('PATH', 'PYTHONPATH')};"
         f"subprocess.run([sys.executable, '-c', {child!r}], env=kept)"
     )

@@ -304,7 +304,7 @@ def test_a_new_table_does_not_wait_for_the_history():
         (["snapshot last", "snapshot last"], True),
     ],
 )
-def test_another_snapshot_raises_an_alert(kinds, has_alert):
+def test_another_snapshot_stops_the_topic_until_it_is_resumed(kinds, has_alert):
     """Its rows are new messages, but not new rows."""
     pipeline = Pipeline()
     for kind in kinds:
@@ -313,7 +313,10 @@ def test_another_snapshot_raises_an_alert(kinds, has_alert):
         feed = pipeline.drain()
     assert ("another snapshot" in feed.report()["alert"]) == has_alert
     if has_alert:
+        assert feed.report()["messages"] == len(kinds) - 1
         feed.resume()
+        assert pipeline.drain().report()["messages"] == len(kinds)
+        pipeline.topic.produce("good", 1)
         pipeline.topic.produce("snapshot incremental", 1)
         assert "another snapshot" in pipeline.drain().report()["alert"]
 
