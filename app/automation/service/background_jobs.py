@@ -98,7 +98,7 @@ class BackgroundJobs:
     def _is_needed(self, record: JobRecord) -> bool:
         if record.kind == "maintain":
             return bool(self.platform.settings.lake.maintain_s)
-        if record.kind == "repair":
+        if record.kind == "online-repair":
             return True  # a run that finds nothing to do succeeds
         if record.kind == "snapshot":
             return self.needs_snapshot()

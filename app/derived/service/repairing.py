@@ -38,7 +38,7 @@ def repair_views(
                     errors.append(error)
     if errors:
         raise errors[0]
-    clear_record(platform.home, "repair")
+    clear_record(platform.home, "online-repair")
     return results
 
 

@@ -23,7 +23,9 @@ JOB_KINDS: Mapping[JobKind, JobDescription] = {
         "experiment adapt {}", "Experiment/{}", "adapting the traffic split"
     ),
     "maintain": JobDescription("lake maintain", MAINTENANCE, "lake maintenance", "lake"),
-    "repair": JobDescription("features repair", ONLINE_STORE, "repairing online views", "views"),
+    "online-repair": JobDescription(
+        "features repair", ONLINE_STORE, "repairing online views", "views"
+    ),
     "rollout": JobDescription(
         "rollout check {}", "Deployment/{}", "comparing the rollout's outcomes"
     ),

@@ -23,6 +23,7 @@ CHORE_KINDS = (
     "erase",
     "experiment",
     "maintain",
+    "online-repair",
     "materialize",
     "monitor",
     "rollout",

@@ -13,7 +13,7 @@ import orjson
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.files import write_json_atomically
 
-JobKind = Literal["experiment", "maintain", "repair", "rollout", "snapshot"]
+JobKind = Literal["experiment", "maintain", "online-repair", "rollout", "snapshot"]
 
 
 @dataclass(frozen=True, slots=True)

@@ -75,6 +75,7 @@ def platform_changes() -> list[Change]:
         Change(
             lake_operations.maintain, {"request": {}}, Remote.maintain, "lake maintain", REFUSED
         ),
+        Change(derived_operations.repair, {}, Remote.repair, "features repair", REFUSED),
         Change(lake_operations.publish, {}, Remote.publish, "lake publish", REFUSED),
         Change(
             follower_operations.remove_follower,

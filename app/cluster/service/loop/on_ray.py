@@ -209,7 +209,9 @@ def _build_chores(
             "Erase": (5 * SECOND, ErasureScheduler(platform.home, clock, start_erasure)),
             "Repair": (
                 5 * SECOND,
-                RepairScheduler(platform, partial(jobs.start, "repair"), alerting.record_repairs),
+                RepairScheduler(
+                    platform, partial(jobs.start, "online-repair"), alerting.record_repairs
+                ),
             ),
             "RetryJob": (_CHORE_INTERVAL, jobs),
             "WatchJobs": (5 * MINUTE, partial(check_for_stuck_jobs, platform)),

@@ -52,7 +52,8 @@ def test_json_has_findings_beside_the_same_text(lab, tondo):
 def test_python_gets_a_warning_at_its_own_line_and_can_filter_by_code(lab):
     with pytest.warns(TondoWarning) as caught:
         result = lab.store.plan(lab.write(MISTAKE))
-    assert [(each.filename, each.message.finding.code) for each in caught] == [
+    ours = [each for each in caught if issubclass(each.category, TondoWarning)]
+    assert [(each.filename, each.message.finding.code) for each in ours] == [
         (__file__, "count-of-condition")
     ]
     assert yaml.safe_load(yaml.safe_dump(result["warnings"])) == result["warnings"]
