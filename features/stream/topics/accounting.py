@@ -168,7 +168,9 @@ class MessageAccounting:
                 "If that affects your features, take a snapshot into a new topic, and read it "
                 f"into a new table. Otherwise, run: tondo features resume {self._source.name}",
             )
-        cursor.is_in_snapshot = stage != "last"
+        # An incremental snapshot does not mark its end, so it ends where it was accepted.
+        is_last = stage == "incremental" and message.offset + 1 == cursor.tolerated_until
+        cursor.is_in_snapshot = not (is_last or stage == "last")
 
     def _count_malformed(
         self, message: KafkaMessage, reason: str, cursor: PartitionCursor, dead_letter_number: int

@@ -183,7 +183,7 @@ def test_features_that_see_a_delayed_label_are_reported() -> None:
     )
     library.add(f.FeatureService("inputs", [view]))
     spine = read(define(label="amount", label_delay=WINDOW), plans=[resolve(library, "inputs")])
-    assert spine.remarks[0].startswith("v:x reads amount as soon as")
+    assert spine.remarks[0].startswith("v:x reads amount before")
 
 
 @pytest.mark.parametrize(

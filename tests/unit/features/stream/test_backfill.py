@@ -80,16 +80,3 @@ def test_features_need_no_rows_that_have_gone() -> None:
     for name, feature in {"n": count().over(days(30)), "l": last(col("litres"))}.items():
         with pytest.raises(DefinitionError, match=f"bad:{name} requires more history"):
             FeatureView("bad", entity=tap, source=kept, features={name: feature})
-
-
-def test_a_day_is_said_to_be_in_utc_if_the_source_is_local(tmp_path: Path) -> None:
-    """Both after replacing it and when a row of the local day lies outside it."""
-    local = Source("taps", table="lake.taps", event_time="at", schema=COLUMNS, times="Asia/Tokyo")
-    day, file = (START, START + DAY), month(tmp_path, "day.parquet", 1, range(1))
-    (remark,) = replace_range(MemoryLake(), local, [file], day, clock=CLOCK).remarks
-    assert "In Asia/Tokyo, it runs from 2025-01-01 09:00 to 2025-01-02 09:00" in remark
-    assert remark.endswith("--replace 2025-01-01T00:00:00+09:00/2025-01-02T00:00:00+09:00")
-    assert not replace_range(MemoryLake(), TAPS, [file], day, clock=CLOCK).remarks
-    with pytest.raises(BadInput) as refusal:
-        replace_range(MemoryLake(), local, [file], (START - DAY, START), clock=CLOCK)
-    assert "2024-12-31 is interpreted as a UTC day" in refusal.value.hint

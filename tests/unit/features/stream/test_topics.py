@@ -295,8 +295,9 @@ def test_a_new_table_does_not_wait_for_the_history():
 
 
 @pytest.mark.parametrize(
-    ("kinds", "has_alert"),
+    ("kinds", "stops"),
     [
+        (["good", "snapshot incremental"], True),
         (["garbage", "snapshot first", "snapshot", "snapshot last", "good"], False),
         (["snapshot first", "snapshot_of_another_shard first_in_data_collection"], False),
         (["snapshot", "good", "snapshot"], True),
@@ -304,21 +305,23 @@ def test_a_new_table_does_not_wait_for_the_history():
         (["snapshot last", "snapshot last"], True),
     ],
 )
-def test_another_snapshot_stops_the_topic_until_it_is_resumed(kinds, has_alert):
+def test_another_snapshot_stops_the_topic_until_it_is_resumed(kinds, stops):
     """Its rows are new messages, but not new rows."""
     pipeline = Pipeline()
     for kind in kinds:
+        pipeline.drain()
         pipeline.topic.produce(kind, 1)
         pipeline.operate("restart")
-        feed = pipeline.drain()
-    assert ("another snapshot" in feed.report()["alert"]) == has_alert
-    if has_alert:
-        assert feed.report()["messages"] == len(kinds) - 1
-        feed.resume()
-        assert pipeline.drain().report()["messages"] == len(kinds)
-        pipeline.topic.produce("good", 1)
-        pipeline.topic.produce("snapshot incremental", 1)
-        assert "another snapshot" in pipeline.drain().report()["alert"]
+    if stops:
+        with pytest.raises(Stopped, match="another snapshot"):
+            pipeline.drain()
+        assert pipeline.counts()["messages"] == len(kinds) - 1
+        pipeline.feeds[0].resume()
+    report = pipeline.drain().report()
+    assert (report["messages"], report["alert"]) == (len(kinds), "")
+    pipeline.topic.produce(kinds[-1] if "incremental" in kinds[-1] else "snapshot first", 1)
+    with pytest.raises(Stopped, match="another snapshot"):
+        pipeline.drain()
 
 
 def test_losses_around_a_recreated_topic_are_counted():
