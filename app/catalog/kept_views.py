@@ -16,6 +16,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import from_data
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
+from tondo.features.derived.side_tables import provides
 from tondo.features.errors import DefinitionError, NotFound
 from tondo.features.findings import Finding
 from tondo.features.lineage.columns import columns_read
@@ -88,6 +89,8 @@ def _frozen_source(source: Source, columns: Collection[str], applied: Mapping[st
     if new is None or (source.derived is not None and new.derived is None):
         return f"source {source.name} is no longer {'derived' if new else 'defined'}"
     if source.derived is not None:
+        if provides(new, source, columns):
+            return ""
         reasons = (
             _frozen_source(source.inputs[n], names, applied)
             for n, names in columns_read(source).items()

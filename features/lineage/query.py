@@ -63,9 +63,12 @@ class Query:
             for table, names in inputs.items()
             if names
         }
-        self.root: Node = qualify(
-            sqlglot.parse_one(sql, "duckdb"), "duckdb", schema=schema
-        ).unnest()
+        tree = sqlglot.parse_one(sql, "duckdb")
+        names = {each.name.lower() for each in tree.find_all(exp.Identifier)}
+        uses_positions = tree.find(exp.SetOperation) or any(
+            each.columns for each in tree.find_all(exp.TableAlias)
+        )
+        self.root: Node = qualify(tree, "duckdb", schema=schema).unnest()
         if any(map(_is_untraceable, self.root.walk())):
             raise LookupError("the query reads columns that it does not name")
         self._scopes = {id(scope.expression): scope for scope in traverse_scope(self.root)}
@@ -75,8 +78,9 @@ class Query:
         whole = Slice()
         for query in queries:
             self._add_query(whole, query, range(len(query.selects)))
-        self.reads = whole.reads
-        """The input columns that the query names anywhere."""
+        named = {each for each in whole.reads if uses_positions or each[1] in names}
+        self.reads = named | self.slice(self.columns).reads
+        """The input columns that the query needs: not those that only an inner ``*`` selects."""
         outline = self.root.copy()
         for select in list(outline.find_all(exp.Select)):
             select.set("expressions", [])

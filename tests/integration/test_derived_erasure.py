@@ -6,7 +6,6 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 from threading import Event
-from types import SimpleNamespace
 from typing import Any
 
 import pyarrow as pa
@@ -25,7 +24,7 @@ from tests.support.app.derived_shop import (
     revenue,
     write_project,
 )
-from tondo.app.catalog import view_versions
+from tests.support.app.lineage_shop import LineageShop
 from tondo.app.client.local import Store
 from tondo.app.data.service import lake as lake_service
 from tondo.app.data.service.origins import RowLineage, origin_summary_entry, record_origin
@@ -223,16 +222,16 @@ def test_a_key_that_comes_back_from_an_unknown_column_is_reported(
     assert store.derive("baskets", full=True, skip_check=True)["rows"] == 6
 
 
-def test_a_served_view_of_earlier_code_is_a_leftover(
-    shop: DerivedShop, tondo: Tondo, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_frozen_view_of_a_champion_is_a_leftover(tmp_path, tondo, monkeypatch, reported):
     """It cannot be rebuilt, so every erasure is incomplete until its model is retired."""
-    features = {"selling": shop.platform.library().view("selling").fingerprint}
-    models = [SimpleNamespace(lineage=SimpleNamespace(features=features))]
-    monkeypatch.setattr(view_versions, "_active_model_versions", lambda *_: models)
-    shop.apply(("sum(price)", "2 * sum(price)"))
-    shop.derive_unchecked()
+    monkeypatch.setenv("TONDO_HOME", str(tmp_path / "home"))
+    shop = LineageShop(tmp_path)
+    shop.train()
+    shop.store.materialize("v")
+    shop.edit((', "amount": int', ""), ("amount * 1", "second(ts)"))
+    shop.derive()
+    command = "features", "erase", "customer", "--key", "cid=customer-0", "--yes", "-o", "json"
     for _ in range(2):
-        assert f"selling@{features['selling']} still counts" in str(erase(tondo)["left"])
-    models.clear()
-    assert erase(tondo)["left"] == []
+        assert "still counts" in str(tondo(*command).data["left"])
+    shop.train()
+    assert tondo(*command).data["left"] == []

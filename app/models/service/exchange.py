@@ -33,6 +33,7 @@ from tondo.app.operations.declaring import local_identity
 from tondo.app.operations.project_lookup import projects_by_family
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service.request import RunRequest
+from tondo.app.times import format_time, parse_time
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
 from tondo.features.system.progress import ProgressCallback
@@ -70,13 +71,15 @@ def export_version(
         paths |= export_code(platform, paths["package"], Path(folder))
         views, warnings = None, list[Finding]()
         if features is not None:
-            current_at, warnings = features_current_at(platform, version)
+            times, warnings = features_current_at(platform, version)
             record["serving"] = {
-                "exported_at": current_at,
+                "exported_at": min(times.values(), default=platform.clock.now()),
                 "models": served_as(platform, version.family),
             }
             paths[FEATURES_FILE] = Path(folder, FEATURES_FILE)
             views = export_features(platform, version, features, paths[FEATURES_FILE])
+            for view in (each for each in views if each["view"] in times):
+                view["asOf"] = format_time(min(parse_time(view["asOf"]), times[view["view"]]))
         key = write_bundle(file, record, paths, platform.home.signing_key)
         file.replace(out)
     size = out.stat().st_size

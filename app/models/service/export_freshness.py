@@ -16,7 +16,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.derived.side_tables import locate_plan
 from tondo.features.durations import DAY
 from tondo.features.findings import Finding
-from tondo.features.offline.freshness import copy_caught_up_at
+from tondo.features.offline.freshness import caught_up_at, copy_caught_up_at
 from tondo.features.online.scanning import probe, watermark
 from tondo.features.online.view_ids import view_id
 from tondo.features.system.progress import ProgressCallback
@@ -37,27 +37,30 @@ def load_missing_grid_copies(
                     load_grid_copy(platform, view, grid, time, on_progress)
 
 
-def features_current_at(platform: Platform, version: ModelVersion) -> tuple[int, list[Finding]]:
-    """Returns until when (UTC µs) a version's online views have all rows, and any warnings."""
-    lake, now = platform.lake(), platform.clock.now()
+def features_current_at(
+    platform: Platform, version: ModelVersion
+) -> tuple[dict[str, int], list[Finding]]:
+    """Returns until when (UTC µs) each online view of a version has all rows, and any warnings."""
+    lake, now, times = platform.lake(), platform.clock.now(), dict[str, int]()
     plan = trained_plan(platform.artifacts().path(version.digest))
     views = [each.view for each in locate_plan(lake, plan).views]
     frozen = [*frozen_view_warnings(platform, version, plan)]
-    times, warnings = (
-        [now],
-        [*frozen, *derived_table_warnings(platform, (v.source for v in views), {})],
-    )
+    warnings = [*frozen, *derived_table_warnings(platform, (v.source for v in views), {})]
     for view in views if plan.clock != "replay" else ():  # a replay chooses its own times
         cells = probe(platform.online(), view_id(view))
         if (online := cells.version) is None:
             continue
-        time = watermark(online, cells.positions)
-        if not (frozen or online.partitions):
+        time, table_time = watermark(online, cells.positions), now
+        if not online.partitions:
             with suppress(TondoError):  # an external table may be out of reach
-                time = copy_caught_up_at(lake, view.source, online.snapshot, online.cut, now)
-        times.append(time)
+                limit = time if frozen else now
+                time = copy_caught_up_at(lake, view.source, online.snapshot, online.cut, limit)
+                table_time = caught_up_at(lake, view.source, now)
+        times[view.name] = time
+        if frozen or time >= table_time:
+            continue  # materializing would not help
         record = read_online_records(platform.home, view.name).get(online.view)
-        is_abandoned = record is not None and record.was_skipped and time < now
+        is_abandoned = record is not None and record.was_skipped
         if is_abandoned or now - time > min(plan.max_staleness or DAY, DAY):
             hint = f"`tondo features materialize {view.name}`, and export again."
             warnings.append(
@@ -69,4 +72,4 @@ def features_current_at(platform: Platform, version: ModelVersion) -> tuple[int,
                     subject=view.name,
                 )
             )
-    return min(times), warnings
+    return times, warnings

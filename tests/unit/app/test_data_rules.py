@@ -265,3 +265,29 @@ def test_previous_forgets_the_events_that_no_new_one_can_reach(tmp_path, latenes
         latest = LatestEvents(platform.library().view("v"), checkpoint, "v")
         latest.save_history(platform.lake().scan("lake.events"), parse_time(day(10)))
         assert len([*checkpoint.scan(latest.space)]) == chains
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("AS x FROM (SELECT * FROM orders)", "+ 1 AS x FROM (SELECT * FROM orders)"),
+        ("AS x, note FROM orders", "AS x FROM orders"),
+    ],
+)
+def test_dropping_an_input_column_that_a_model_ignores_keeps_it_current(tmp_path, old, new):
+    schema = 'int, "note": str}, optional=["note"]'
+    shop = LineageShop(tmp_path, ("int}", schema), ("AS x FROM orders", old))
+    shop.train()
+    assert "frozen" not in str(shop.edit((schema, "int}"), (old, new)))
+    shop.load(30, 28)
+    shop.derive()
+    shop.store.materialize("v")
+    assert sum(each.values[0] for each in shop.online()) == sum(o["amount"] for o in shop.orders)
+
+
+def test_the_gaps_between_splits_are_no_lost_rows(tmp_path):
+    spine = 'Spine(orders, label=col("amount") > 500, label_delay=days(2))'
+    shop = LineageShop(tmp_path, spine=spine)
+    shop.train()
+    shop.load(30, 27)
+    assert "that the champion used" not in str(shop.train())
