@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from tondo.features.algebra.view import to_micros_array
 from tondo.features.errors import DamagedData, NotFound
 from tondo.features.findings import Finding
 from tondo.features.offline.training_set import load_training_set
@@ -18,14 +19,22 @@ _MIN_MISSING_FRACTION = 0.005
 """A smaller fraction of missing rows is attributed to corrections and deletions."""
 
 
-def narrowed_row_remarks(champion_set: Path, candidate_set: Path) -> Iterator[Finding]:
-    """Warns if the candidate is missing rows from the period that both training sets cover."""
+def narrowed_row_remarks(
+    champion_set: Path, candidate_set: Path, gaps: Iterable[tuple[int, int]] = ()
+) -> Iterator[Finding]:
+    """Warns if the candidate is missing rows from the period that both training sets cover.
+
+    ``gaps`` are the periods (UTC µs) that it leaves out between its splits.
+    """
     try:
         training_sets = [load_training_set(folder) for folder in (champion_set, candidate_set)]
         old_rows, new_rows = (pq.read_table(each.spine) for each in training_sets)
     except (NotFound, DamagedData, OSError, pa.ArrowInvalid):
         return
     columns, time_column = identity_columns(old_rows, new_rows), training_sets[0].time_column
+    for start, end in gaps:
+        times = to_micros_array(old_rows[time_column])
+        old_rows = old_rows.filter((times < start) | (times >= end))
     if time_column in columns:
         old_rows, new_rows = (
             _clip_to_period(old_rows, new_rows, time_column),

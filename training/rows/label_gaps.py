@@ -127,6 +127,14 @@ def split_with_gaps(model: CanvasModel, spine: LabeledSpine) -> tuple[CanvasMode
     return replace(model, split=split), spine
 
 
+def split_gaps(model: CanvasModel) -> list[tuple[int, int]]:
+    """Returns the periods (UTC µs) between fixed splits, whose labels would overlap the next."""
+    periods = model.split.bounds().values() if isinstance(model.split, TimeSplit) else ()
+    return [
+        (min(end, start - model.spine.delay), start) for (_, end), (start, _) in pairwise(periods)
+    ]
+
+
 def _import_remarks(model: CanvasModel, rows: pa.Table, first_test_time: int) -> Iterator[Finding]:
     if CUTOFF_KEY not in model.parameters:
         return

@@ -76,7 +76,7 @@ from tondo.training.package import Package, load_package
 from tondo.training.package.mlflow import unpack_model
 from tondo.training.progress import Progress
 from tondo.training.provenance import CodeState
-from tondo.training.rows.label_gaps import split_with_gaps
+from tondo.training.rows.label_gaps import split_gaps, split_with_gaps
 from tondo.training.rows.labeled_spine import LabeledSpine
 from tondo.training.rows.learnable_rows import check_excluded_columns, with_fixed_split
 from tondo.training.rows.spine import spine_columns
@@ -326,6 +326,7 @@ class Run:
         folder = self.platform.home.training_sets / frame.record["id"]
         training_set, snapshots = load_training_set(folder), frame.record["snapshots"]
         seen_rows = None if self.request.is_trial else inputs.champion_learned
+        gaps = split_gaps(self.model) if self.spine else []
         champion_set = seen_rows.training_set if seen_rows else None
         sources += [each.view.source for each in plan.views]
         return [
@@ -338,7 +339,11 @@ class Run:
             *stored_data_remarks((view_plan.view for view_plan in plan.views), lake, snapshots),
             *self._spine_remarks(plan),
             *(() if self.spine else spine_warnings(self.model, [plan])),
-            *(narrowed_row_remarks(Path(champion_set.folder), folder) if champion_set else ()),
+            *(
+                narrowed_row_remarks(Path(champion_set.folder), folder, gaps)
+                if champion_set
+                else ()
+            ),
         ]
 
     def _spine_remarks(self, plan: ServicePlan) -> Iterator[Finding]:
