@@ -7,7 +7,6 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-import joblib
 import numpy as np
 import pandas as pd
 
@@ -20,6 +19,8 @@ class Estimator:
 
     def load(self, folder: Path) -> None:
         """Reads the pickle: only here, in a process that is for this model alone."""
+        import joblib  # `from tondo.training import *` must work without the sklearn extra
+
         self._estimator = joblib.load(folder / FILE)
         self._about = json.loads((folder / ABOUT).read_bytes())
 
