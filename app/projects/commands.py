@@ -134,6 +134,8 @@ def undo(
     print_note(
         "Update the project's files too, or the next tondo apply will overwrite this change."
     )
+    if kind in ("FeatureView", "Source"):
+        print_note("To update the online values now, run: tondo features repair")
 
 
 def format_plan(planned: ChangeSet) -> str:

@@ -14,6 +14,14 @@ from typing import Any
 from tondo.features.findings import Finding
 from tondo.features.system.files import atomic_write, cache_folder, unique_temp_path
 
+_ALWAYS_SHOWN = (
+    "derive-next",
+    "derived-behind",
+    "frozen-features",
+    "retroactive-change",
+    "unapplied-features",
+)
+"""These tell what this very command does to rows or results."""
 _MEMORY_S = 3600
 
 
@@ -32,9 +40,7 @@ class FindingHistory:
 
         A command repeats its own warnings, because running it again is how users check a fix.
         """
-        if (
-            finding.severity == "error" or finding.code == "retroactive-change"
-        ):  # it can delete rows
+        if finding.severity == "error" or finding.code in _ALWAYS_SHOWN:
             return False
         command, shown_at = self._state["shown"].get(_digest(finding), ("", 0))
         is_due = finding.severity == "warning" and command == self._command
