@@ -102,7 +102,7 @@ def test_block_sizes_do_not_change_the_bytes(
 def test_retractions_have_the_reference_bytes(has_retractions: bool) -> None:
     """A block is packed by column only if it has no retractions."""
     features = {"count": f.count(), "sum": f.sum(X).over(9_000), "mean": f.mean(N)}
-    source = replace(view().source, before_image="flag")
+    source = replace(view().source, before_image="flag", stream="log.changes")
     rows = [row for row in random_events(1, 400) if has_retractions or not row["flag"]]
     assert_same_cells(replace(view(), source=source, features=features), rows, 19_000)
 

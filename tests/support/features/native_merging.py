@@ -18,7 +18,7 @@ SUPPORTED = ViewAlgebra(
 RETRACTABLE = ViewAlgebra(
     replace(
         VIEW,
-        source=replace(VIEW.source, before_image="flag"),
+        source=replace(VIEW.source, before_image="flag", stream="log.changes"),
         features={"n": count(), "mean": mean(col("x")).over(12_000), "mean_n": mean(col("n"))},
     )
 )

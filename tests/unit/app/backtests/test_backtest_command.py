@@ -69,8 +69,9 @@ def test_unapplied_features_are_tested_with_project_and_otherwise_reported(tmp_p
     path.write_text(path.read_text().replace("f.days(14)", "f.days(2)"))
     unchanged, changed = shop.backtest(56, 63), shop.backtest(56, 63, project=shop.project)
     assert digests(applied) == digests(unchanged) != digests(changed)
-    assert "applied ones were used" in str(unchanged["warnings"])
+    assert "uses the applied definitions" in str(unchanged["warnings"])
     assert "features" not in str(applied["warnings"])
-    assert "has the applied ones" in str(shop.client.train(FAMILY, project=shop.project)["remarks"])
+    remarks = shop.client.train(FAMILY, project=shop.project)["remarks"]
+    assert "uses the applied definitions" in str(remarks)
     shop.client.apply(shop.project)
     assert digests(shop.backtest(56, 63)) == digests(changed)
