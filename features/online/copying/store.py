@@ -7,6 +7,8 @@ import threading
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import cache
+from itertools import islice
 from pathlib import Path
 
 import msgpack
@@ -30,7 +32,8 @@ CREATE TABLE cells (part INTEGER, key BLOB, cell BLOB, PRIMARY KEY (part, key)) 
 PRAGMA user_version = {_FORMAT};
 COMMIT;
 """
-_SELECT_CELL = "SELECT cell FROM cells WHERE part = ? AND key = ?"
+_MAX_LOOKUPS = 64
+"""The cells read by one statement. A connection keeps 128 compiled statements."""
 _WRITE_CELL = "INSERT OR REPLACE INTO cells VALUES (?, ?, ?)"
 _LOCK_TIMEOUT_S = 30
 
@@ -66,6 +69,8 @@ class FeatureCopy(OnlineReads):
     def __init__(self, path: Path, *, is_frozen: bool = False) -> None:
         self._path, self._read_lock = path.absolute(), threading.Lock()
         self._decoded: dict[str, tuple[bytes, _CopiedView]] = {}
+        self._frozen_views: dict[str, _CopiedView | None] = {}
+        self._is_frozen, self._place = is_frozen, f"a cell in {self._path}"
         with self._translate_errors():
             self._writer = self._connect("?immutable=1" if is_frozen else "")
             (file_format,) = self._writer.execute("PRAGMA user_version").fetchone()
@@ -74,15 +79,21 @@ class FeatureCopy(OnlineReads):
             if not (file_format or is_frozen):
                 self._writer.executescript(_SCHEMA)
             self._reader = self._writer if is_frozen else self._connect("")
+            if is_frozen:  # otherwise each lookup copies whole pages
+                self._reader.execute(f"PRAGMA mmap_size = {1 << 40}")
+                self._reader.execute("BEGIN")
 
     def versions(self, view: str) -> tuple[Version, ...]:
         state = self.state(view)
         return () if state is None else (state.version,)
 
     def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
-        with self._snapshot():
-            views = {view: self._find_view(self._reader, view) for view, _ in entities}
-            return [self._read_entity(views[view], key) for view, key in entities]
+        try:  # a file that never changes stays in one transaction
+            with self._read_lock if self._is_frozen else self._snapshot():
+                return self._read_entities(entities)
+        except sqlite3.Error:
+            with self._translate_errors():
+                raise
 
     def state(self, view: str) -> CopyState | None:
         """Returns what the copy has of a view, or None if it has nothing."""
@@ -173,39 +184,55 @@ class FeatureCopy(OnlineReads):
             cached = self._decoded[view] = row[0], _CopiedView.decode(row[0])
         return cached[1]
 
-    def _read_entity(self, view: _CopiedView | None, key: bytes) -> EntityCells:
+    def _read_entities(self, entities: Sequence[EntityKey]) -> list[EntityCells]:
+        """Looks for all entities in all parts of their views at once."""
+        views = self._frozen_views if self._is_frozen else {}
+        lookups: list[int | bytearray] = []
+        for name, key in entities:
+            if name not in views:
+                views[name] = self._find_view(self._reader, name)
+            if (view := views[name]) is not None:
+                for part in view.layers:
+                    lookups += part, bytearray(key)  # for bytes, sqlite3 first seeks an adapter
+                if view.state.positions:
+                    lookups += view.heads, bytearray(key)
+                for parts in view.selections:
+                    lookups += view.selections[parts], bytearray(partial_key(key, parts) or b"")
+        rows: list[tuple[bytes | None]] = []
+        for start in range(0, len(lookups), 2 * _MAX_LOOKUPS):
+            batch = lookups[start : start + 2 * _MAX_LOOKUPS]
+            rows += self._reader.execute(_select_cells(len(batch) // 2), batch)
+        cells, results = iter(rows), []
+        for name, key in entities:
+            results.append(self._to_entity(views[name], key, cells))
+        return results
+
+    def _to_entity(
+        self, view: _CopiedView | None, key: bytes, cells: Iterator[tuple[bytes | None]]
+    ) -> EntityCells:
         if view is None:
             return EntityCells()
-        version, positions = view.state.version, view.state.positions
-        if view.selections and not self._is_selected(view, key):
+        version, positions, tail = view.state.version, view.state.positions, None
+        for _ in view.layers:
+            if (cell := next(cells)[0]) is not None and tail is None:
+                tail = unseal_cell(key, cell, self._place)
+        sealed_heads = next(cells)[0] if positions else None
+        if view.selections and {*islice(cells, len(view.selections))} == {(None,)}:
             name, parts = version.view.partition("@")[0], ", ".join(map(repr, decode_key(key)))
             raise BadInput(
                 f"the features of {name} were not exported for the key {parts}",
                 "Add it to the table of keys and export again, or use --features all.",
             )
-        tail = None
-        for layer in view.layers:
-            if (tail := self._read_cell(layer, key)) is not None:
-                break
-        packed_heads = self._read_cell(view.heads, key) if positions else None
-        if packed_heads is None:
+        if sealed_heads is None:
             return EntityCells(version, tail, (None,) * len(positions), positions)
-        cells, read_at = msgpack.unpackb(packed_heads, use_list=False)
+        heads, read_at = msgpack.unpackb(
+            unseal_cell(key, sealed_heads, self._place), use_list=False
+        )
         positions = tuple(
             Head(*own) if own[0] > shared.offset else shared
             for own, shared in zip(read_at, positions, strict=True)
         )
-        return EntityCells(version, tail, cells, positions)
-
-    def _is_selected(self, view: _CopiedView, key: bytes) -> bool:
-        return any(
-            self._reader.execute(_SELECT_CELL, (part_id, partial_key(key, parts))).fetchall()
-            for parts, part_id in view.selections.items()
-        )
-
-    def _read_cell(self, part_id: int, key: bytes) -> bytes | None:
-        rows = self._reader.execute(_SELECT_CELL, (part_id, key)).fetchall()
-        return unseal_cell(key, rows[0][0], f"a cell in {self._path}") if rows else None
+        return EntityCells(version, tail, heads, positions)
 
     def _keep_parts(self, view: str, names: Collection[str]) -> dict[str, int]:
         """Deletes a view's other parts, and returns the ids of those that remain."""
@@ -223,6 +250,9 @@ class FeatureCopy(OnlineReads):
     @contextmanager
     def _snapshot(self) -> Iterator[None]:
         with self._read_lock, self._translate_errors():
+            if self._is_frozen:
+                yield
+                return
             self._reader.execute("BEGIN")
             try:
                 yield
@@ -254,3 +284,12 @@ class FeatureCopy(OnlineReads):
             raise DamagedData(
                 f"{self._path} is damaged: {error}", "Stop the process, and remove the file."
             ) from error
+
+
+@cache
+def _select_cells(count: int) -> str:
+    """Returns one row for each (part, key), in order, because SQLite never reorders a left join."""
+    lookups = ",".join(["(?, ?)"] * count)
+    return (
+        f"SELECT cell FROM (VALUES {lookups}) LEFT JOIN cells ON part = column1 AND key = column2"
+    )
