@@ -2,7 +2,7 @@
 
 Monitors compare these histograms with the training data. They cover every row, whether or not it is
 logged. Small requests are buffered and counted by a background thread. Large requests are counted
-inline, which takes about 2% of their time and needs no buffer.
+inline, which needs no buffer.
 """
 
 from __future__ import annotations
@@ -67,22 +67,17 @@ class MonitoredColumns:
     answer: Answer
     texts: tuple[int, ...] = ()
     codes: tuple[tuple[int, tuple[float, ...]], ...] = ()
-    _steps: tuple[tuple[NDArray[np.intp], Matrix], ...] = field(init=False)
+    _edge_table: Matrix = field(init=False)
 
     def __post_init__(self) -> None:
-        max_edge_count = max((len(edges) for edges in self.edges.values()), default=0)
-        steps = []
-        for step in range(max_edge_count):
-            pairs = [(i, e[step]) for i, e in enumerate(self.edges.values()) if len(e) > step]
-            columns, edges = zip(*pairs, strict=True)
-            steps.append((np.array(columns, np.intp), np.array(edges, np.float32)))
-        object.__setattr__(self, "_steps", tuple(steps))
+        shape = max(map(len, self.edges.values()), default=0), len(self.edges), 1
+        table = np.full(shape, np.inf, np.float32)
+        for row, edges in enumerate(self.edges.values()):
+            table[: len(edges), row, 0] = edges
+        object.__setattr__(self, "_edge_table", table)
 
     def counts(self, matrix: Matrix, scores: NDArray[np.float64]) -> Counts:
-        """Returns one row of bin counts per column. The last bin counts missing values.
-
-        The loop runs over edges and is vectorized across columns, because most calls have few rows.
-        """
+        """Returns one row of bin counts per column. The last bin counts missing values."""
         series = self.answer.series(scores)
         values = np.empty((len(self.edges), len(matrix)), np.float32)
         values[: len(self.places)] = matrix[:, self.places].T
@@ -90,13 +85,10 @@ class MonitoredColumns:
             values[row] = series[part]
         for row in self.texts:
             values[row, is_unknown(values[row])] = np.inf
-        width = len(self._steps) + 2
-        bins = np.where(np.isnan(values), width - 1, 0)
-        for columns, edges in self._steps:
-            if len(columns) == len(values):
-                bins += values > edges[:, None]
-            else:
-                bins[columns] += values[columns] > edges[:, None]
+        width = len(self._edge_table) + 2
+        is_above = (values > self._edge_table).view(np.uint8)
+        bins = is_above.sum(axis=0, dtype=np.min_scalar_type(width)).astype(np.intp)
+        bins[np.isnan(values)] = width - 1
         edges_by_row = [*self.edges.values()] if self.codes else []
         for row, codes in self.codes:
             edges = edges_by_row[row]
