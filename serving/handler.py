@@ -18,11 +18,11 @@ import orjson
 
 from tondo.features.errors import NotFound, TondoError
 from tondo.features.system import fibers
-from tondo.features.system.deadline import current_deadline
+from tondo.features.system.deadline import NO_DEADLINE, current_deadline, set_deadline
 from tondo.serving.admission import Admission
 from tondo.serving.admission.admission import set_caller
 from tondo.serving.errors import Unavailable
-from tondo.serving.inputs.call import Call
+from tondo.serving.inputs.call import Call, RequestGroup
 from tondo.serving.logs import REQUEST_ID
 from tondo.serving.models.desired import NotLoaded
 from tondo.serving.predictor import Metrics, Predictor
@@ -72,6 +72,7 @@ class RequestHandler:
             if self.runs_functions:
                 set_caller(call.headers)
             request = self.admission.enter(call.path, call.headers, call.came)
+            call.tier = request.tier
             with request.check_cost(len(call.body)):
                 try:
                     return request.run_timed(self.predictor, call.answer)
@@ -81,6 +82,26 @@ class RequestHandler:
                 # For example, the store timed out and the fallback model is not in memory.
                 retry = asyncio.create_task(request.run_when_loaded(self.predictor, call.answer))
                 return fibers.delegate(retry)
+
+    def handle_group(self, call: Call, group: RequestGroup) -> None:
+        """Answers what it can of a group of predictions. The others must be served one by one."""
+        if self.is_stopping or self.admission.is_costly(call.path, len(call.body)):
+            return
+        start_ns = perf_counter_ns()
+        try:
+            self.check_key(call)
+            request = self.admission.enter(call.path, call.headers, call.came)
+            request.check()
+            model, call.tier = call.arguments["model"], request.tier
+            group.responses = self.predictor.predict_together(model, group.bodies, _new_request_id)
+        except Exception:  # alone, each request gets its own error or fallback, or succeeds
+            return
+        finally:
+            set_deadline(NO_DEADLINE)
+        request.end_group(len(group.responses), start_ns)
+        latency_us = (perf_counter_ns() - start_ns) / 1_000
+        for _ in group.responses:
+            self.metrics.answered(call.operation.name, 200, latency_us)
 
     async def handle(self, call: Call) -> Any:
         """Serves a fully received request, waiting for its models to load if necessary."""

@@ -17,7 +17,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tondo.features.online import Served
-from tondo.features.online.served import ServedBatch
+from tondo.features.online.blocks import ServedBlock
 from tondo.features.system import fibers
 from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import current_deadline
@@ -37,7 +37,6 @@ from tondo.serving.models.desired import DesiredModel, NeedsThread, NotLoaded
 from tondo.serving.models.fallback import (
     FallbackPrediction,
     NoFeatures,
-    Rows,
     fallback_constant,
     predict_with_fallback,
     restrict_request,
@@ -53,6 +52,9 @@ from tondo.serving.models.model import (
     with_arm,
 )
 from tondo.serving.models.suspension import ModelCircuitBreaker
+from tondo.serving.models.together import read_together, split_response
+from tondo.serving.monitoring.metrics import NullMetrics
+from tondo.serving.prediction_logs.buffer import NullPredictionLog
 from tondo.serving.prediction_logs.records import PredictionEntry
 
 T = TypeVar("T")
@@ -132,6 +134,7 @@ class Predictor:
         self.clock = clock
         self._log = log
         self._metrics = metrics
+        self._is_observed = type(log) is not NullPredictionLog or type(metrics) is not NullMetrics
         self._models = models
         self._retained_models: RetainedModels = {}
         self._loaded = NOTHING_LOADED
@@ -249,6 +252,33 @@ class Predictor:
             self._count_fallback(name, fallback)
         return fallback
 
+    def predict_together(
+        self, name: str, bodies: Sequence[bytes], new_id: Callable[[], str]
+    ) -> dict[int, dict[str, object]]:
+        """Answers JSON requests in one pass, and returns the responses by their numbers.
+
+        It never waits. Requests that are invalid, degraded or not cached are left for ``predict``,
+        as all are if this raises.
+        """
+        start_ns, loaded, now = perf_counter_ns(), self._loaded, self.clock.now()
+        if name in loaded.trials or name in self._forwarded_models or name not in loaded.models:
+            return {}
+        model = self._get_ready_model(loaded.models[name])
+        if (ready := read_together(model, bodies, now)) is None:
+            return {}
+        sizes, rows, block = ready
+        scored = self._circuit_breaker.call(name, model.check, model.score_features, block)
+        latency_us = self._record_latency(name, start_ns)
+        version = with_arm(model.version, loaded.models[name].arm)
+        requests = [(new_id(), size) for size in sizes.values()]
+        self._log.record(
+            PredictionEntry("", version, model.plan, rows, now, scored, latency_us, requests)
+        )
+        self._count_states(block)
+        self.fallback_counts.by_model[name] += len(requests)
+        responses = split_response(_build_response(version, scored, ""), requests)
+        return dict(zip(sizes, responses, strict=True))
+
     def _predict_with_trial(
         self,
         trial: ActiveSplit,
@@ -266,9 +296,8 @@ class Predictor:
             if limit is not None:  # a shadow, whose thread lacks the request's context
                 REQUEST_ID.set(request_id)
             subset = request if limit is None else request._replace(rows=request.rows[:limit])
-            desired_model, parsed_request = self._served_version(arm), (plan, rows[:limit])
             return self._predict_with_model(
-                arm, desired_model, subset, request_id, explain, parsed_request
+                arm, self._served_version(arm), subset, request_id, explain, plan
             )
 
         return trial.answer(rows, [key.name for key in plan.keys], predict_arm)
@@ -280,17 +309,15 @@ class Predictor:
         body: object,
         request_id: str,
         explain: bool,
-        parsed_request: tuple[RequestShape, Rows] | None = None,
+        meant_for: RequestShape | None = None,
     ) -> dict[str, object]:
-        """Predicts with one model version, reusing the ``parsed_request`` request if provided."""
+        """Predicts with one model version, from a body that may be ``meant_for`` another one."""
         start_ns = perf_counter_ns()
         model, arm = self._get_ready_model(desired_model), desired_model.arm
-        request = read_request(body)
-        if parsed_request is not None and parsed_request[0] is not model.plan:
-            request, parsed_request = restrict_request(request, model.plan), None
-        rows: Rows = model.plan.rows(request) if parsed_request is None else parsed_request[1]
+        if meant_for is not None and meant_for is not model.plan:
+            body = restrict_request(read_request(body), model.plan)
         now = self.clock.now()
-        query_time = model.plan.time(request, now)
+        rows, query_time = model.plan.read(body, now)
         score_result = self._circuit_breaker.call(name, model.check, model.score, rows, query_time)
         if score_result.degradation.level and arm != SHADOW:
             self._check_degradation(
@@ -298,11 +325,14 @@ class Predictor:
             )
         latency_us = self._record_latency(name, start_ns)
         version = with_arm(model.version, arm)
-        self._log.record(
-            PredictionEntry(request_id, version, model.plan, rows, now, score_result, latency_us)
-        )
-        if arm != SHADOW:
-            self._count_states(score_result.served)
+        if self._is_observed:
+            self._log.record(
+                PredictionEntry(
+                    request_id, version, model.plan, rows, now, score_result, latency_us
+                )
+            )
+            if arm != SHADOW:
+                self._count_states(score_result.served)
         return _build_response(
             version, score_result, request_id, model.plan if explain else None, query_time
         )
@@ -310,7 +340,7 @@ class Predictor:
     def _count_states(self, served_rows: Sequence[Served]) -> None:
         rows = (
             served_rows.states()
-            if isinstance(served_rows, ServedBatch)
+            if type(served_rows) is ServedBlock
             else [row.states for row in served_rows]
         )
         for states in rows:
@@ -365,9 +395,7 @@ class Predictor:
     ) -> dict[str, object]:
         """Returns a service's online features for a request. Raises NotFound or BadInput."""
         service = self._get_service(name)
-        request = read_request(body)
-        rows = service.plan.rows(request)
-        query_time = service.plan.time(request, self.clock.now())
+        rows, query_time = service.plan.read(body, self.clock.now())
         served_rows = [*service.reader.read(rows, [query_time] * len(rows))]
         feature_rows = [
             _build_feature_row(service.plan, row, query_time, explain) for row in served_rows

@@ -1,10 +1,4 @@
-"""A fast path that decodes, merges and finalizes packed partials in one step.
-
-A request reads each partial only once, so allocating objects would dominate its cost. Common
-aggregations are therefore computed directly from the bytes, and the rest fall back to their
-algebras. This duplicates the format in bytes.py; a property test checks that the results match. A
-fixed-width format would be faster to read, but would require larger cells, changes to every writer
-and a migration.
+"""Computes the values of a storage group from packed cells, in Python or with csrc/finishing.h.
 
 A group's partials are stored contiguously. Each finisher takes the buffers to merge and the offset
 of the next partial in each buffer, and advances the offsets in place.
@@ -16,7 +10,7 @@ import math
 import struct
 from collections.abc import Callable, Sequence
 from functools import reduce
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from tondo.features.algebra import exact
 from tondo.features.algebra.bytes import BinaryReader, damaged_partial_error
@@ -25,55 +19,43 @@ from tondo.features.algebra.compiled import CompiledAggregation, Slots
 from tondo.features.algebra.folding import fold_values
 from tondo.features.algebra.kinds import (
     Algebra,
-    Count,
-    FirstLast,
     FloatSum,
-    IntSum,
-    MinMax,
 )
+from tondo.features.algebra.native_layout import pack_group
 from tondo.features.algebra.newest_events import NewestEvents, read_numbers
 from tondo.features.algebra.ranking import Quantile, without_rounding
 from tondo.features.algebra.state import NEVER, OpenCell
 from tondo.features.algebra.values import EXPIRED, finish_partial
+from tondo.features.compiled import native
 from tondo.features.durations import FOREVER
-from tondo.features.errors import ValueStateError
 from tondo.features.language.aggregations import MAX_GROUPS
-from tondo.features.values.integers import check_int64
 
 ValueAndState = tuple[Any, str]
 """A (value, state) pair like ``Value``. A plain tuple is five times faster to create."""
 Finisher = Callable[[list[bytes], list[int]], ValueAndState]
 
 _EMPTY_RESULT: ValueAndState = (None, "empty")
-_ERROR_RESULT: ValueAndState = (None, "error")
-_INLINE_BIAS = 64
-"""The encoding of 0, and the bias added to single-byte integers (see bytes.py)."""
-_INLINE_LIMIT = 128
-"""A first byte of ``_ZERO + _SMALL + n`` starts an integer of ``n`` bytes."""
-_LONG_INT_MARKER = 191
-_FLOAT_TAG, _NONE_TAG = ord("f"), ord("n")
-_unpack_float = struct.Struct("<d").unpack_from
-_EVENT_STRUCT = struct.Struct("<xq8x2sd")
-"""The layout of one ``FirstLast`` event: timestamp, sequence and value type tags, and a float."""
-_unpack_event = _EVENT_STRUCT.unpack_from
-_PLAIN_TAGS = b"nf"
-_from_bytes = int.from_bytes
-_DECODE_ERRORS = (IndexError, ValueError, struct.error)
+DECODE_ERRORS = (ArithmeticError, LookupError, MemoryError, TypeError, ValueError, struct.error)
+"""What the algebras can raise for a damaged partial."""
+
+
+class PythonRow(NamedTuple):
+    """An entity's values in one view, for the query times (µs) in [``begins``, ``ends``)."""
+
+    values: list[ValueAndState]
+    begins: int
+    ends: int
+
+
+if TYPE_CHECKING:
+    FinishedRow = PythonRow
+else:
+    FinishedRow = getattr(native, "FinishedRow", PythonRow)  # see csrc/values.h
 
 
 def create_finisher(slot: CompiledAggregation) -> Finisher:
     """Returns the function that computes an aggregation's value from packed partials."""
     algebra, kind = slot.algebra, slot.spec.kind
-    if isinstance(algebra, Count):
-        return _finish_count
-    if isinstance(algebra, IntSum):
-        return _finish_int_mean if kind == "mean" else _finish_int_sum
-    if isinstance(algebra, FloatSum):
-        return _float_sum_finisher(algebra, is_mean=kind == "mean")
-    if isinstance(algebra, MinMax):
-        return _min_max_finisher(algebra, is_max=kind == "max")
-    if isinstance(algebra, FirstLast) and slot.spec.k is None:
-        return _first_last_finisher(algebra, is_last=kind == "last")
     if type(algebra) is Grouped and type(algebra.inner) is FloatSum:
         return _grouped_sum_finisher(algebra, is_mean=kind == "mean")
     return _generic_finisher(algebra)
@@ -90,90 +72,6 @@ def _generic_finisher(algebra: Algebra) -> Finisher:
             merged_partial = partial if i == 0 else merge(merged_partial, partial)
             offsets[i] = reader.offset
         return finish_partial(algebra, merged_partial)
-
-    return finish
-
-
-def _finish_count(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
-    total = 0
-    for i, data in enumerate(buffers):
-        offset = offsets[i]
-        count = data[offset] - _INLINE_BIAS
-        offsets[i] = offset + 1
-        if count >= _INLINE_LIMIT:
-            count, offsets[i] = _read_large_int(data, offset)
-        total += count
-    return (total, "value") if total else (0, "empty")
-
-
-def _finish_int_sum(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
-    count, total = _read_count_and_sum(buffers, offsets)
-    if not count:
-        return _EMPTY_RESULT
-    try:
-        return check_int64(total), "value"
-    except ValueStateError:
-        return _ERROR_RESULT
-
-
-def _finish_int_mean(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
-    count, total = _read_count_and_sum(buffers, offsets)
-    return (exact.rounded_ratio(total, count), "value") if count else _EMPTY_RESULT
-
-
-def _read_count_and_sum(buffers: list[bytes], offsets: list[int]) -> tuple[int, int]:
-    total_count = total = 0
-    for i, data in enumerate(buffers):
-        offset = offsets[i]
-        count = data[offset] - _INLINE_BIAS
-        offset += 1
-        if count >= _INLINE_LIMIT:
-            count, offset = _read_large_int(data, offset - 1)
-        subtotal = data[offset] - _INLINE_BIAS
-        offset += 1
-        if subtotal >= _INLINE_LIMIT:
-            subtotal, offset = _read_large_int(data, offset - 1)
-        offsets[i] = offset
-        total_count += count
-        total += subtotal
-    return total_count, total
-
-
-def _float_sum_finisher(algebra: FloatSum, *, is_mean: bool) -> Finisher:
-    fallback = _generic_finisher(algebra)
-
-    def finish(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
-        start_offsets = offsets.copy()
-        total_count = total = min_exponent = 0
-        for i, data in enumerate(buffers):
-            offset = offsets[i]
-            count = data[offset] - _INLINE_BIAS
-            offset += 1
-            if count >= _INLINE_LIMIT:
-                count, offset = _read_large_int(data, offset - 1)
-            mantissa = data[offset] - _INLINE_BIAS
-            offset += 1
-            if _INLINE_LIMIT <= mantissa < _LONG_INT_MARKER:  # the common case, inlined for speed
-                end = offset + mantissa - _INLINE_LIMIT
-                mantissa, offset = _from_bytes(data[offset:end], "little", signed=True), end
-            elif mantissa == _LONG_INT_MARKER:
-                mantissa, offset = _read_large_int(data, offset - 1)
-            exponent = data[offset] - _INLINE_BIAS
-            offset += 1
-            if exponent >= _INLINE_LIMIT:
-                exponent, offset = _read_large_int(data, offset - 1)
-            if data[offset] != _INLINE_BIAS:  # NaN or an infinity
-                offsets[:] = start_offsets
-                return fallback(buffers, offsets)
-            offsets[i] = offset + 1
-            total_count += count
-            if exponent >= min_exponent:
-                total += mantissa << (exponent - min_exponent)
-            else:
-                total, min_exponent = (total << (min_exponent - exponent)) + mantissa, exponent
-        if not total_count:
-            return _EMPTY_RESULT
-        return exact.rounded_ratio(total, total_count if is_mean else 1, min_exponent), "value"
 
     return finish
 
@@ -211,64 +109,6 @@ def _grouped_sum_finisher(algebra: Grouped, *, is_mean: bool) -> Finisher:
     return finish
 
 
-def _min_max_finisher(algebra: MinMax, *, is_max: bool) -> Finisher:
-    fallback = _generic_finisher(algebra)
-
-    def finish(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
-        start_offsets = offsets.copy()
-        best_value = None
-        for i, data in enumerate(buffers):
-            offset = offsets[i]
-            kind = data[offset]
-            if kind == _NONE_TAG:
-                offsets[i] = offset + 1
-                continue
-            if kind != _FLOAT_TAG:
-                offsets[:] = start_offsets
-                return fallback(buffers, offsets)
-            (value,) = _unpack_float(data, offset + 1)
-            offsets[i] = offset + 9
-            if value != value:
-                best_value = math.nan
-            elif best_value is None or (value > best_value if is_max else value < best_value):
-                best_value = value
-        return _EMPTY_RESULT if best_value is None else (best_value, "value")
-
-    return finish
-
-
-def _first_last_finisher(algebra: FirstLast, *, is_last: bool) -> Finisher:
-    fallback = _generic_finisher(algebra)
-
-    def finish(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
-        start_offsets = offsets.copy()
-        best_time, best_value = None, None
-        for i, data in enumerate(buffers):
-            offset = offsets[i]
-            if data[offset] == _INLINE_BIAS:
-                offsets[i] = offset + 1
-                continue
-            if len(data) < offset + _EVENT_STRUCT.size:
-                offsets[:] = start_offsets
-                return fallback(buffers, offsets)
-            time, type_tags, value = _unpack_event(data, offset)
-            if type_tags != _PLAIN_TAGS or time == best_time:  # a sequence, no float, or a tie
-                offsets[:] = start_offsets
-                return fallback(buffers, offsets)
-            offsets[i] = offset + _EVENT_STRUCT.size
-            if best_time is None or (time > best_time) == is_last:
-                best_time, best_value = time, value
-        return _EMPTY_RESULT if best_time is None else (best_value, "value")
-
-    return finish
-
-
-def _read_large_int(data: bytes, offset: int) -> tuple[int, int]:
-    """Decodes a multi-byte integer and returns (value, next offset)."""
-    source = BinaryReader(data, offset)
-    return source.integer(), source.offset
-
-
 class GroupReader:
     """Computes selected aggregations in a storage group directly from packed cells.
 
@@ -287,6 +127,21 @@ class GroupReader:
         self._empty_values: list[ValueAndState] = [finish_partial(a, a.empty()) for a in algebras]
         self._times_struct = struct.Struct(f"<{len(group.members)}q")
 
+    def program(self, slots: Slots) -> tuple[object, ...]:
+        """Describes the group to the C extension, which calls ``read`` for the subclasses."""
+        layout = (
+            pack_group(slots, self.number, self._indexes) if type(self) is GroupReader else None
+        )
+        return layout, tuple(self._finishers), self._empty_values, self.read
+
+    def read(self, cells: Sequence[OpenCell], query_time: int, ttl: int | None) -> PythonRow:
+        """Returns the values as of ``query_time`` (µs). Raises DamagedData if corrupt."""
+        if not self.window:
+            values, expiry = self.read_unwindowed(cells, query_time, ttl)
+            return PythonRow(values, NEVER if ttl is None else query_time, expiry)
+        begins = query_time - (query_time - self.window) % self.hop
+        return PythonRow(self.read_window(cells, begins - self.window), begins, begins + self.hop)
+
     def read_window(self, cells: Sequence[OpenCell], start: int) -> list[ValueAndState]:
         """Aggregates the events at or after ``start`` (µs). Raises DamagedData if corrupt."""
         buffers: list[bytes] = []
@@ -295,7 +150,7 @@ class GroupReader:
             for cell in cells:
                 cell.locate_since(self.number, start, buffers, offsets)
             return self._finish_all(buffers, offsets)
-        except _DECODE_ERRORS:
+        except DECODE_ERRORS:
             raise damaged_partial_error() from None
 
     def read_unwindowed(
@@ -313,7 +168,7 @@ class GroupReader:
             values = self._finish_all(
                 buffers, [offset + self._times_struct.size for offset in offsets]
             )
-        except _DECODE_ERRORS:
+        except DECODE_ERRORS:
             raise damaged_partial_error() from None
         return (values, FOREVER) if ttl is None else self._apply_ttl(values, latest_times, q, ttl)
 
@@ -359,7 +214,13 @@ class ShiftedWindowReader(GroupReader):
         self.members = list(members)
         self.window, self.ending = slot.spec.lookback or 0, slot.spec.ending or 0
 
-    def read_between(self, cells: Sequence[OpenCell], start: int, end: int) -> list[ValueAndState]:
+    def read(self, cells: Sequence[OpenCell], query_time: int, ttl: int | None) -> PythonRow:
+        # The two edges move at different times, unless the length is a multiple of the hop.
+        moves = [query_time - (query_time - edge) % self.hop for edge in (self.window, self.ending)]
+        values = self._read_between(cells, moves[0] - self.window, moves[1] - self.ending)
+        return PythonRow(values, max(moves), min(moves) + self.hop)
+
+    def _read_between(self, cells: Sequence[OpenCell], start: int, end: int) -> list[ValueAndState]:
         """Aggregates the window ``[start, end)``, in µs. Raises DamagedData if corrupt."""
         buffers, offsets = [], []
         try:
@@ -368,7 +229,7 @@ class ShiftedWindowReader(GroupReader):
                     buffers.append(data)
                     offsets.append(offset)
             return self._finish_all(buffers, offsets)
-        except _DECODE_ERRORS:
+        except DECODE_ERRORS:
             raise damaged_partial_error() from None
 
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import struct
+from collections.abc import Collection
 
 from tondo.features.algebra.compiled import CompiledAggregation, Slots
-from tondo.features.algebra.kinds import IntSum
+from tondo.features.algebra.kinds import Count, FirstLast, FloatSum, IntSum, MinMax
 from tondo.features.algebra.ranking import MAX_EXACT_VALUES, MAX_ROUNDED_VALUES, Quantile
 from tondo.features.compiled import native
 from tondo.features.language.aggregations import (
@@ -59,3 +60,21 @@ def pack_slot(slot: CompiledAggregation, group_index: int) -> bytes:
     limits = (limit, 0) if spec.group is None else (MAX_GROUPS, limit)
     k = MAX_EXACT_VALUES if isinstance(slot.inner, Quantile) else spec.k or 1
     return _SLOT_STRUCT.pack(*storage, slot.can_fail, kind, k, *limits)
+
+
+def pack_group(slots: Slots, number: int, wanted: Collection[int]) -> bytes:
+    """Packs a storage group, of which some members are ``wanted``, as ``GroupLayout``."""
+    group = slots.groups[number]
+    parts = [struct.pack("=4q", number, group.window or 0, group.hop or 1, len(group.members))]
+    for place, slot in enumerate(slots[index] for index in group.members):
+        is_native = _gives_one_scalar(slot)
+        parts.append(pack_slot(slot, number) if is_native else bytes(_SLOT_STRUCT.size))
+        parts.append(struct.pack("=3q", is_native, slot.spec.kind == "mean", place in wanted))
+    return b"".join(parts)
+
+
+def _gives_one_scalar(slot: CompiledAggregation) -> bool:
+    spec = slot.spec
+    is_unwrapped = slot.algebra is slot.inner or (slot.can_fail and spec.group is None)
+    is_basic = type(slot.inner) in (Count, IntSum, FloatSum, MinMax, FirstLast)
+    return is_basic and is_unwrapped and spec.k is None and _is_supported(slot)

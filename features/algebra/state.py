@@ -24,7 +24,12 @@ from functools import lru_cache
 from itertools import accumulate, pairwise, zip_longest
 from typing import Any
 
-from tondo.features.algebra.bytes import BinaryReader, BinaryWriter, encode_time
+from tondo.features.algebra.bytes import (
+    BinaryReader,
+    BinaryWriter,
+    damaged_partial_error,
+    encode_time,
+)
 from tondo.features.algebra.compiled import FAILED, AggregationGroup, CompiledAggregation, Slots
 from tondo.features.algebra.encoders import Encoder, encode_integer, get_encoder
 from tondo.features.algebra.kinds import Algebra, EventOrder, Partial
@@ -491,10 +496,13 @@ def _write_future_events(future_events: FutureEvents, out: BinaryWriter) -> None
 
 
 def _read_future_events(reader: BinaryReader) -> FutureEvents:
-    return [
-        (tuple(reader.value()), tuple(_read_value(reader) for _ in range(reader.integer())))
-        for _ in range(reader.integer())
-    ]
+    try:
+        return [
+            (tuple(reader.value()), tuple(_read_value(reader) for _ in range(reader.integer())))
+            for _ in range(reader.integer())
+        ]
+    except (TypeError, ValueError):
+        raise damaged_partial_error() from None
 
 
 def _read_value(reader: BinaryReader) -> Any:

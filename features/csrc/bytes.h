@@ -15,6 +15,8 @@
 #include <stdint.h>
 #include <string.h>
 
+_Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "cells and blocks are little-endian");
+
 #define MAX_BYTES (1 << 20)
 #define INLINE_BIAS 64
 #define SIZE_TAG_BASE 192
@@ -44,9 +46,10 @@ static void put_bytes(Output *out, Span bytes) {
     out->at += size;
 }
 
-static uint64_t read_fixed(Span *in, int size) {
+static inline uint64_t read_fixed(Span *in, int size) {
     uint64_t number = 0;
-    for (Span bytes = take(in, size); bytes.end > bytes.at;) number = number << 8 | *--bytes.end;
+    Span bytes = take(in, size);
+    if (bytes.at < bytes.end) memcpy(&number, bytes.at, size);
     return number;
 }
 
@@ -117,7 +120,7 @@ static Wide read_wide(Span *in) {
     if (declined) return widen(0);
     uint8_t sign = bytes.end[-1] >> 7 ? 0xFF : 0;
     Wide number = widen(sign ? -1 : 0);
-    for (int i = 0; i < size; i++) number.limbs[i / 8] ^= (uint64_t)(bytes.at[i] ^ sign) << i % 8 * 8;
+    memcpy(number.limbs, bytes.at, size);
     return number;
 }
 

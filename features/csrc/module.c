@@ -6,7 +6,9 @@
 
 #include "bytes.h"
 #include "cells.h"
+#include "gathering.h"
 #include "reader.h"
+#include "requests.h"
 #include "states.h"
 
 /* Rows that are traversed together: their values stay in the CPU cache, and so does each tree. */
@@ -25,9 +27,7 @@ static int to_float(PyObject *value, float *found) {
     }
     double number = PyFloat_AsDouble(value);
     if (number == -1.0 && PyErr_Occurred()) return -1;
-    if (number > FLT_MAX) number = FLT_MAX;
-    if (number < -FLT_MAX) number = -FLT_MAX;
-    *found = (float)number;
+    *found = to_float32(number);
     return 0;
 }
 
@@ -62,78 +62,7 @@ static PyObject *fill(PyObject *module, PyObject *args) {
     Py_RETURN_NONE;
 }
 
-/* ---- features ---- */
-
-typedef struct {
-    char few[256], *bytes;
-    size_t size, room;
-} Buffer;
-
-/* Makes room for so many bytes more, and returns where they begin. */
-static char *more(Buffer *buffer, size_t size) {
-    size_t needed = buffer->size + size;
-    if (needed > buffer->room) {
-        char *larger = PyMem_Malloc(2 * needed);
-        if (!larger) return (char *)PyErr_NoMemory();
-        memcpy(larger, buffer->bytes, buffer->size);
-        if (buffer->bytes != buffer->few) PyMem_Free(buffer->bytes);
-        buffer->bytes = larger;
-        buffer->room = 2 * needed;
-    }
-    char *start = buffer->bytes + buffer->size;
-    buffer->size = needed;
-    return start;
-}
-
-static void write_big(char *place, uint64_t number, int size) {
-    while (size--) {
-        place[size] = (char)number;
-        number >>= 8;
-    }
-}
-
-static int add_part(Buffer *key, PyObject *value) {
-    char *place;
-    if (PyUnicode_Check(value)) {
-        Py_ssize_t length;
-        const char *text = PyUnicode_AsUTF8AndSize(value, &length);
-        if (!text || !(place = more(key, (size_t)length + 5))) return -1;
-        *place = 's';
-        write_big(place + 1, (uint64_t)length, 4);
-        memcpy(place + 5, text, (size_t)length);
-    } else if (PyBool_Check(value)) {
-        if (!(place = more(key, 2))) return -1;
-        place[0] = 'b';
-        place[1] = value == Py_True;
-    } else {
-        PyObject *whole = PyNumber_Long(value);
-        long long number = whole ? PyLong_AsLongLong(whole) : -1;
-        Py_XDECREF(whole);
-        if ((number == -1 && PyErr_Occurred()) || !(place = more(key, 9))) return -1;
-        *place = 'i';
-        write_big(place + 1, (uint64_t)number + ((uint64_t)1 << 63), 8);
-    }
-    return 0;
-}
-
-static PyObject *key(PyObject *module, PyObject *args) {
-    (void)module;
-    PyObject *names, *row, *found = NULL;
-    if (!PyArg_ParseTuple(args, "O!O", &PyTuple_Type, &names, &row)) return NULL;
-    Buffer buffer = {.size = 0, .room = sizeof buffer.few};
-    buffer.bytes = buffer.few;
-    int failed = 0, is_null = 0;
-    for (Py_ssize_t i = 0; i < PyTuple_Size(names) && !failed && !is_null; i++) {
-        PyObject *value = PyObject_GetItem(row, PyTuple_GetItem(names, i));
-        is_null = value == Py_None;
-        failed = !value || (!is_null && add_part(&buffer, value));
-        Py_XDECREF(value);
-    }
-    if (is_null) found = Py_NewRef(Py_None);
-    else if (!failed) found = PyBytes_FromStringAndSize(buffer.bytes, (Py_ssize_t)buffer.size);
-    if (buffer.bytes != buffer.few) PyMem_Free(buffer.bytes);
-    return found;
-}
+/* ---- the features of a row that Python builds ---- */
 
 static int put(PyObject *list, Py_ssize_t place, PyObject *item) {
     Py_INCREF(item);
@@ -291,15 +220,10 @@ static int ask(const Trees *self, const float *row, int columns, float *values) 
 static inline float leaf(const Trees *self, int root, const float *values) {
     const Node *nodes = self->nodes;
     int32_t at = root;
-    if (self->depth <= DEEP) {
-        for (int level = 0; level < self->depth; level++)
-            at = nodes[at].left + (values[nodes[at].column] >= nodes[at].split);
-    } else {
-        for (int level = 0; level < self->depth; level++) {
-            int32_t next = nodes[at].left + (values[nodes[at].column] >= nodes[at].split);
-            if (next == at) break;
-            at = next;
-        }
+    for (int level = 0; level < self->depth; level++) {
+        int32_t next = nodes[at].left + (values[nodes[at].column] >= nodes[at].split);
+        if (next == at) break;
+        at = next;
     }
     return nodes[at].score;
 }
@@ -315,6 +239,17 @@ static void add_leaves(const Trees *self, int root, const float *values, int wid
             at[i] = node->left + (values[(size_t)i * width + node->column] >= node->split);
         }
     for (int i = 0; i < TOGETHER; i++) totals[i] += nodes[at[i]].score;
+}
+
+/* The same for one row and up to TOGETHER trees. */
+static float add_trees(const Trees *self, int root, int count, const float *values, float total) {
+    const Node *nodes = self->nodes;
+    int32_t at[TOGETHER];
+    for (int i = 0; i < count; i++) at[i] = root + i;
+    for (int level = 0; level < self->depth; level++)
+        for (int i = 0; i < count; i++) at[i] = nodes[at[i]].left + (values[nodes[at[i]].column] >= nodes[at[i]].split);
+    for (int i = 0; i < count; i++) total += nodes[at[i]].score;
+    return total;
 }
 
 /* With the rounding of ONNX Runtime. */
@@ -337,6 +272,9 @@ static int score_rows(const Trees *self, const float *matrix, Py_ssize_t rows, i
             int root = part * each, end = root + each;
             if (some == TOGETHER && self->depth <= DEEP)
                 for (; root < end; root++) add_leaves(self, root, values, width, totals);
+            for (; root < end && self->depth <= DEEP; root += TOGETHER)
+                for (int i = 0; i < some; i++)
+                    totals[i] = add_trees(self, root, Py_MIN(end - root, TOGETHER), values + (size_t)i * width, totals[i]);
             for (; root < end; root++)
                 for (int i = 0; i < some; i++) totals[i] += leaf(self, root, values + (size_t)i * width);
             for (int i = 0; i < some; i++)
@@ -425,6 +363,14 @@ static PyMethodDef functions[] = {
     {"merge_cells", merge_cells, METH_VARARGS, "Merges two tail cells, or returns None."},
     {"merge_states", merge_states, METH_VARARGS, "Merges two dumps into (cell, dump), or None."},
     {"encode_partial", encode_partial, METH_VARARGS, "A small partial as bytes, or None."},
+    {"finish", finish, METH_VARARGS, "An entity's cells as a FinishedRow, or None."},
+    {"plain_size", plain_size, METH_VARARGS, "The size of cells without future events, or -1."},
+    {"look_up", look_up, METH_VARARGS, "The cache entries of rows, the misses, and the hit count."},
+    {"gather", gather, METH_VARARGS, "The features of rows as a block."},
+    {"block_values", block_values, METH_VARARGS, "A block's values as one list."},
+    {"block_part", block_part, METH_VARARGS, "Some of a block's data, with its own objects."},
+    {"block_matrix", block_matrix, METH_VARARGS, "Writes some of a block's outputs to a matrix."},
+    {"request_rows", request_rows, METH_VARARGS, "A valid request's rows, or None."},
     {"fill", fill, METH_VARARGS, "Writes rows of numbers, bools and None to a float32 matrix."},
     {NULL, NULL, 0, NULL},
 };
@@ -438,6 +384,7 @@ static int add_type(PyObject *module, const char *name, PyType_Spec *spec) {
 }
 
 static int start(PyObject *module) {
+    if (start_values(module)) return -1;
     return add_type(module, "Trees", &tree_spec) ? -1 : add_type(module, "Reader", &reader_spec);
 }
 

@@ -4,32 +4,35 @@ from __future__ import annotations
 
 import itertools
 import operator
+from array import array
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.algebra.finishing import ValueAndState
 from tondo.features.algebra.state import NEVER
+from tondo.features.compiled import native
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import FOREVER, SECOND
 from tondo.features.errors import DamagedData, Unavailable
+from tondo.features.online.blocks import ServedBlock, Tiers
 from tondo.features.online.reads import outage
-from tondo.features.online.reads.cache import CacheBudget, CachedEntity, CellCache
+from tondo.features.online.reads.cache import CacheBudget, CachedEntity, CacheKey, CellCache, Lookup
 from tondo.features.online.reads.computed_keys import KeyEvaluator, compile_key_rounds
+from tondo.features.online.reads.derived import (
+    Row,
+    append_derived_values,
+    compile_request_features,
+    native_steps,
+)
 from tondo.features.online.reads.erasure_mask import ErasureMask
 from tondo.features.online.reads.outage import FallbackPolicy
 from tondo.features.online.reads.read_functions import read_functions
 from tondo.features.online.reads.request_events import create_view_reader
-from tondo.features.online.reads.views import (
-    Row,
-    ViewReader,
-    append_derived_values,
-    build_splitter,
-    compile_request_features,
-)
-from tondo.features.online.served import EntityOutputs, OutputGroup, Position, Served, ServedBatch
-from tondo.features.online.store import EntityCells, OnlineReads
+from tondo.features.online.reads.views import ViewReader, build_splitter
+from tondo.features.online.served import Position, Served
+from tondo.features.online.store import EntityCells, OnlineReads, Version
 from tondo.features.system.clock import Clock
 from tondo.features.system.lazy_module import LazyModule
 
@@ -42,8 +45,6 @@ MIN_IDLE_TIME_US = 30 * SECOND
 """The minimum time (µs) before a source counts as stalled. Idle sources report every 10–20 s."""
 RowEntries = list[tuple[CachedEntity | None, str]]
 """A row's (cache entry, serving tier) pair for each view."""
-_MIN_BATCH_ROWS = 32
-"""Below this many rows, reading row by row is faster than grouping by entity."""
 TIER_CACHE, TIER_STORE, TIER_EXPIRED_CACHE, TIER_SNAPSHOT = (
     "L1",
     "store",
@@ -53,12 +54,12 @@ TIER_CACHE, TIER_STORE, TIER_EXPIRED_CACHE, TIER_SNAPSHOT = (
 TIER_NONE = "none"
 _FAILED_KEY = "failed key"
 """Takes the place of the tier if a view's key could not be computed."""
+_ORIGIN = operator.attrgetter("origin")
 _MAX_KEY_PASSES = 3
 """How often a request may look up new keys because newer events advanced its query time."""
-ViewResult = tuple[list[ValueAndState], Position, tuple[str, int]]
-"""An entity's result for one view: (values, position, (cache tier, age))."""
-ViewLookup = Callable[[int, Row], ViewResult | None]
-"""Returns a row's result for the view with this index, or None on a cache miss."""
+Fetched = dict[CacheKey, CachedEntity]
+Fallbacks = dict[CacheKey, tuple[CachedEntity | None, str]]
+"""The entry and tier for each entity that the store did not return."""
 MapRows = Callable[..., Iterable[Any]]
 """``map``, or a replacement that may evaluate a row several times, to batch its function calls."""
 
@@ -92,8 +93,7 @@ class FeatureReader:
         self._tier_counts = Counter[str]() if tiers is None else tiers
         self._clock = clock
         self._is_replay = plan.clock == "replay"
-        self._cache = CellCache(cache_us, budget)
-        self._max_ttls = [flush_us if view.needs_latest_events else FOREVER for view in plan.views]
+        self._cache = CellCache(budget, is_used=cache_us > 0)
         self._read_numbers = itertools.count(1)
         self._mask: ErasureMask = {}
         self._key_names = [view.view.event_key_columns for view in plan.views]
@@ -104,20 +104,29 @@ class FeatureReader:
             for name in view.names:
                 indexes[f"{view.role}:{name}"] = len(indexes)
         self._derived_features = compile_request_features(plan.requests, indexes)
-        self._split_outputs = build_splitter([indexes[output.ref] for output in plan.outputs])
+        outputs = [indexes[output.ref] for output in plan.outputs]
+        self._split_outputs = build_splitter(outputs)
         shortest_windows = (min(view.windows.values(), default=FOREVER) for view in self._views)
         self._max_idle_times = [max(span, MIN_IDLE_TIME_US) for span in shortest_windows]
         max_staleness = FOREVER if plan.max_staleness is None else plan.max_staleness
         self._freshness_limits = [min(span, max_staleness) for span in self._max_idle_times]
         self._fallback_policy = FallbackPolicy(plan, [view.windows for view in self._views])
         self._no_substitutes = ["none"] * len(plan.outputs)
-        self._batch_reader: BatchFeatureReader | None = None
+        self._cache_limits = [
+            (min(cache_us, flush_us) if view.needs_latest_events else cache_us, limit)
+            for view, limit in zip(plan.views, self._freshness_limits, strict=True)
+        ]
+        self._roles, self._width = tuple(view.role for view in self._views), len(outputs)
+        self._key_columns = tuple(tuple(view.keys) or view.key({}) or b"" for view in self._views)
         self._key_rounds = compile_key_rounds(plan, self._views)
         self._computed_keys = [key for keys in self._key_rounds for key in keys if key.parts]
         self._service, self.functions = plan.name, read_functions(plan, self._views)
-        with suppress(KeyError):
-            if not self._computed_keys:
-                self._batch_reader = BatchFeatureReader(plan, self._views)
+        self._program = (
+            tuple(map(ViewReader.program, self._views, self._freshness_limits)),
+            native_steps(self._derived_features),
+            len(indexes),
+            array("q", outputs).tobytes(),
+        )
 
     def set_mask(self, mask: ErasureMask) -> None:
         """Sets what to hide for erasures. Cells are masked before they are cached."""
@@ -135,63 +144,108 @@ class FeatureReader:
         """Reads each row's features as of its query time (UTC µs), tolerating store failures."""
         if self.functions:
             return self.read_with_functions(rows, q, function_calls.BlockingRunner(self._service))
-        clock_times = q if self._is_replay else [self._clock.now()] * len(q)
-        if len(rows) >= _MIN_BATCH_ROWS and (batch := self._read_batch(rows, clock_times[0], q)):
-            return batch
         mask = self._mask
-        results = self._read_cached(rows, clock_times, q)
-        misses = [i for i, result in enumerate(results) if result is None]
-        self._tier_counts[TIER_CACHE] += (len(rows) - len(misses)) * len(self._views)
-        if misses:
-            times = [clock_times[i] for i in misses], [q[i] for i in misses]
-            read_uncached = self._read_in_rounds if self._computed_keys else self._read_uncached
-            for i, result in zip(
-                misses, read_uncached([rows[i] for i in misses], *times), strict=True
-            ):
-                results[i] = result
-            if mask is not self._mask:  # even the cache hits may predate an erasure
-                return self.read(rows, q)
-        return results  # type: ignore[return-value]
+        if q and q.count(q[0]) == len(q):
+            results = self._read_block([*rows], q[0])
+        else:
+            results = self._read_rows(rows, q)
+        # Otherwise, even the cache hits may predate an erasure.
+        return results if mask is self._mask else self.read(rows, q)
 
     def read_with_functions(
         self, rows: Sequence[Row], q: Sequence[int], runner: function_calls.FunctionRunner
     ) -> Sequence[Served]:
         """Like ``read``, but with ``runner`` for the functions. A failed call is an ``error``."""
-        clock_times = q if self._is_replay else [self._clock.now()] * len(q)
-        read_rows = self._read_in_rounds if self._computed_keys else self._read_uncached
         with function_calls.ReadCalls(runner) as calls:
             while True:
-                mask, batch = self._mask, None
-                if len(rows) >= _MIN_BATCH_ROWS:
-                    batch = self._read_batch(rows, clock_times[0], q, calls.map)
-                results = batch or [*read_rows(rows, clock_times, q, calls.map)]
+                mask, results = self._mask, self._read_rows(rows, q, calls.map)
                 if mask is self._mask:  # otherwise an erasure began while the functions ran
                     return results
 
-    def _read_batch(
-        self, rows: Sequence[Row], now: int, query_times: Sequence[int], map_rows: MapRows = map
-    ) -> ServedBatch | None:
-        """Reads cached rows grouped by entity. Returns None if they must be read one by one."""
-        at = query_times[0]
-        if self._batch_reader is None or query_times.count(at) != len(rows):
-            return None
-        batch = self._batch_reader.read(
-            rows, at, lambda j, row: self._read_cached_view(j, row, now, at), map_rows
-        )
-        if batch is not None:
-            self._tier_counts[TIER_CACHE] += len(rows) * len(self._views)
-        return batch
+    def read_ready(self, rows: list[Row], query_time: int) -> ServedBlock | Collection[int]:
+        """Returns the rows' features, or the numbers of those that need ``read``. Never waits."""
+        now, mask = query_time if self._is_replay else self._clock.now(), self._mask
+        if not (self.functions or self._computed_keys):
+            lookups, _, hits = self._cache.look_up(self._key_columns, rows, now, query_time)
+            block = self._gather(rows, lookups, {}, now, query_time)
+            if block is not None and mask is self._mask:
+                if None in block.positions:
+                    return {row for row, each in enumerate(block.positions) if each is None}
+                self._tier_counts[TIER_CACHE] += hits
+                return block
+        return range(len(rows))
 
-    def _read_uncached(
-        self,
-        rows: Sequence[Row],
-        clock_times: Sequence[int],
-        query_times: Sequence[int],
-        map_rows: MapRows = map,
-    ) -> Iterable[Served]:
-        entries = self._load_entries(rows, clock_times, query_times)
-        results = map_rows(self._build_result, rows, query_times, clock_times, entries)
-        return map(self._count_tiers, rows, results)
+    def _read_block(self, rows: list[Row], query_time: int) -> Sequence[Served]:
+        """Reads rows with one query time. Python builds only those that C declines."""
+        now = query_time if self._is_replay else self._clock.now()
+        if self._computed_keys:
+            keyed_rows: list[Any] = [*map(dict, rows)]
+            if not all(self._set_cached_keys(row, now, query_time) for row in keyed_rows):
+                return self._read_rows(rows, [query_time] * len(rows))
+            rows = keyed_rows
+        lookups, fetched, fallbacks = self._load(rows, now, query_time)
+        block = self._gather(rows, lookups, fetched, now, query_time)
+        if block is not None and None not in block.positions:
+            return block
+        return [
+            block[number]
+            if block is not None and block.positions[number] is not None
+            else self._build_result(
+                row, query_time, now, self._entries(lookups, fetched, fallbacks, number)
+            )
+            for number, row in enumerate(rows)
+        ]
+
+    def _gather(
+        self, rows: list[Row], lookups: list[Lookup], fetched: Fetched, now: int, query_time: int
+    ) -> ServedBlock | None:
+        """Returns a block whose declined rows have None as their positions, or None for all."""
+        if native is None or self._mask:
+            return None
+        try:
+            data, objects, positions = native.gather(
+                self._program, rows, lookups, fetched, query_time
+            )
+        except DamagedData:
+            return None
+        tiers = partial(self._tiers, lookups, fetched, now)
+        return ServedBlock(data, objects, positions, self._roles, self._width, query_time, tiers)
+
+    def _tiers(self, lookups: list[Lookup], fetched: Fetched, now: int, number: int) -> Tiers:
+        entries = zip(self._roles, self._entries(lookups, fetched, {}, number), strict=True)
+        return {
+            role: (_tier_name(entry, origin), _entry_age_us(entry, now))
+            for role, (entry, origin) in entries
+            if entry is not None
+        }
+
+    def _entries(
+        self, lookups: list[Lookup], fetched: Fetched, fallbacks: Fallbacks, number: int
+    ) -> RowEntries:
+        count = len(self._views)
+        return [
+            (fallbacks.get(each) or (fetched[each], TIER_STORE))
+            if isinstance(each, tuple)
+            else (each, TIER_CACHE)
+            for each in lookups[number * count : (number + 1) * count]
+        ]
+
+    def _read_rows(
+        self, rows: Sequence[Row], query_times: Sequence[int], map_rows: MapRows = map
+    ) -> list[Served]:
+        """Reads rows that have times of their own, or that wait for functions or for their keys."""
+        clock_times = query_times if self._is_replay else [self._clock.now()] * len(rows)
+        if self._computed_keys:
+            return [*self._read_in_rounds(rows, clock_times, query_times, map_rows)]
+        numbers_by_time: dict[int, list[int]] = {}
+        for number, time in enumerate(query_times):
+            numbers_by_time.setdefault(time, []).append(number)
+        entries: list[RowEntries] = [[]] * len(rows)
+        for time, numbers in numbers_by_time.items():
+            loaded = self._load([rows[number] for number in numbers], clock_times[numbers[0]], time)
+            for index, number in enumerate(numbers):
+                entries[number] = self._entries(*loaded, index)
+        return [*map_rows(self._build_result, rows, query_times, clock_times, entries)]
 
     def _read_in_rounds(
         self,
@@ -255,16 +309,15 @@ class FeatureReader:
     ) -> None:
         """Fills in the entry for each (row index, view index, key), from the cache or the store."""
         for query_time, lookups in lookups_by_time.items():
-            misses, mask = [], self._mask
+            misses, now = [], clock_times[lookups[0][0]]
             for i, view_index, key in lookups:
-                entry = self._cache.get_fresh((view_index, key), clock_times[i], query_time)
+                entry = self._cache.get_fresh((view_index, key), now, query_time)
                 entries[i][view_index] = entry, TIER_CACHE
                 if entry is None:
-                    misses.append((i, view_index, key))
-            if misses:
-                self._fetch(misses, query_time, clock_times, entries)
-            if mask is not self._mask:  # the cells may predate an erasure that just finished
-                self._cache.clear()
+                    misses.append((i, (view_index, key)))
+            fetched, fallbacks = self._fetch([miss for _, miss in misses], now, query_time)
+            for i, miss in misses:
+                entries[i][miss[0]] = fallbacks.get(miss) or (fetched[miss], TIER_STORE)
 
     def _set_key(
         self, evaluator: KeyEvaluator, row: dict[str, Any], entries: RowEntries, query_time: int
@@ -275,143 +328,74 @@ class FeatureReader:
             values += self._entry_values(self._views[index], *entries[index], row, query_time)
         return evaluator.set_key(row, values, query_time)
 
-    def _set_cached_keys(
-        self,
-        row: dict[str, Any],
-        now: int,
-        query_time: int,
-        results_by_view: list[dict[object, ViewResult | None]],
-    ) -> bool:
-        """Computes a row's keys from cached values. Returns False on a miss or an error."""
-        for evaluator in self._computed_keys:
-            values: list[ValueAndState] = []
-            for index in evaluator.input_indexes:
-                results, entity = results_by_view[index], self._views[index].entity(row)
-                if entity not in results:
-                    results[entity] = self._read_cached_view(index, row, now, query_time)
-                if (result := results[entity]) is None:
-                    return False
-                values += result[0]
-            if not evaluator.set_key(row, values, query_time):
+    def _set_cached_keys(self, row: dict[str, Any], now: int, query_time: int) -> bool:
+        """Computes a row's keys from the cache. Returns False on an error or on any miss."""
+        entries: RowEntries = [(None, TIER_NONE)] * len(self._views)
+        for evaluator in itertools.chain(*self._key_rounds):
+            index = evaluator.view_index
+            if evaluator.parts and not self._set_key(evaluator, row, entries, query_time):
                 return False
+            if (key := self._views[index].key(row)) is not None:
+                if (entry := self._cache.get_fresh((index, key), now, query_time)) is None:
+                    return False
+                entries[index] = entry, TIER_CACHE
         return True
 
-    def _read_cached(
-        self, rows: Sequence[Row], clock_times: Sequence[int], query_times: Sequence[int]
-    ) -> list[Served | None]:
-        """Returns the result for each row that is fresh in the cache, and None for other rows.
-
-        Each entity is looked up only once for consecutive rows with the same query time.
-        """
-        results: list[Served | None] = []
-        results_by_view: list[dict[object, ViewResult | None]] = []
-        previous_time = None
-        for row, now, query_time in zip(rows, clock_times, query_times, strict=True):
-            if query_time != previous_time:
-                results_by_view, previous_time = [{} for _ in self._views], query_time
-            results.append(self._read_cached_row(row, now, query_time, results_by_view))
-        return results
-
-    def _read_cached_row(
-        self,
-        row: Row,
-        now: int,
-        query_time: int,
-        results_by_view: list[dict[object, ViewResult | None]],
-    ) -> Served | None:
-        if self._computed_keys:
-            row = dict(row)
-            if not self._set_cached_keys(row, now, query_time, results_by_view):
-                return None
-        values: list[ValueAndState] = []
-        positions: dict[str, Position] = {}
-        tiers: dict[str, tuple[str, int]] = {}
-        for view_index, (view, results_by_entity) in enumerate(
-            zip(self._views, results_by_view, strict=True)
-        ):
-            entity = view.entity(row)
-            if entity in results_by_entity:
-                view_result = results_by_entity[entity]
-            else:
-                view_result = results_by_entity[entity] = self._read_cached_view(
-                    view_index, row, now, query_time
-                )
-            if view_result is None:
-                return None
-            view_values, positions[view.role], tiers[view.role] = view_result
-            values += view_values
-        append_derived_values(values, self._derived_features, row, query_time)
-        outputs, states = self._split_outputs(values)
-        if "error" in states:
-            return None
-        return Served(
-            outputs, states, self._no_substitutes.copy(), positions, query_time, tiers, True
-        )
-
-    def _read_cached_view(
-        self, view_index: int, row: Row, now: int, query_time: int
-    ) -> ViewResult | None:
-        """Returns a view's cached values as of ``query_time``, or None if missing or stale."""
-        view = self._views[view_index]
-        key = view.key(row)
-        entry = None if key is None else self._cache.get_fresh((view_index, key), now, query_time)
-        if entry is None or query_time - entry.through > self._freshness_limits[view_index]:
-            return None
-        values = self._view_values(view, entry, query_time)
-        if view.includes_request:
-            values = view.with_request(values, entry, row, query_time, query_time)
-        return values, entry.position, ("L1", _entry_age_us(entry, now))
-
-    def _load_entries(
-        self, rows: Sequence[Row], clock_times: Sequence[int], query_times: Sequence[int]
-    ) -> list[RowEntries]:
-        """Loads the entries for each row and view. Null keys and unavailable data yield None."""
-        get_fresh = self._cache.get_fresh
-        entries: list[RowEntries] = []
-        lookups_by_time: dict[int, list[tuple[int, int, bytes]]] = {}
-        for i, (row, now, query_time) in enumerate(
-            zip(rows, clock_times, query_times, strict=True)
-        ):
-            row_entries: RowEntries = []
-            for view_index, view in enumerate(self._views):
-                key = view.key(row)
-                entry = None if key is None else get_fresh((view_index, key), now, query_time)
-                row_entries.append((entry, TIER_CACHE))
-                if entry is None and key is not None:
-                    lookups_by_time.setdefault(query_time, []).append((i, view_index, key))
-            entries.append(row_entries)
-        for query_time, lookups in lookups_by_time.items():
-            mask = self._mask
-            self._fetch(lookups, query_time, clock_times, entries)
-            if mask is not self._mask:  # the cells may predate an erasure that just finished
-                self._cache.clear()
-        return entries
+    def _load(
+        self, rows: list[Row], now: int, query_time: int
+    ) -> tuple[list[Lookup], Fetched, Fallbacks]:
+        """Looks up each row's entities, fetches the misses, and counts the tiers."""
+        lookups, misses, hits = self._cache.look_up(self._key_columns, rows, now, query_time)
+        self._tier_counts[TIER_CACHE] += hits
+        if not misses:
+            return lookups, {}, {}
+        fetched, fallbacks = self._fetch(misses, now, query_time)
+        if fallbacks or any(map(_ORIGIN, fetched.values())):
+            sources = (fallbacks.get(key) or (fetched[key], TIER_STORE) for key in misses)
+            self._tier_counts.update(itertools.starmap(_tier_name, sources))
+        else:
+            self._tier_counts[TIER_STORE] += len(misses)
+        return lookups, fetched, fallbacks
 
     def _fetch(
-        self,
-        lookups: list[tuple[int, int, bytes]],
-        query_time: int,
-        clock_times: Sequence[int],
-        entries: list[RowEntries],
-    ) -> None:
-        entity_keys = {(self._views[view_index].id, key): None for _, view_index, key in lookups}
-        results: Mapping[tuple[str, bytes], EntityCells | None] = {}
-        read_number = next(self._read_numbers)
-        for view in self._record_versions({index for _, index, _ in lookups}, read_number):
-            entity_keys = {entity: None for entity in entity_keys if entity[0] != view}
-        with suppress(Unavailable):
-            results = self._read_store(list(entity_keys), query_time) if entity_keys else {}
-        entries_by_entity: dict[tuple[int, bytes], CachedEntity | None] = {}
-        for i, view_index, key in lookups:
-            if (view_index, key) not in entries_by_entity:
-                result = results.get((self._views[view_index].id, key))
-                entries_by_entity[view_index, key] = self._decode_and_cache(
-                    view_index, key, result, clock_times[i], read_number
-                )
-            entry = entries_by_entity[view_index, key]
-            entries[i][view_index] = (
-                (entry, TIER_STORE) if entry else self._fallback_entry(view_index, key, query_time)
-            )
+        self, misses: list[CacheKey], now: int, query_time: int
+    ) -> tuple[Fetched, Fallbacks]:
+        """Reads entities with one request to the store, and caches them."""
+        views, mask, read_number = self._views, self._mask, next(self._read_numbers)
+        entities: dict[CacheKey, tuple[str, bytes]] = {}
+        for miss in misses:
+            entities[miss] = views[miss[0]].id, miss[1]
+        wanted = [*dict.fromkeys(entities.values())]  # two roles may read the same entity
+        if self._is_replay and self._cache.is_used:
+            unavailable = self._record_versions({index for index, _ in entities}, read_number)
+            wanted = [entity for entity in wanted if entity[0] not in unavailable]
+        try:
+            results = self._read_store(wanted, query_time) if wanted else {}
+        except Unavailable:
+            results = {}
+        fetched: Fetched = {}
+        versions: dict[int, Version] = {}
+        for miss, entity in entities.items():
+            if (result := results.get(entity)) is not None:
+                try:
+                    fetched[miss] = views[miss[0]].decode(result, now)
+                except DamagedData:
+                    continue
+                if result.version is not None:
+                    versions[miss[0]] = result.version
+        if self._mask:
+            fetched = {
+                k: kept for k, each in fetched.items() if (kept := self._apply_mask(*k, each))
+            }
+        for index, version in () if self._is_replay else versions.items():
+            self._cache.record_version(index, version, read_number)
+        self._cache.put(fetched, self._cache_limits, read_number)
+        fallbacks: Fallbacks = {}
+        for miss in entities.keys() - fetched.keys() if len(fetched) < len(entities) else ():
+            fallbacks[miss] = self._fallback_entry(*miss, query_time)
+        if mask is not self._mask:  # the cells may predate an erasure that just finished
+            self._cache.clear()
+        return fetched, fallbacks
 
     def _record_versions(self, views: Iterable[int], read_number: int) -> list[str]:
         """Records each view's current version in the cache; returns the unavailable views' ids.
@@ -419,13 +403,12 @@ class FeatureReader:
         This is needed during a replay, where reads may return the previous version.
         """
         unavailable_views = []
-        if self._cache.is_used and self._is_replay:
-            for view_index in views:
-                try:
-                    for version in self._store.versions(self._views[view_index].id)[:1]:
-                        self._cache.record_version(view_index, version, read_number)
-                except Unavailable:  # other views may be in another store
-                    unavailable_views.append(self._views[view_index].id)
+        for view_index in views:
+            try:
+                for version in self._store.versions(self._views[view_index].id)[:1]:
+                    self._cache.record_version(view_index, version, read_number)
+            except Unavailable:  # other views may be in another store
+                unavailable_views.append(self._views[view_index].id)
         return unavailable_views
 
     def _read_store(
@@ -444,25 +427,6 @@ class FeatureReader:
                 entity_key: result for part in single_reads for entity_key, result in part.items()
             }
 
-    def _decode_and_cache(
-        self, view_index: int, key: bytes, result: EntityCells | None, now: int, read_number: int
-    ) -> CachedEntity | None:
-        if result is None:
-            return None
-        try:
-            entry: CachedEntity | None = self._views[view_index].decode(result, now)
-        except DamagedData:
-            return None
-        if self._mask:
-            entry = self._apply_mask(view_index, key, entry)
-        if entry is not None and result.version is not None:
-            if not self._is_replay:
-                self._cache.record_version(view_index, result.version, read_number)
-            entry.read_number = read_number
-            stale_from = entry.through + self._freshness_limits[view_index]
-            self._cache.put((view_index, key), entry, stale_from, self._max_ttls[view_index])
-        return entry
-
     def _apply_mask(
         self, view_index: int, key: bytes, entry: CachedEntity | None
     ) -> CachedEntity | None:
@@ -480,7 +444,7 @@ class FeatureReader:
         mask = self._mask.get(view.id)
         if mask is None or not mask.reveals_key(view.names, values):
             return list(values)
-        entry.memo = None
+        entry.row = None
         return view.unknown
 
     def _fallback_entry(
@@ -540,10 +504,7 @@ class FeatureReader:
                 tiers[view.role] = (TIER_SNAPSHOT, effective_time - entry.through)
                 snapshot_mask |= 1 << view_index
                 continue
-            tier = TIER_CACHE
-            if origin is TIER_STORE:
-                tier = entry.origin.tier if entry.origin else TIER_STORE
-            tiers[view.role] = (tier, _entry_age_us(entry, now))
+            tiers[view.role] = _tier_name(entry, origin), _entry_age_us(entry, now)
             overdue_mask |= (origin is TIER_EXPIRED_CACHE) << view_index
             age = effective_time - entry.through
             if age > self._freshness_limits[view_index]:
@@ -580,9 +541,6 @@ class FeatureReader:
     def _view_values(
         self, view: ViewReader, entry: CachedEntity, query_time: int
     ) -> list[ValueAndState]:
-        memo = entry.memo
-        if memo is not None and memo.begins <= query_time < memo.ends:
-            return view.with_time_dependent(memo.values, query_time)
         if query_time <= entry.floor or not entry.is_published:
             return view.unknown
         try:
@@ -610,82 +568,10 @@ def _entry_age_us(entry: CachedEntity, now: int) -> int:
     return max(now - entry.since, 0)
 
 
-class BatchFeatureReader:
-    """A batch fast path for plans that do not combine request fields with stored features."""
-
-    def __init__(self, plan: ServicePlan, views: Sequence[ViewReader]) -> None:
-        """Compiles the plan. Raises KeyError if it mixes request fields and stored features."""
-        indexes: dict[str, int] = {}
-        self._derived_features = compile_request_features(plan.requests, indexes)
-        self._request_selector = _OutputSelector(plan, indexes)
-        self._views = [
-            (
-                view,
-                _OutputSelector(
-                    plan, {f"{view.role}:{name}": i for i, name in enumerate(view.names)}
-                ),
-            )
-            for view in views
-        ]
-
-    def read(
-        self, rows: Sequence[Row], at: int, look_up: ViewLookup, map_rows: MapRows = map
-    ) -> ServedBatch | None:
-        """Returns the results as of ``at`` (µs), or None if any value is an error or not cached."""
-        groups = []
-        for view_index in range(len(self._views)):
-            group = self._read_view(view_index, rows, look_up)
-            if group is None:
-                return None
-            groups.append(group)
-        if self._derived_features:
-            results = [*map_rows(self._request_outputs, rows, [at] * len(rows))]
-            if not all(results):
-                return None
-            groups.append(
-                OutputGroup("", self._request_selector.outputs, results, [*range(len(rows))])
-            )
-        return ServedBatch(groups, at, len(rows))
-
-    def _read_view(
-        self, view_index: int, rows: Sequence[Row], look_up: ViewLookup
-    ) -> OutputGroup | None:
-        view, selector = self._views[view_index]
-        entities = [*map(view.entity, rows)]
-        row_by_entity = dict(zip(entities, rows, strict=True))
-        results = []
-        for row in row_by_entity.values():
-            view_result = look_up(view_index, row)
-            if view_result is None or (result := selector.select(*view_result)) is None:
-                return None
-            results.append(result)
-        indexes = {entity: index for index, entity in enumerate(row_by_entity)}
-        return OutputGroup(
-            view.role, selector.outputs, results, [indexes[entity] for entity in entities]
-        )
-
-    def _request_outputs(self, row: Row, query_time: int) -> EntityOutputs | None:
-        values: list[ValueAndState] = []
-        append_derived_values(values, self._derived_features, row, query_time)
-        return self._request_selector.select(values)
-
-
-class _OutputSelector:
-    """Selects a plan's outputs from a list of values, given the index of each ``role:feature``."""
-
-    def __init__(self, plan: ServicePlan, indexes: Mapping[str, int]) -> None:
-        value_index_by_output = {
-            n: indexes[output.ref] for n, output in enumerate(plan.outputs) if output.ref in indexes
-        }
-        self.outputs = tuple(value_index_by_output)
-        self._split_outputs = build_splitter([*value_index_by_output.values()])
-
-    def select(
-        self,
-        values: list[ValueAndState],
-        position: Position | None = None,
-        tier: tuple[str, int] | None = None,
-    ) -> EntityOutputs | None:
-        """Returns an entity's outputs, or None if any output is an error."""
-        outputs, states = self._split_outputs(values)
-        return None if "error" in states else (outputs, states, position, tier)
+def _tier_name(entry: CachedEntity | None, origin: str) -> str:
+    """Returns the tier that responses and metrics name."""
+    if entry is None:
+        return TIER_NONE
+    if origin is TIER_STORE and entry.origin is not None:
+        return entry.origin.tier
+    return TIER_CACHE if origin is TIER_EXPIRED_CACHE else origin

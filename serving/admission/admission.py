@@ -104,11 +104,31 @@ class Admitted(Deadline):
     def __exit__(self, exc_type: object, *details: object) -> None:
         self.end(self._elapsed_ns // 1_000)
         if exc_type is None:
-            outcomes, latency_us = self._lane.outcomes, self._clock.now() - self._arrived_at
-            outcomes.answered += 1
-            outcomes.latencies[(latency_us * latency_us).bit_length()] += 1
-            if latency_us > self._lane.late_us:
-                outcomes.late += 1
+            self._count_answers(1)
+
+    def end_group(self, count: int, start_ns: int) -> None:
+        """Takes the place of ``with`` for requests that were answered together, without a pause."""
+        lane, admission, end_ns = self._lane, self._admission, perf_counter_ns()
+        BUSY_LOOP.record_work(start_ns, end_ns)
+        took_us = (end_ns - start_ns) // 1_000
+        lane.took += took_us
+        lane.short, lane.short_us = lane.short + count, lane.short_us + took_us
+        if not (admission.shedding.is_calm and admission.shedding_beside.is_calm):
+            admission.spent(lane, took_us)
+        if count:
+            self._count_answers(count)
+
+    def _count_answers(self, count: int) -> None:
+        outcomes, latency_us = self._lane.outcomes, self._clock.now() - self._arrived_at
+        outcomes.answered += count
+        outcomes.latencies[(latency_us * latency_us).bit_length()] += count
+        if latency_us > self._lane.late_us:
+            outcomes.late += count
+
+    @property
+    def tier(self) -> int:
+        """The tier of the request's model."""
+        return self._lane.tier
 
     def check_cost(self, length: int) -> Admitted:
         """Checks the request again with the real length of its body and the current load.

@@ -31,11 +31,20 @@ UNKNOWN_OPERATION = ServedOperation("other", is_cheap=True)
 
 
 @dataclass(slots=True, eq=False)
+class RequestGroup:
+    """The bodies of requests with the same path and headers, and the responses by their numbers."""
+
+    bodies: list[bytes]
+    responses: dict[int, dict[str, Any]] = field(default_factory=dict)
+
+
+@dataclass(slots=True, eq=False)
 class Call:
     """A request in HTTP form, shared by all protocols.
 
     ``arguments`` contains the path parameters. ``came`` is the arrival time (``perf_counter_ns``),
-    or 0 if unknown. ``more_scope`` lists extra entries for the ASGI scope.
+    or 0 if unknown. ``more_scope`` lists extra entries for the ASGI scope. A call with a ``group``
+    stands for all of its requests. ``tier`` is that of its model, once it was admitted inline.
     """
 
     path: str
@@ -46,6 +55,8 @@ class Call:
     id: str = ""
     came: int = 0
     more_scope: Sequence[tuple[str, object]] = ()
+    group: RequestGroup | None = None
+    tier: int = 0
     arguments: Mapping[str, str] = field(init=False)
 
     @property

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from tondo.features.online import Served
-from tondo.features.online.served import ServedBatch
+from tondo.features.online.blocks import ServedBlock
 from tondo.serving.inputs.plan import format_rfc3339
 from tondo.serving.results import PredictionDegradation
 
@@ -47,7 +47,7 @@ NO_DEGRADATION = Degradation()
 
 def compute_degradation(outputs: Sequence[str], rows: Sequence[Served]) -> Degradation:
     """Returns a response's degradation, using the worst row for each feature."""
-    if isinstance(rows, ServedBatch):
+    if isinstance(rows, ServedBlock):
         return NO_DEGRADATION
     degraded_rows = [row for row in rows if not row.is_plain and _is_degraded(row)]
     if not degraded_rows:

@@ -6,7 +6,6 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from difflib import get_close_matches
-from operator import itemgetter
 
 from tondo.features.errors import BadInput
 
@@ -47,6 +46,10 @@ class Field:
     convert: ValueConverter | None
     is_optional: bool = False
 
+    def program(self) -> tuple[object, ...]:
+        """Describes the field to csrc/requests.h."""
+        return self.name, _PLAIN_TYPES.get(self.dtype), self.kinds, self.convert, self.is_optional
+
 
 def compile_field(name: str, dtype: str, *, is_optional: bool = False) -> Field:
     """Builds the validator for a field. ``null`` is valid for every type."""
@@ -79,28 +82,6 @@ def read_fields(
     if len(row) != len(values):
         raise _unknown_field_error(fields, row, label)
     return values
-
-
-def are_valid_as_is(fields: Sequence[Field], rows: Sequence[Mapping[str, object]]) -> bool:
-    """Whether all rows are valid and need no conversion.
-
-    The check runs column by column and may give false negatives.
-    """
-    if {*map(len, rows)} != {len(fields)}:
-        return False
-    try:
-        return all(
-            _needs_no_conversion(field, [*map(itemgetter(field.name), rows)]) for field in fields
-        )
-    except KeyError:
-        return False
-
-
-def _needs_no_conversion(field: Field, values: Sequence[object]) -> bool:
-    kinds = {*map(type, values)}
-    if field.dtype == "int":
-        return kinds == {int} and min(values) >= -INT64_LIMIT and max(values) < INT64_LIMIT  # type: ignore[type-var, operator]
-    return kinds <= _PASSTHROUGH_TYPES.get(field.dtype, set())
 
 
 def parse_time(text: object, label: str = "time") -> int:
@@ -189,11 +170,7 @@ _SCALAR_RULES: dict[str, tuple[tuple[type, ...], ValueConverter | None]] = {
 }
 
 
-_PASSTHROUGH_TYPES = {
-    "str": {str, type(None)},
-    "bool": {bool, type(None)},
-    "float": {float, type(None)},
-}
+_PLAIN_TYPES = {"str": str, "bool": bool, "int": int, "float": float}
 """The JSON types of values that need no conversion."""
 
 

@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import timedelta
-from operator import or_
 
+from tondo.features.compiled import native
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput
 from tondo.features.online import Served
-from tondo.serving.inputs.body import Request, Row
-from tondo.serving.inputs.fields import EPOCH, Field, are_valid_as_is, compile_field, read_fields
+from tondo.serving.inputs.body import MAX_ROWS, Request, Row, read_request
+from tondo.serving.inputs.fields import (
+    EPOCH,
+    Field,
+    compile_field,
+    parse_time,
+    read_fields,
+)
 from tondo.serving.results import ServedPosition, ServedProvenance
-
-_MIN_COLUMNAR_ROWS = 32
-"""Below this row count, checking row by row is faster than column by column."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,14 +38,26 @@ class RequestShape:
     times: frozenset[int]
     replay: bool
     shared: tuple[Field, ...] = ()
+    _program: tuple[object, ...] = field(init=False, compare=False, repr=False)
+
+    def __post_init__(self) -> None:
+        keys, fields = (tuple(map(Field.program, each)) for each in (self.keys, self.fields))
+        object.__setattr__(self, "_program", (keys, fields, MAX_ROWS))
+
+    def read(self, body: object, now: int) -> tuple[list[dict[str, object]], int]:
+        """Returns the checked rows and the query time of a JSON body or a ``Request``."""
+        if type(body) is dict and native and (rows := native.request_rows(self._program, body)):
+            if "at" not in body:
+                return rows, now
+            if self.replay:
+                return rows, parse_time(body["at"], '"at"')
+        request = read_request(body)
+        return self.rows(request), self.time(request, now)
 
     def rows(self, request: Request) -> list[dict[str, object]]:
         """Checks the keys and request fields of every row, and merges them."""
-        if len(request.rows) >= _MIN_COLUMNAR_ROWS:
-            entities, fields = zip(*request.rows, strict=True)
-            if are_valid_as_is(self.keys, entities) and are_valid_as_is(self.fields, fields):
-                return [*map(or_, entities, fields)]
-        return [self._validate_row(row) for row in request.rows]
+        rows = native and native.request_rows(self._program, request.rows)
+        return rows or [self._validate_row(row) for row in request.rows]
 
     def time(self, request: Request, now: int) -> int:
         """Returns the as-of timestamp. Only replay services allow a request to set it."""

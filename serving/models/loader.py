@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from tondo.serving.functions.host import FunctionHost
     from tondo.serving.functions.reader import FunctionReader
 
+_TREE_RUNTIMES = ("lightgbm", "trees", "xgboost")
 _MAX_PLANS = 1_024
 """Number of compiled plans at which the cache is cleared."""
 
@@ -130,6 +131,7 @@ class ReplicaLoader:
             kinds=column_kinds(package.plan, manifest.columns) if package.has_own_code else {},
             trouble=runtime.health_warning,
             check=partial(runtime.check, sample),
+            scores_together=manifest.parity.served in _TREE_RUNTIMES,
             checks_scores=True,
             conversions=conversions_by_input(manifest.columns),
             gpu_refusal=gpu_refusal,

@@ -11,11 +11,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tondo.features.online import Served
-from tondo.features.online.served import ServedBatch
+from tondo.features.online.blocks import ServedBlock
 from tondo.features.system.deadline import current_deadline
 from tondo.features.values.dtypes import DType
 from tondo.serving.arms.split import CURRENT_ARM
-from tondo.serving.inputs.degradation import Degradation, compute_degradation
+from tondo.serving.inputs.degradation import NO_DEGRADATION, Degradation, compute_degradation
 from tondo.serving.inputs.plan import RequestShape
 from tondo.serving.monitoring.input_counts import InputObserver
 from tondo.serving.results import AnsweringModel
@@ -121,6 +121,8 @@ class LoadedModel:
     kinds: Mapping[str, str] = field(default_factory=dict)
     trouble: Callable[[], str] = str
     check: HealthProbe | None = None
+    scores_together: bool = False
+    """Whether requests can share a call: it never waits, and no row affects another's score."""
     checks_scores: bool = False
     """Whether a request fails if a probability is NaN, not in [0, 1], or classes do not add up."""
     conversions: Mapping[str, Conversion] = field(default_factory=dict)
@@ -146,20 +148,18 @@ class LoadedModel:
         feature_rows = self.reader.read(rows, [query_time] * len(rows))
         if len(rows) > _SMALL_REQUEST_ROWS:
             current_deadline().check()
-        if isinstance(feature_rows, ServedBatch) and self.prepare_many is not None:
-            matrix = self.prepare_many(feature_rows)
+        return self.score_features(feature_rows)
+
+    def score_features(self, served: Sequence[Served]) -> ScoreResult:
+        """Scores rows whose features have been read."""
+        if type(served) is ServedBlock and self.prepare_many is not None:
+            scores, degradation = self.predict(self.prepare_many(served)), NO_DEGRADATION
         else:
-            matrix = self.prepare([row.values for row in feature_rows])
-        scores, degradation = (
-            self.predict(matrix),
-            compute_degradation(self.plan.outputs, feature_rows),
-        )
+            scores = self.predict(self.prepare([row.values for row in served]))
+            degradation = compute_degradation(self.plan.outputs, served)
         if scores.ndim == 1:
-            return ScoreResult(scores.tolist(), feature_rows, degradation)
-        output_spec = self.answer
+            return ScoreResult(scores.tolist(), served, degradation)
+        answer = self.answer
         return ScoreResult(
-            output_spec.to_json(scores),
-            feature_rows,
-            degradation,
-            output_spec.predicted_classes(scores),
+            answer.to_json(scores), served, degradation, answer.predicted_classes(scores)
         )

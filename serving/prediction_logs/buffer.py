@@ -92,6 +92,10 @@ class BufferedLog:
 
     def record(self, entry: PredictionEntry) -> None:
         """Buffers a prediction, or counts it as dropped if the buffer is full."""
+        if self._sample_threshold < _HASH_RANGE and entry.requests:
+            for each in entry.split():
+                self.record(each)
+            return
         if self._sample_threshold < _HASH_RANGE and not _is_sampled(entry, self._sample_threshold):
             return
         rows = len(entry.rows)

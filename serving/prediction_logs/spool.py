@@ -24,7 +24,7 @@ from tondo.features.durations import MINUTE
 from tondo.features.system.file_locks import file_lock
 from tondo.features.system.files import atomic_write, sync_folder
 from tondo.features.system.idle_work import IdleWorker
-from tondo.serving.prediction_logs.records import read_batch
+from tondo.serving.prediction_logs.tables import read_batch
 
 _MANIFEST_FILE = "batch.json"
 _BATCH_SUFFIX = ".records"

@@ -66,6 +66,8 @@ class TracedApp:
 
     def at_once(self, call: Call) -> Response | None:
         """Serves a short request inline. Returns None if it must be traced on the ASGI path."""
+        if call.group is not None:
+            return None  # each request is sampled by itself
         parent = self.traces.sampled(call.headers)
         call.more_scope = ((_PARENT_SCOPE_KEY, parent),)
         return self.app.at_once(call) if parent is None else None

@@ -49,11 +49,11 @@ class CoalescingHttpProtocol(HttpToolsProtocol):
 class CoalescingTransport:
     """A transport that buffers response headers until the next write."""
 
-    __slots__ = ("_buffered_headers", "_loop", "_transport")
+    __slots__ = ("_buffered_headers", "_loop", "_transport", "is_closing")
 
     def __init__(self, transport: asyncio.Transport, loop: asyncio.AbstractEventLoop) -> None:
         self._transport = transport
-        self._loop = loop
+        self._loop, self.is_closing = loop, transport.is_closing
         self._buffered_headers = b""
 
     def __getattr__(self, name: str) -> Any:

@@ -23,6 +23,7 @@ from tondo.serving.admission.admission import DIRECT_HEADER
 from tondo.serving.capacity.busy import ARRIVAL_KEY, BUSY_LOOP
 from tondo.serving.errors import NotFound, Overloaded
 from tondo.serving.handler import RequestHandler, RequestScope
+from tondo.serving.inputs.arrow import ARROW_MEDIA_TYPE
 from tondo.serving.inputs.call import Call, Reply
 from tondo.serving.logs import REQUEST_ID
 from tondo.serving.models.desired import NotLoaded
@@ -163,6 +164,10 @@ class PredictionApp:
         call.operation = OPERATIONS[route.operation]
         is_plain = call.kind not in _NDJSON_MEDIA_TYPES and b"content-encoding" not in call.headers
         if call.operation.is_cheap or not is_plain:
+            return None
+        if call.group is not None:
+            if route.operation == "predict" and call.kind != ARROW_MEDIA_TYPE and not call.query:
+                self.handler.handle_group(call, call.group)
             return None
         # Costly requests take turns with the loop's other work. Cheap ones must stay here: the ASGI
         # path doubles their cost, just when a backlog has built up.

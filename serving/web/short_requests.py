@@ -4,7 +4,8 @@ A request qualifies if its body is short and no earlier request on the connectio
 response. The handler can still fall back to the ASGI path, for example to load a model. A request
 that waits for a store or a model batch is suspended, and holds up only its own connection.
 
-Clients tend to repeat the same headers, so parsed headers are cached.
+Clients tend to repeat the same headers, so parsed headers are cached. Requests with cached headers
+are served together (see ready_requests.py).
 """
 
 from __future__ import annotations
@@ -13,20 +14,26 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from time import perf_counter_ns
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from urllib.parse import unquote
+from weakref import WeakKeyDictionary
 
 import httptools
+import orjson
 from uvicorn.protocols.http.httptools_impl import STATUS_LINE
 
 from tondo.features.system import fibers
 from tondo.serving.admission import LONG
 from tondo.serving.capacity.busy import BUSY_LOOP
 from tondo.serving.inputs.call import Call
+from tondo.serving.web.ready_requests import MAX_GROUPED_BYTES, ReadyRequests, RequestKind
 from tondo.serving.web.response_buffering import CoalescingHttpProtocol
 from tondo.serving.web.shell import FastPathMiddleware, Headers, Response
 
 _CACHE_SIZE = 4_096
+_PREDICTION = (
+    b"%bcontent-type: application/json\r\ncontent-length: %d\r\nx-request-id: %b\r\n\r\n%b"
+)
 _END_OF_HEADERS = b"\r\n\r\n"
 
 
@@ -49,25 +56,59 @@ class ShortRequests(CoalescingHttpProtocol):
     _data = _previous_tail = b""
     _last_active_at = 0.0
 
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
+        """Sets up a new connection."""
+        super().connection_made(transport)
+        self._ready = _ready_requests.setdefault(self.server_state, ReadyRequests(self.loop))
+
     def data_received(self, data: bytes) -> None:
         """Handles bytes received on the connection."""
         if self._suspended_request is not None:
             self._held_data += data
             self.flow.pause_reading()
             return
-        request = (
-            self._parse_cached_request(data)
-            if self._is_between_requests and self._can_respond()
-            else None
-        )
-        if request is not None and self._try_serve_inline(request):
+        end = data.find(_END_OF_HEADERS) + len(_END_OF_HEADERS)
+        head = _header_cache.get(data[:end]) if self._is_between_requests else None
+        if head is None or len(data) - end != head.length or not self._can_respond():
+            self._parse(data, is_first=True)
             return
+        request = Call(head.path, head.headers, data[end:], head.query)
+        if head.kind is not None:
+            request.came = BUSY_LOOP.came(self._socket, perf_counter_ns())
+            self._suspended_request, self._data = request, data
+            self._ready.add(head.kind, self, request)
+        elif not self._try_serve_inline(request):
+            self._parse(data, is_first=False)
+
+    def send_prediction(self, response: dict[str, Any]) -> None:
+        """Sends the response that the waiting request got in its group."""
+        self._suspended_request, self._last_active_at = None, self.loop.time()
+        if not self.transport.is_closing():
+            body, request_id = orjson.dumps(response), response["request_id"].encode()
+            preamble = _encode_preamble(200, tuple(self.server_state.default_headers))
+            self._write(_PREDICTION % (preamble, len(body), request_id, body))
+            self._resume()
+
+    def serve_alone(self, request: Call) -> None:
+        """Serves the waiting request without a group."""
+        self._suspended_request = None
+        if not self.transport.is_closing():
+            if not self._try_serve_inline(request):
+                self._parse(self._data, is_first=False)
+            if self._suspended_request is None:
+                self._resume()
+
+    def abort(self) -> None:
+        """Closes the connection without a response."""
+        self.transport.close()
+
+    def _parse(self, data: bytes, *, is_first: bool) -> None:
         partial = self._short_request
         self._body_bytes_before_read = None if partial is None else len(partial.body)
         self._previous_tail = (
             b"" if self._is_between_requests else (self._previous_tail + self._data[-3:])[-3:]
         )
-        self._data, self._is_first_in_read = data, request is None
+        self._data, self._is_first_in_read = data, is_first
         super().data_received(data)
 
     def on_message_begin(self) -> None:
@@ -118,7 +159,8 @@ class ShortRequests(CoalescingHttpProtocol):
     def _try_serve_inline(self, request: Call) -> bool:
         """Serves a request inline. Returns False if it needs the ASGI path."""
         self._last_active_at = self.loop.time()
-        request.came = BUSY_LOOP.came(self._socket, perf_counter_ns())
+        came = BUSY_LOOP.came(self._socket, perf_counter_ns())
+        request.came = min(came, request.came or came)
         serve = FastPathMiddleware.at_once
         response = None if serve is None else fibers.start(serve, request)
         if response is None:
@@ -142,26 +184,24 @@ class ShortRequests(CoalescingHttpProtocol):
             self.transport.close()
             raise
         self._send(response)
+        self._resume()
+
+    def _resume(self) -> None:
         if self._is_shutting_down:
-            self.transport.close()
+            self.shutdown()
         elif self._held_data:
             data, self._held_data = self._held_data, b""
             self.flow.resume_reading()
             self.data_received(data)
 
     def _send(self, response: Response) -> None:
+        self._write(self._encode_response(*response))
+
+    def _write(self, response: bytes) -> None:
         self.server_state.total_requests += 1
-        self.transport.write(self._encode_response(*response))
+        self.transport.write(response)
         if self.timeout_keep_alive_task is None:
             self.timeout_keep_alive_handler()
-
-    def _parse_cached_request(self, data: bytes) -> Call | None:
-        """Parses ``data`` if it is exactly one request with cached headers, else returns None."""
-        end = data.find(_END_OF_HEADERS) + len(_END_OF_HEADERS)
-        head = _header_cache.get(data[:end])
-        if head is None or len(data) - end != head.length:
-            return None
-        return Call(head.path, head.headers, data[end:], head.query)
 
     def _cache_headers(self, request: Call) -> None:
         """Caches the parsed headers of a request that arrived in a single read."""
@@ -171,9 +211,10 @@ class ShortRequests(CoalescingHttpProtocol):
             if len(_header_cache) >= _CACHE_SIZE:
                 _header_cache.clear()
             path, query = _split_url(self.url)
-            _header_cache[head] = _RequestHead(
-                self.root_path + path, query, request.headers, length
-            )
+            headers, kind = request.headers, None
+            if length <= MAX_GROUPED_BYTES and b"x-request-id" not in headers:
+                kind = _request_kind(self.url, *{**headers, b"content-length": b""}.items())
+            _header_cache[head] = _RequestHead(self.root_path + path, query, headers, length, kind)
 
     def _is_last_in_read(self, request: Call) -> bool:
         """Whether no pipelined request follows, whose response could overtake this one's."""
@@ -265,9 +306,16 @@ class _RequestHead(NamedTuple):
     query: bytes
     headers: Mapping[bytes, bytes]
     length: int
+    kind: RequestKind | None
 
 
 _header_cache: dict[bytes, _RequestHead] = {}
+_ready_requests = WeakKeyDictionary[object, ReadyRequests]()
+
+
+@lru_cache(_CACHE_SIZE)
+def _request_kind(url: bytes, *headers: tuple[bytes, bytes]) -> RequestKind:
+    return RequestKind()
 
 
 @lru_cache(_CACHE_SIZE)

@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 import tondo.features as f
 from tests.support.features import engines, stream_scripts
+from tests.support.features.entries import entry_of
 from tests.support.features.history import plain, same
 from tests.support.features.native_merging import random_event
 from tests.support.features.oracle import answer
@@ -25,7 +26,6 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.offline.join import join_local
 from tondo.features.online.loading.tail_cells import tail_cells
 from tondo.features.online.reader import FeatureReader
-from tondo.features.online.reads.cache import CachedEntity
 from tondo.features.online.reads.request_events import create_view_reader
 from tondo.features.online.served import NOWHERE
 from tondo.features.values.dtypes import to_arrow
@@ -87,7 +87,7 @@ def check_reader(plan, rows, requests, cut):
     events = valid_events(events_table(view.source, rows), view.source)
     tail = dict(tail_cells(view, events, cut)).get(key_bytes(("p", 0)))
     cells = () if tail is None else (OpenCell(ViewAlgebra(view).slots, tail),)
-    entry = CachedEntity(cells, NOWHERE, 0, 0, 0)
+    entry = entry_of(cells, reader)
     for i, request in enumerate(requests):
         q, request = cut + i * i * 300, request | {"a": "p", "b": 0}
         expected = answer(plan, rows, ("p", 0), q, request=request)

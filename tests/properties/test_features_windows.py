@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 import tondo.features as f
 from tests.support.features import engines, stream_scripts
 from tests.support.features.engines import state_of
+from tests.support.features.entries import entry_of
 from tests.support.features.history import plain, same
 from tests.support.features.native_merging import RETRACTABLE, SUPPORTED, random_event
 from tests.support.features.oracle import answer
@@ -30,9 +31,7 @@ from tondo.features.compiled import native
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.durations import Duration
 from tondo.features.online.loading.tail_cells import tail_cells
-from tondo.features.online.reads.cache import CachedEntity
 from tondo.features.online.reads.views import ViewReader
-from tondo.features.online.served import NOWHERE
 from tondo.features.stream import state_merging
 from tondo.features.stream.first_states import FirstStates
 from tondo.features.stream.shared_tiles import SharedTiles
@@ -130,9 +129,10 @@ def test_simultaneous_and_late_events_match_oracle(seed):
     head = state_of(algebra, [row for row in head_rows if row.key == key])
     head.settle(head.newest + 1)
     cells = tuple(OpenCell(algebra.slots, cell) for cell in (dict(tails)[key], head.pack_head()))
-    entry = CachedEntity(cells, NOWHERE, 0, 0, 0, None)
+    reader = ViewReader(plan_of(view))
+    entry = entry_of(cells, reader)
     queries = [7_501, 7_999, 8_000, 8_299, 8_300, 8_500, 8_700, 8_699, 12_500, 17_000, 28_000]
-    check_reader(view, ViewReader(plan_of(view)), entry, rows, ("p", 0), queries)
+    check_reader(view, reader, entry, rows, ("p", 0), queries)
 
 
 @pytest.mark.parametrize("seed", range(6))
@@ -153,9 +153,7 @@ def test_shortcuts_for_numbers_match_oracle(seed):
         event_rows, cut = [*algebra.rows(events_table(view.source, rows))], rng.randrange(13)
         states = state_of(algebra, event_rows[:cut]), state_of(algebra, event_rows[cut:])
         cells = tuple(OpenCell(algebra.slots, state.pack()) for state in states)
-        check_reader(
-            view, reader, CachedEntity(cells, NOWHERE, 0, 0, 0, None), rows, ("p", 0), [13]
-        )
+        check_reader(view, reader, entry_of(cells, reader), rows, ("p", 0), [13])
 
 
 @cache

@@ -16,8 +16,8 @@ from tondo.serving.prediction_logs.records import (
     build_batch_origin,
     pack_batch,
     pack_entry,
-    read_batch,
 )
+from tondo.serving.prediction_logs.tables import read_batch
 
 
 def kept(*entries: PredictionEntry) -> bytes:

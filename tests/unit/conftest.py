@@ -35,7 +35,7 @@ from tondo.serving.models.model import LoadedModel, RespondingVersion
 from tondo.serving.models.slots import ModelSlots
 from tondo.serving.monitoring.metrics import BatchedMetrics
 from tondo.serving.prediction_logs.buffer import BufferedLog
-from tondo.serving.prediction_logs.records import read_batch
+from tondo.serving.prediction_logs.tables import read_batch
 from tondo.serving.predictor import OnlineFeatures, Predictor
 from tondo.serving.replica import Replica
 from tondo.serving.web.access import OpenAccess

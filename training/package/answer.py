@@ -91,6 +91,8 @@ class Answer:
 
     def validation_error(self, scores: Floats) -> str:
         """Returns an error message if the scores are invalid probabilities, or "" otherwise."""
+        if scores.size == 1 and _MIN_PROBABILITY <= scores.item() <= _MAX_PROBABILITY:
+            return ""
         invalid_score = self._first_invalid_score(scores)
         if invalid_score is not None:
             return f"predict returned {invalid_score:.4g}, not a probability"

@@ -140,7 +140,8 @@ class LocalModel:
             body: JSON data, such as ``{"rows": [{"entities": {…}, "request": {…}}, …]}``.
             explain: Whether to include each feature's value and state.
         """
-        return self._predict(dict(body) if isinstance(body, Mapping) else body, explain)
+        is_other_mapping = type(body) is not dict and isinstance(body, Mapping)
+        return self._predict(dict(body) if is_other_mapping else body, explain)
 
     def describe(self) -> dict[str, Any]:
         """Returns the entity keys and request fields that the model needs, and what it predicts."""

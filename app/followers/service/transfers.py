@@ -29,7 +29,7 @@ from tondo.features.online.copying.changed_keys import keys_with_events
 from tondo.features.online.copying.changes import CopyState, Frame, view_changes
 from tondo.serving.errors import Forbidden
 from tondo.serving.prediction_logs.buffer import table_name
-from tondo.serving.prediction_logs.records import read_batch
+from tondo.serving.prediction_logs.tables import read_batch
 from tondo.serving.refusals import RejectedRequest
 
 _DIGEST_PATTERN = re.compile(r"[0-9a-f]{64}-[0-9]{1,9}")

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.reader import FeatureReader
+from tondo.features.online.reads.derived import Row
 from tondo.features.online.reads.outage import FallbackPolicy
-from tondo.features.online.reads.views import Row
 from tondo.features.online.served import Served
 from tondo.features.online.store import OnlineReads
 
@@ -39,6 +40,9 @@ class AgingReader(FeatureReader):
     def read(self, rows: Sequence[Row], q: Sequence[int]) -> Sequence[Served]:
         results = super().read(rows, q)
         return [*map(self._mark_stale, results)] if self._is_outdated() else results
+
+    def read_ready(self, rows: list[Row], query_time: int) -> ServedBlock | Collection[int]:
+        return range(len(rows)) if self._is_outdated() else super().read_ready(rows, query_time)
 
     def read_with_functions(
         self, rows: Sequence[Row], q: Sequence[int], runner: FunctionRunner

@@ -8,8 +8,6 @@ from dataclasses import dataclass, field
 from itertools import chain, islice
 
 from tondo.features.algebra.encoders import encode_integer
-from tondo.features.algebra.state import NEVER, OpenCell
-from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.bad_value_remarks import (
     ErrorCauses,
     SizeLimit,
@@ -23,7 +21,6 @@ from tondo.features.findings import Finding
 from tondo.features.language.python_calls import calls_python
 from tondo.features.online.reads.cache import CachedEntity
 from tondo.features.online.reads.views import ViewReader
-from tondo.features.online.served import NOWHERE
 from tondo.features.online.store import Cell
 from tondo.features.user_code.failures import FailureExamples, collect_failures
 
@@ -59,12 +56,12 @@ class CellErrors:
             yield from cells
             return
         plan = ViewPlan.from_view(view.name, view, view.entity.keys, fallible_features)
-        reader, slots = ViewReader(plan), ViewAlgebra(plan.view).slots
+        reader = ViewReader(plan)
         needs_overflow = all(isinstance(cause, SizeLimit) for cause in chain(*causes.values()))
         for key, cell in cells:
             # Evaluating a cell costs as much as computing it, and most cannot have an error.
             if not needs_overflow or _OVERFLOW_MARKER in cell:
-                entry = CachedEntity((OpenCell(slots, cell),), NOWHERE, NEVER, NEVER, cut)
+                entry = CachedEntity((cell,), reader.slots)
                 for name, value in zip(reader.names, reader.values(entry, cut), strict=True):
                     if value[1] == "error" and name in view.features:
                         self.counts[f"{view.name}:{name}"] += 1

@@ -1,6 +1,6 @@
-"""A per-replica cache of decoded cells.
+"""A per-replica cache of cells, and of the rows that were finished from them.
 
-The cache stores partial aggregates rather than final values, so windows keep sliding.
+It keeps the cells too, so that windows keep sliding while the store is away.
 """
 
 from __future__ import annotations
@@ -8,19 +8,20 @@ from __future__ import annotations
 import threading
 import weakref
 from collections import OrderedDict
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from itertools import product
 from operator import attrgetter
 from typing import Any
 from zlib import crc32
 
-from tondo.features.algebra.finishing import ValueAndState
+from tondo.features.algebra.compiled import Slots
+from tondo.features.algebra.finishing import FinishedRow
 from tondo.features.algebra.state import NEVER, OpenCell
-from tondo.features.algebra.values import Value
 from tondo.features.compiled import native
-from tondo.features.durations import FOREVER
 from tondo.features.online.served import NOWHERE, Position
 from tondo.features.online.store import CacheOrigin, Version
+from tondo.features.values.keys import key_bytes
 
 CacheKey = tuple[int, bytes]
 """A (view index within the plan, entity key) pair."""
@@ -32,58 +33,47 @@ _EVICTION_STEP_BYTES = 100_000
 DEFAULT_CACHE_BYTES = 400_000_000
 
 
-@dataclass(slots=True)  # never modified, but a frozen one takes three times as long to create
-class MemoizedValues:
-    """Memoized feature values, valid for query times in [``begins``, ``ends``), in µs.
-
-    ``parts`` contains one list of values per window, and ``starts`` the corresponding window
-    starts. The last part contains the unwindowed values, which are valid in [``since``, ``until``).
-    """
-
-    starts: list[int]
-    parts: list[list[ValueAndState]]
-    since: int
-    until: int
-    begins: int
-    ends: int
-    values: list[ValueAndState]
-
-
 @dataclass(slots=True)
 class CachedEntity:
-    """An entity's decoded cells for one view. All timestamps are in µs.
+    """An entity's cells for one view. All timestamps are in µs.
 
     Attributes:
+        blobs: The packed tail and heads that exist, with the aggregations ``slots``.
+        floor: The exclusive lower bound on query times that the cells can serve.
         through: The watermark. The cells include every event available before it.
         origin: The shared cache that supplied the entry, if any.
-        memo: The values most recently computed from the cells.
-        floor: The exclusive lower bound on query times that the cells can serve.
-        since: When the cells were originally read from the store.
-        size: The estimated memory use in bytes, including the memo.
+        size: The estimated memory use in bytes, including the row.
+        opened: The decoded cells, if every request needs them.
+        row: The values most recently computed from the cells. It is replaced, never modified.
         read_number: Orders reads by their start, since they can finish in any order.
         partials: What a request is added to: the query times for which it is valid, the partial
             aggregates, and the newest event's columns.
-        layout: The layout of the cells, if their version records one.
     """
 
-    cells: tuple[OpenCell, ...]
-    position: Position
-    newest: int
-    through: int
-    fetched: int
+    blobs: tuple[bytes, ...]
+    slots: Slots
+    position: Position = NOWHERE
+    newest: int = NEVER
+    floor: int = NEVER
+    through: int = NEVER
+    fetched: int = 0
     origin: CacheOrigin | None = None
-    memo: MemoizedValues | None = None
     size: int = 0
+    opened: tuple[OpenCell, ...] = ()
+    row: FinishedRow | None = None
     read_number: int = 0
     partials: tuple[int, int, list[Any], Mapping[str, Any]] | None = None
-    layout: str = ""
-    floor: int = field(init=False)
-    since: int = field(init=False)
-    expires: int = field(init=False, default=0)
+    expires: int = 0
 
-    def __post_init__(self) -> None:
-        self.floor = max(self.newest, self.position.cut - 1)
-        self.since = self.fetched if self.origin is None else self.origin.fetched
+    @property
+    def cells(self) -> tuple[OpenCell, ...]:
+        """The cells, ready for Python to read. Raises DamagedData."""
+        return self.opened or tuple([OpenCell(self.slots, blob) for blob in self.blobs])
+
+    @property
+    def since(self) -> int:
+        """When the cells were originally read from the store."""
+        return self.fetched if self.origin is None else self.origin.fetched
 
     @property
     def is_published(self) -> bool:
@@ -91,17 +81,13 @@ class CachedEntity:
         return self.position is not NOWHERE
 
 
-_ENTRY_TYPES = (CachedEntity, MemoizedValues, OpenCell, Value, Position, CacheOrigin)
+Lookup = CachedEntity | CacheKey | None
+"""A fresh entry, the key of an entity that must be fetched, or None for a null key."""
+KeyColumns = tuple[str, ...] | bytes
+"""The columns of a view's key, or the one key of a view without any."""
 
 
-def hide_from_collector(part: CachedEntity | MemoizedValues) -> None:
-    """Excludes cached data from cyclic garbage collection. Reference counting still frees it.
-
-    A full cache has millions of objects and no cycles. Scanning them would stop the replica for
-    most of a second.
-    """
-    if native is not None:
-        native.untrack(part, _ENTRY_TYPES)
+_ENTRY_TYPES = (CachedEntity, OpenCell, Position, CacheOrigin)
 
 
 class CacheBudget:
@@ -135,9 +121,8 @@ class CellCache:
     times before the new version's cut.
     """
 
-    def __init__(self, ttl_us: int, budget: CacheBudget | None = None) -> None:
-        self.is_used = ttl_us > 0
-        self._life = ttl_us
+    def __init__(self, budget: CacheBudget | None = None, *, is_used: bool = True) -> None:
+        self.is_used = is_used
         self._budget = budget or CacheBudget()
         self._entries: OrderedDict[CacheKey, CachedEntity] = OrderedDict()
         self._current_versions: dict[int, tuple[int, int, int]] = {}
@@ -153,6 +138,21 @@ class CellCache:
             return None
         version_number, cut, _ = self._current_versions.get(key[0], _NO_VERSION)
         return entry if entry.position.version == version_number or q < cut else None
+
+    def look_up(
+        self, views: tuple[KeyColumns, ...], rows: list[Mapping[str, Any]], now: int, q: int
+    ) -> tuple[list[Lookup], list[CacheKey], int]:
+        """Returns the result for each row and view, the misses among them, and the hit count."""
+        if native is not None:
+            return native.look_up(self._entries, self._current_versions, views, rows, now, q)  # type: ignore[no-any-return]
+        results: list[Lookup] = []
+        for row, (index, columns) in product(rows, enumerate(views)):
+            key = columns if isinstance(columns, bytes) else key_bytes([row[n] for n in columns])
+            results.append(
+                None if key is None else self.get_fresh((index, key), now, q) or (index, key)
+            )
+        misses = [each for each in results if isinstance(each, tuple)]
+        return results, misses, len(results) - len(misses) - results.count(None)
 
     def any(self, key: CacheKey) -> CachedEntity | None:
         """Returns the entry even if it has expired, or None if it is not cached."""
@@ -182,40 +182,47 @@ class CellCache:
 
     def put(
         self,
-        key: CacheKey,
-        entry: CachedEntity,
-        stale_from: int = FOREVER,
-        max_ttl_us: int = FOREVER,
+        entries: Mapping[CacheKey, CachedEntity],
+        limits: Sequence[tuple[int, int]],
+        read_number: int = 0,
     ) -> None:
-        """Caches an entry. The view's current version must already be recorded.
+        """Caches the entries of published views, whose versions must already be recorded.
 
-        ``stale_from`` (µs) is when the entry exceeds the service's staleness limit. The entry
-        expires by then, unless it was already stale when read from the store. ``max_ttl_us``
-        shortens the cache's TTL for this entry.
+        ``limits`` has each view's TTL, and the age (µs) at which it is stale. An entry
+        expires by then, unless it was already stale when read from the store.
         """
-        entry.size += len(key[1])
-        if not self.is_used or entry.size > self._budget.max_bytes:
+        if not self.is_used:
             return
-        ttl_us = jittered_ttl(min(self._life, max_ttl_us), key[1], is_known=bool(entry.cells))
-        entry.expires = entry.fetched + ttl_us
-        if entry.origin is not None:
-            entry.expires = min(entry.expires, entry.origin.until)
-        if entry.since < stale_from:
-            entry.expires = min(entry.expires, stale_from)
-        hide_from_collector(entry)
+        budget, growth = self._budget, 0
         with self._lock:
-            old_entry = self._entries.get(key)
-            if old_entry is not None:
-                if old_entry.read_number > entry.read_number:
-                    return
-                self._entries.move_to_end(key)
-            self._entries[key] = entry
-            self._grow(entry.size - (old_entry.size if old_entry else 0))
-            if self._budget.used_bytes > self._budget.max_bytes:
-                self._budget.make_room()
+            cached = self._entries
+            for key, entry in entries.items():
+                entry.size += len(key[1])
+                if entry.size > budget.max_bytes or entry.position is NOWHERE:
+                    continue
+                ttl_us, max_age = limits[key[0]]
+                since, stale_from = entry.fetched, entry.through + max_age
+                expires = since + jittered_ttl(ttl_us, key[1], entry.blobs != ())
+                if entry.origin is not None:
+                    since, expires = entry.origin.fetched, min(expires, entry.origin.until)
+                entry.expires = stale_from if since < stale_from < expires else expires
+                entry.read_number = read_number
+                if (old_entry := cached.setdefault(key, entry)) is not entry:
+                    if old_entry.read_number > read_number:
+                        continue
+                    cached[key], growth = entry, growth - old_entry.size
+                    cached.move_to_end(key)
+                growth += entry.size
+            self._grow(growth)
+            if budget.used_bytes > budget.max_bytes:
+                budget.make_room()
+        # A full cache has millions of objects and no cycles. If the garbage collector scanned them,
+        # the replica would stop for most of a second.
+        if native is not None:
+            native.untrack([*entries.values()], _ENTRY_TYPES)
 
 
-def jittered_ttl(ttl_us: int, key: bytes, *, is_known: bool, spread: int = 10) -> int:
+def jittered_ttl(ttl_us: int, key: bytes, is_known: bool, spread: int = 10) -> int:
     """Returns the TTL for an entity's cells: ``ttl_us``, reduced by up to 1 / ``spread``.
 
     The jitter depends on the key: entities that were read together expire at different times, but

@@ -7,12 +7,12 @@ from typing import Any
 
 from tondo.features.algebra.finishing import ValueAndState
 from tondo.features.definitions.plan import ServicePlan, key_inputs_plan, lookup_rounds
-from tondo.features.online.reads.views import (
+from tondo.features.online.reads.derived import (
     DerivedEvaluator,
-    ViewReader,
     append_derived_values,
     compile_request_features,
 )
+from tondo.features.online.reads.views import ViewReader
 
 
 class KeyEvaluator:

@@ -52,7 +52,7 @@ class ViewMask:
         """Returns the entry, without cells if it is being erased, or None if it would be wrong."""
         row = dict(zip(columns, decode_key(key), strict=True)) if columns else {}
         if any(subject.is_in(row) for subject in self.in_keys):
-            return replace(entry, cells=())
+            return replace(entry, blobs=(), opened=(), row=None)
         return None if any(each.has_gap(key, entry.position) for each in self.stale) else entry
 
     def reveals_key(self, names: Sequence[str], values: Sequence[ValueAndState]) -> bool:

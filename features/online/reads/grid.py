@@ -5,12 +5,12 @@ Cells cannot forget events, so a view that is newer than that time has a second 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.online.copying.aging import AgingReader
-from tondo.features.online.reads.views import Row
+from tondo.features.online.reads.derived import Row
 from tondo.features.online.scanning import watermark
 from tondo.features.online.served import Served
 from tondo.features.online.store import EntityCells, EntityKey, OnlineReads, Version
@@ -66,6 +66,9 @@ class GridReader(AgingReader):
 
     def read(self, rows: Sequence[Row], q: Sequence[int]) -> Sequence[Served]:
         return [*map(self._check_age, super().read(rows, [*map(self._floor, q)]))]
+
+    def read_ready(self, rows: list[Row], query_time: int) -> Collection[int]:
+        return range(len(rows))
 
     def read_with_functions(
         self, rows: Sequence[Row], q: Sequence[int], runner: FunctionRunner

@@ -18,7 +18,8 @@ from tondo.features.durations import DAY, HOUR
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.language.derivation import feature_references
 from tondo.features.online.reads.cache import CachedEntity
-from tondo.features.online.reads.views import UNKNOWN_VALUE, ViewReader
+from tondo.features.online.reads.derived import UNKNOWN_VALUE
+from tondo.features.online.reads.views import ViewReader
 from tondo.features.online.store import OnlineReads
 
 OUTAGE_GRACE_US = HOUR

@@ -28,7 +28,8 @@ from tondo.features.language.compile_row import RowFunction, compile_row
 from tondo.features.language.expressions import Col, Expr
 from tondo.features.language.previous import hidden_column
 from tondo.features.online.reads.cache import CachedEntity
-from tondo.features.online.reads.views import DerivedEvaluator, Row, ViewReader, request_dependents
+from tondo.features.online.reads.derived import DerivedEvaluator, Row
+from tondo.features.online.reads.views import ViewReader, request_dependents
 from tondo.features.values.dtypes import DType, is_list, to_arrow
 from tondo.features.values.windows import window_start
 
@@ -45,9 +46,8 @@ class RequestEventReader(ViewReader):
 
     def __init__(self, plan: ViewPlan) -> None:
         super().__init__(plan)
-        self.entity = lambda row: object()  # rows of one entity have different values
         source, aggregations = plan.view.source, plan.request_aggregations
-        slots = {slot.name: slot for slot in self._slots}
+        slots = {slot.name: slot for slot in self.slots}
         positions = {name: position for position, name in enumerate(self.names)}
         self._time_columns = (source.event_time, source.available_at)
         columns = [*own_columns(*aggregations.values()), *source.id_columns]
@@ -61,7 +61,7 @@ class RequestEventReader(ViewReader):
             (positions[name], slots[name], _compile_input(slots[name], schema))
             for name in aggregations
         ]
-        places = (self._slots.places[self._slots.index_by_name[name]] for name in aggregations)
+        places = (self.slots.places[self.slots.index_by_name[name]] for name in aggregations)
         self._member_count = 1 + max(member for _, member in places)
         self._recent_ids = None
         if source.id_columns:
@@ -112,21 +112,21 @@ class RequestEventReader(ViewReader):
 
     def _stored_state(self, entry: CachedEntity, query_time: int) -> tuple[list[Partial], Row]:
         """Returns the partials without the request, and the columns of the event before it."""
-        memo, cached = entry.memo, entry.partials
+        row, cached = entry.row, entry.partials
         if cached is not None and cached[0] <= query_time < cached[1]:
             return cached[2], cached[3]
 
         def finish(slot: CompiledAggregation) -> Any:
             return slot.algebra.finish(_read_partial(slot, entry, query_time))
 
-        count = self._member_count if entry.layout in self._own_layouts else None
+        count = self._member_count if entry.slots is self.slots else None
         partials = [_read_partial(slot, entry, query_time, count) for _, slot, _ in self._included]
         previous_event = {
             column: None if finish(null_slot) else finish(value_slot)
             for column, value_slot, null_slot in self._previous_columns
         }
-        if memo is not None and memo.begins <= query_time < memo.ends:
-            entry.partials = memo.begins, memo.ends, partials, previous_event
+        if row is not None and row.begins <= query_time < row.ends:
+            entry.partials = row.begins, row.ends, partials, previous_event
         return partials, previous_event
 
 

@@ -10,13 +10,9 @@ import pytest
 from tests.support.logged import bare, kept
 from tondo.features.online import Served
 from tondo.serving.models.model import RespondingVersion
-from tondo.serving.prediction_logs.records import (
-    build_batch_origin,
-    pack_batch,
-    pack_entry,
-    read_batch,
-)
+from tondo.serving.prediction_logs.records import build_batch_origin, pack_batch, pack_entry
 from tondo.serving.prediction_logs.spool import SpoolCommitter, SpoolSink
+from tondo.serving.prediction_logs.tables import read_batch
 
 TABLE = "lake.predictions_x"
 

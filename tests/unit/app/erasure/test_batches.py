@@ -19,8 +19,8 @@ from tondo.app.errors import BadInput
 from tondo.features.definitions.subject import Subject
 from tondo.features.values.keys import decode_key, key_bytes
 from tondo.serving.prediction_logs.buffer import BufferedLog, table_name
-from tondo.serving.prediction_logs.records import read_batch
 from tondo.serving.prediction_logs.spool import SpoolSink
+from tondo.serving.prediction_logs.tables import read_batch
 
 
 @pytest.mark.parametrize(("count", "size"), [(3, 500), (60, 200), (60, 300), (60, 140_000)])

@@ -27,7 +27,7 @@ from tondo.features.offline.training_set import TrainingSet, build_training_set
 from tondo.features.online.materialize import materialize
 from tondo.features.values.keys import key_bytes
 from tondo.serving.prediction_logs.buffer import table_name
-from tondo.serving.prediction_logs.records import read_batch
+from tondo.serving.prediction_logs.tables import read_batch
 
 CARD, SHOP = Entity("card", key="card"), Entity("shop", key="shop", type=int)
 TAPS = source("taps")

@@ -1,8 +1,11 @@
-"""Many rows at once: what is kept by entity is what each row would get by itself."""
+"""Many rows at once: a block has what each row would get by itself."""
 
 from __future__ import annotations
 
+from dataclasses import replace
+from itertools import chain
 from typing import Any
+from unittest.mock import patch
 
 import numpy as np
 import pytest
@@ -11,7 +14,9 @@ from tests.support.features.online_world import ASKED, COMPUTED, CUT, LIFE, OTHE
 from tests.support.logged import logged
 from tondo.features import col, ref
 from tondo.features.durations import HOUR
-from tondo.features.online.served import ServedBatch
+from tondo.features.online import reader as reader_module
+from tondo.features.online.blocks import ServedBlock
+from tondo.features.online.reads import cache
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
 from tondo.serving.inputs.degradation import compute_degradation
@@ -22,7 +27,7 @@ from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.training.package.batch_inputs import compile_batch
 from tondo.training.package.columns import compile_rows, matrix_columns
 
-ROWS = [{"k": "abcd"[i % 4], "limit": None if i == 9 else i * 0.5} for i in range(300)]
+ROWS = [{"k": [*"aabcd", None][i % 6], "limit": None if i == 9 else i * 0.5} for i in range(300)]
 
 
 @pytest.fixture
@@ -35,30 +40,32 @@ def world() -> World:
 
 
 def read(world: World, *members: Any, **options: Any) -> tuple[Any, list[Any]]:
-    """The answers for all rows together, and one by one, with everything in the cache."""
+    """The answers for all rows together, and one by one from Python, all cached."""
     reader = world.reader(*members, cache_us=LIFE, **options)
     q = [world.clock.now()] * len(ROWS)
     reader.read(ROWS, q)
-    return reader.read(ROWS, q), [reader.read([row], q[:1])[0] for row in ROWS]
+    together = reader.read(ROWS, q)
+    with patch.object(reader_module, "native", None), patch.object(cache, "native", None):
+        alone = [reader.read([row], q[:1])[0] for row in ROWS]
+    return together, [replace(a, is_plain=b.is_plain) for a, b in zip(alone, together, strict=True)]
 
 
 def test_many_rows_get_what_each_would_get(world: World) -> None:
     """Values, states and positions, of two views and the request; also of some of the rows."""
     together, alone = read(world, VIEW, COMPUTED, OTHER)
-    assert isinstance(together, ServedBatch)
+    assert isinstance(together, ServedBlock)
     assert [*together] == alone
     assert [*together[250:270]] == alone[250:270]
     assert [*together[298:400]] == alone[298:]
-    plain, others = together.states()
-    assert sorted(plain + others) == sorted(state for row in alone for state in row.states)
-    assert (set(plain), set(others)) == ({"value"}, {"absent", "empty"})
-    assert len(together.groups[0].entities) == 4
+    states = sorted(chain(*together.states()))
+    assert states == sorted(state for row in alone for state in row.states)
+    assert {*states} == {"absent", "empty", "value"}
 
 
-def test_rows_with_other_answers_are_read_one_by_one(world: World) -> None:
+def test_only_substituted_rows_are_built_one_by_one(world: World) -> None:
     """Request fields beside stored features, and values that are substituted."""
     together, alone = read(world, VIEW, ASKED)
-    assert (type(together), [*together]) == (list, alone)
+    assert (type(together), [*together]) == (ServedBlock, alone)
     world.clock.advance(2 * LIFE)
     world.store.silent = True
     together, alone = read(world, VIEW, defaults={"spent:sum": 3})
@@ -80,7 +87,7 @@ def test_the_matrix_is_that_of_the_rows(world: World) -> None:
 
 
 def test_the_log_has_the_same_rows(world: World) -> None:
-    """Of an answer that was kept by entity as of one that was not."""
+    """Of a block as of a list of rows, also if a batch has both."""
     together, alone = read(world, VIEW, COMPUTED, OTHER)
     shape = request_shape(plan(VIEW, COMPUTED, OTHER))
     scores = [float(number) for number in range(len(ROWS))]
@@ -94,3 +101,4 @@ def test_the_log_has_the_same_rows(world: World) -> None:
     first, second = map(logged, entries)
     assert first.num_rows == 300
     assert first.equals(second)
+    assert logged(*entries, entries[0]).to_pylist() == 3 * first.to_pylist()

@@ -14,9 +14,8 @@ from tests.support.features.online_world import (
     cells,
 )
 from tondo.features import FeatureView, Library, col, count, last, resolve
-from tondo.features.algebra.state import OpenCell
 from tondo.features.algebra.view import ViewAlgebra
-from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
+from tondo.features.durations import DAY, FOREVER, HOUR, MINUTE, SECOND
 from tondo.features.online import Position
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
@@ -80,11 +79,14 @@ def test_clock_going_back_does_not_extend_the_ttl(world: World) -> None:
     assert len(world.store.asked) == 2
 
 
+LIMITS = [(LIFE, FOREVER)] * 2
+
+
 def entry(fetched: int, *, found: bool = True, version: int = 1, cut: int = 0) -> CachedEntity:
     """An entry of the cache."""
     opened = cells([("a", 1.0, 5)]) if found else []
-    made = tuple(OpenCell(ViewAlgebra(VIEW).slots, blob) for _, blob in opened)
-    return CachedEntity(made, Position(version, cut), -1, 0, fetched)
+    blobs, slots = tuple(blob for _, blob in opened), ViewAlgebra(VIEW).slots
+    return CachedEntity(blobs, slots, Position(version, cut), -1, cut - 1, 0, fetched)
 
 
 def lives(cache: CellCache, key: bytes, fetched: int, most: int) -> int:
@@ -98,7 +100,7 @@ def lives(cache: CellCache, key: bytes, fetched: int, most: int) -> int:
 
 def cache_of(*views: int, life: int = LIFE, capacity: int = 1_000_000) -> CellCache:
     """An empty cache that has seen the first versions of these views, or of one."""
-    cache = CellCache(life, CacheBudget(capacity))
+    cache = CellCache(CacheBudget(capacity), is_used=life > 0)
     for view in views or (0,):
         cache.record_version(view, Version("v", 1, 0))
     return cache
@@ -109,7 +111,7 @@ def test_expiry_is_jittered() -> None:
     cache = cache_of()
     keys = [b"%d" % i for i in range(300)]
     for key in keys:
-        cache.put((0, key), entry(1_000))
+        cache.put({(0, key): entry(1_000)}, LIMITS)
     ends = [lives(cache, key, 1_000, LIFE) for key in keys]
     assert min(ends) >= LIFE * 9 // 10
     assert max(ends) <= LIFE
@@ -119,8 +121,8 @@ def test_expiry_is_jittered() -> None:
 def test_absent_entities_live_shorter() -> None:
     """A tenth: who was not there may come any time."""
     cache = cache_of()
-    cache.put((0, b"k"), entry(0))
-    cache.put((0, b"n"), entry(0, found=False))
+    cache.put({(0, b"k"): entry(0)}, LIMITS)
+    cache.put({(0, b"n"): entry(0, found=False)}, LIMITS)
     assert LIFE * 9 // 100 <= lives(cache, b"n", 0, LIFE) <= LIFE // 10
     assert lives(cache, b"k", 0, LIFE) >= LIFE * 9 // 10
 
@@ -129,21 +131,21 @@ def test_the_cache_is_bounded() -> None:
     """The oldest goes when it is full; one that is put again is new; a life of 0 keeps nothing."""
     cache = cache_of(capacity=3)
     for key in (b"1", b"2", b"3", b"1", b"4"):
-        cache.put((0, key), entry(0))
+        cache.put({(0, key): entry(0)}, LIMITS)
     held = [bool(cache.any((0, key))) for key in (b"1", b"2", b"3", b"4")]
     assert held == [True, False, True, True]
     nothing = cache_of(life=0)
-    nothing.put((0, b"1"), entry(0))
+    nothing.put({(0, b"1"): entry(0)}, LIMITS)
     assert nothing.any((0, b"1")) is None
 
 
 def test_the_cache_never_serves_across_versions() -> None:
     """Once a view was seen in another version, newer or not, the others answer the past only."""
     cache = cache_of(0, 1)
-    cache.put((0, b"a"), entry(0, version=1, cut=10))
-    cache.put((1, b"a"), entry(0, version=1, cut=10))
+    cache.put({(0, b"a"): entry(0, version=1, cut=10)}, LIMITS)
+    cache.put({(1, b"a"): entry(0, version=1, cut=10)}, LIMITS)
     cache.record_version(0, Version("v", 2, 50))
-    cache.put((0, b"b"), entry(0, version=2, cut=50))
+    cache.put({(0, b"b"): entry(0, version=2, cut=50)}, LIMITS)
     assert cache.get_fresh((0, b"a"), 1, 99) is None
     assert cache.get_fresh((0, b"a"), 1, 50) is None
     assert cache.get_fresh((0, b"a"), 1, 49) is not None

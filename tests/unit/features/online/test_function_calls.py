@@ -10,7 +10,6 @@ from tests.support.features.online_world import CUT, LIFE, OTHER, SOURCE, VIEW, 
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.function_calls import CallFailure, arguments_key
-from tondo.features.online.served import ServedBatch
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
 
@@ -101,10 +100,9 @@ def test_a_branch_that_a_row_does_not_take_is_not_called():
     assert service.runner.batches == [[2.0]]
 
 
-def test_many_rows_read_the_store_once_and_are_then_grouped_by_entity():
+def test_many_rows_read_the_store_once():
     service = Service("spent:last", request_view(y=split(X)["double"]))
     first, second = (service.read(*map(float, range(40))) for _ in range(2))
-    assert isinstance(second, ServedBatch)
     for rows in (first, second):
         assert [row.values for row in rows] == [[1.0, 2.0 * n] for n in range(40)]
     assert (len(service.world.store.asked), len(service.runner.batches)) == (1, 2)

@@ -1,0 +1,101 @@
+"""The features of many rows as bytes, which the matrix, the metrics and the log read whole.
+
+A block has nine bytes for each row and output. The first holds the type, and the state in its upper
+half. The others hold a little-endian number or, for strings, lists and maps, an index into objects.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any, overload
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tondo.features.compiled import native
+from tondo.features.online.served import Position, Served
+
+# The types and states match csrc/values.h.
+IS_NONE, IS_BOOL, IS_INT, IS_FLOAT, IS_OBJECT = range(5)
+STATES = ("value", "empty", "absent", "expired", "error")
+PACKED_VALUE = np.dtype([("tag", "u1"), ("bits", "<i8")])
+_PACKED_BYTES = PACKED_VALUE.itemsize
+_VALUE_TAGS = bytes(range(16))
+_STATE_OF_TAG = [state for state in STATES for _ in _VALUE_TAGS]
+
+Tiers = dict[str, tuple[str, int]]
+
+
+@dataclass(slots=True, eq=False)
+class ServedBlock(Sequence[Served]):
+    """The features served for rows as of ``at`` (UTC µs), with no errors or substitutes.
+
+    Attributes:
+        positions: For each row, the position of each of the ``roles``, or None for a null key.
+        tiers: Returns the tiers of the row with a number, which is ``first`` for the first row.
+    """
+
+    data: bytes
+    objects: list[Any]
+    positions: list[tuple[Position | None, ...]]
+    roles: tuple[str, ...]
+    width: int
+    at: int
+    tiers: Callable[[int], Tiers]
+    first: int = 0
+
+    def __len__(self) -> int:
+        return len(self.positions)
+
+    @overload
+    def __getitem__(self, rows: int) -> Served: ...
+
+    @overload
+    def __getitem__(self, rows: slice) -> ServedBlock: ...
+
+    def __getitem__(self, rows: int | slice) -> Served | ServedBlock:
+        numbers, stride = range(len(self.positions))[rows], self.width * _PACKED_BYTES
+        if isinstance(numbers, int):
+            return self._build_row(numbers, self.data[numbers * stride : (numbers + 1) * stride])
+        assert numbers.step == 1, "a block has consecutive rows"
+        if len(numbers) == len(self.positions):
+            return self
+        start, stop = numbers.start, numbers.stop
+        data, objects = native.block_part(self.data[start * stride : stop * stride], self.objects)
+        layout = self.roles, self.width, self.at, self.tiers, self.first + start
+        return ServedBlock(data, objects, self.positions[start:stop], *layout)
+
+    def values(self) -> list[list[Any]]:
+        """Returns the values of each row."""
+        values, width = native.block_values(self.data, self.objects), self.width
+        if len(values) == width > 0:
+            return [values]
+        return [values[row * width : (row + 1) * width] for row in range(len(self.positions))]
+
+    def matrix(self, outputs: bytes) -> NDArray[np.float32]:
+        """Returns the numeric outputs with these indexes (packed int64) as a model's input."""
+        matrix = np.empty((len(self.positions), len(outputs) // 8), np.float32)
+        native.block_matrix(self.data, self.objects, self.width, outputs, matrix)
+        return matrix
+
+    def states(self) -> list[list[str]]:
+        """Returns the states of all values, in any order, as lists of equal states."""
+        tags = self.data[::_PACKED_BYTES]
+        others = tags.translate(None, _VALUE_TAGS)
+        groups = [["value"] * (len(tags) - len(others))]
+        for tag in {*others}:
+            groups.append([_STATE_OF_TAG[tag]] * others.count(tag))
+        return groups
+
+    def _build_row(self, number: int, data: bytes) -> Served:
+        positions = zip(self.roles, self.positions[number], strict=True)
+        return Served(
+            native.block_values(data, self.objects),
+            [_STATE_OF_TAG[tag] for tag in data[::_PACKED_BYTES]],
+            ["none"] * self.width,
+            {role: position for role, position in positions if position is not None},
+            self.at,
+            self.tiers(self.first + number),
+            is_plain=True,
+        )

@@ -1,0 +1,204 @@
+"""The C kernel agrees with Python and the oracle, and survives damaged cells."""
+
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import replace
+from fractions import Fraction
+from functools import cache
+from itertools import product
+from math import ldexp
+from random import Random
+from types import SimpleNamespace
+from unittest.mock import patch
+
+from hypothesis import Phase, example, given, settings
+from hypothesis import strategies as st
+
+import tondo.features as f
+from tests.support.features.engines import OPTIONS, TIMES, agrees, events, state_of, view
+from tests.support.features.oracle import answer
+from tests.support.logged import logged
+from tondo.features.algebra.finishing import PythonRow
+from tondo.features.algebra.values import Value
+from tondo.features.algebra.view import ViewAlgebra, valid_events
+from tondo.features.batch.view_test import events_table
+from tondo.features.compiled import native
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.errors import DamagedData
+from tondo.features.online.blocks import ServedBlock
+from tondo.features.online.reader import FeatureReader
+from tondo.features.online.reads.cache import CachedEntity
+from tondo.features.online.reads.views import ViewReader
+from tondo.features.online.store import EntityCells, Head, Version
+from tondo.features.testing import ManualClock
+from tondo.features.values.keys import key_bytes
+from tondo.serving.errors import BadInput
+from tondo.serving.inputs.degradation import NO_DEGRADATION
+from tondo.serving.inputs.fields import compile_field
+from tondo.serving.inputs.plan import RequestShape, request_shape
+from tondo.serving.models.model import RespondingVersion, ScoreResult
+from tondo.serving.prediction_logs.records import PredictionEntry
+
+KEYS = [{"a": a, "b": b} for a in ("p", "q", "unknown", None) for b in (0, 0, 1)]
+LONG = 10**12
+
+
+@contextmanager
+def without_c():
+    modules = "features.online.reader", "features.online.reads.cache", "features.online.reads.views"
+    with ExitStack() as stack:
+        for module in (*modules, "serving.inputs.plan"):
+            stack.enter_context(patch(f"tondo.{module}.native", None))
+        stack.enter_context(patch(f"tondo.{modules[-1]}.FinishedRow", PythonRow))
+        yield
+
+
+def plan_of(made, names=("*",)):
+    library = Library()
+    library.add(made, f.FeatureService("svc", [f"{made.name}:{name}" for name in names]))
+    return resolve(library, "svc")
+
+
+def stored(made, rows, cut):
+    """Returns each entity's tail and two heads, and the first time at which they can be read."""
+    algebra, cells = ViewAlgebra(made), {}
+    rows = algebra.rows(valid_events(events_table(made.source, rows), made.source))
+    rows = sorted(rows, key=lambda row: row.order[1])
+    for key in {row.key for row in rows}:
+        old, new = ([r for r in rows if r.key == key and (r.order[1] >= cut) == n] for n in (0, 1))
+        cells[key] = []
+        for part in (old, new[::2], new[1::2]):
+            state = state_of(algebra, part)
+            state.settle(cut if part is old else state.newest + 1)
+            cells[key].append(
+                (state.pack() if part is old else state.pack_head()) if part else None
+            )
+    return cells, max([cut, *(row.order[1] + 1 for row in rows)])
+
+
+def read_all(plan, cells, cut, times):
+    version, heads = Version("v", 1, cut, 2), (Head(1, None, LONG),) * 2
+
+    def read(entities, at):
+        blobs = (cells.get(key, [None] * 3) for _, key in entities)
+        return [EntityCells(version, tail, tuple(rest), heads) for tail, *rest in blobs]
+
+    reader = FeatureReader(plan, SimpleNamespace(read=read), cache_us=LONG, clock=ManualClock(0))
+    return [reader.read(KEYS, [time] * len(KEYS)) for time in times]
+
+
+def log_of(plan, results):
+    about = "r", RespondingVersion("m", 1), request_shape(plan), KEYS, 5
+    scored = (ScoreResult([0.5] * len(KEYS), each, NO_DEGRADATION) for each in results)
+    return repr(logged(*(PredictionEntry(*about, each, 9) for each in scored)).to_pylist())
+
+
+@given(
+    events(), TIMES, st.lists(st.integers(0, 30_000), min_size=1, max_size=3), OPTIONS, st.data()
+)
+def test_blocks_equal_the_rows_of_python_and_the_oracle(rows, cut, delays, options, data):
+    made = view(**options)
+    plan = plan_of(
+        made, data.draw(st.lists(st.sampled_from([*made.features]), min_size=1, unique=True))
+    )
+    cells, start = stored(made, rows, cut)
+    times, reader = [start + delay for delay in delays], ViewReader(plan.views[0])
+    entry = CachedEntity(tuple(filter(None, cells.get(key_bytes(("p", 0)), ()))), reader.slots)
+    reader.values(entry, times[-1])
+    edges = entry.row.begins, entry.row.ends - 1, entry.row.ends, entry.row.begins - 1
+    times += [time for time in edges if start <= time < LONG]
+
+    results = read_all(plan, cells, cut, times)
+    with without_c():
+        expected = read_all(plan, cells, cut, times)
+    assert repr([[replace(row, is_plain=False) for row in each] for each in results]) == repr(
+        expected
+    )
+    assert log_of(plan, results) == log_of(plan, expected)
+    for time, served in zip(times, results, strict=True):
+        assert isinstance(served, ServedBlock) == all("error" not in row.states for row in served)
+        truth = answer(plan.views[0], rows, ("p", 0), time)
+        for name, value in zip(reader.names, reader.values(entry, time), strict=True):
+            if name in truth and name in plan.views[0].aggregations:
+                assert agrees(Value(*value), truth[name], bool(entry.blobs)), name
+
+
+@settings(phases=[Phase.generate])  # shrinking moves the damage
+@given(events(), TIMES, OPTIONS, st.integers(0, 2**32))
+def test_damaged_cells_give_values_or_errors(rows, cut, options, seed):
+    made, random = view(**options), Random(seed)
+    reader, (cells, start) = ViewReader(plan_of(made).views[0]), stored(made, rows, cut)
+    for blobs in 20 * [*cells.values()]:
+        blobs = [bytearray(blob) for blob in blobs if blob]
+        blob = random.choice(blobs)
+        place = random.randrange(len(blob))
+        noise = random.choice([random.randbytes(1), b"\xff" * 8, b"\xc8" + b"\x7f" * 8, b""])
+        blob[place : place + len(noise) if noise else None] = noise
+        with suppress(DamagedData):
+            values = reader.values(CachedEntity(tuple(map(bytes, blobs)), reader.slots), start)
+            assert len(values) == len(reader.names)
+
+
+@given(st.binary(max_size=60), st.integers(-1, 3), st.integers(-1, 3))
+def test_damaged_blocks_give_values_or_errors(data, width, column):
+    with suppress(IndexError):
+        values = native.block_values(data, [1.5])
+        assert repr(native.block_values(*native.block_part(data, [1.5]))) == repr(values)
+    with suppress(IndexError, ValueError):
+        native.block_matrix(
+            data, [1.5], width, column.to_bytes(8, "little", signed=True), bytearray(8)
+        )
+
+
+@cache
+def sums():
+    source = f.Source(
+        "s", table="lake.s", event_time="t", schema={"a": str, "t": "time", "x": float}
+    )
+    features = {"sum": f.sum(f.col("x")), "mean": f.mean(f.col("x"))}
+    made = f.FeatureView("v", entity=f.Entity("e", key="a"), source=source, features=features)
+    return made, ViewReader(plan_of(made).views[0])
+
+
+@given(
+    st.lists(st.tuples(st.integers(-(2**53), 2**53), st.integers(0, 80)), min_size=1),
+    st.sampled_from([-1_130, -1_074, -60, 0, 850]),
+)
+@example([(1, 70), (1, 17), (1, 0)], 0)
+@example([(3, 70), (3, 17), (1, 0)], 0)
+def test_sums_and_means_are_rounded_once(terms, exponent):
+    (made, reader), numbers = sums(), [ldexp(m, e + exponent) for m, e in terms]
+    cells, start = stored(made, [{"a": "p", "t": t, "x": x} for t, x in enumerate(numbers)], 2)
+    entry = CachedEntity(tuple(filter(None, *cells.values())), reader.slots)
+    total = sum(map(Fraction, numbers))
+    assert dict(zip(reader.names, reader.values(entry, start), strict=True)) == {
+        "sum": (float(total), "value"),
+        "mean": (float(total / len(numbers)), "value"),
+    }
+
+
+def test_requests_are_read_or_refused_as_in_python():
+    time = "2025-01-01T00:00:00Z"
+    values = [None, True, 1, 2**63, 10**400, 1.5, float("nan"), "a", time, [1], {"a": 1}]
+    rows = [{"entities": {"k": "a"}, "request": {"x": value}} for value in values]
+    rows += [
+        rows[0] | {name: value} for name in (*rows[0], "at", "rows", "other") for value in values
+    ]
+    rows += [{"entities": {"k": "a"}}, {"entities": {"k": "a", "x": 1}}, ({"k": "a"}, {}), {}, []]
+    bodies = [
+        *rows,
+        *({"rows": [rows[0], row], **more} for row in rows for more in ({}, {"at": time})),
+    ]
+
+    def outcome(shape, body):
+        try:
+            return repr(shape.read(body, 7))
+        except BadInput as error:
+            return str(error)
+
+    dtypes = "bool", "int", "float", "str", "time", "list<float>", "map<str,int>"
+    for dtype, flag in product(dtypes, (False, True)):
+        fields = (compile_field("k", "str"),), (compile_field("x", dtype, is_optional=flag),)
+        shape = RequestShape("s", *fields, (), (), (), frozenset(), replay=flag)
+        with without_c():
+            expected = [outcome(shape, body) for body in bodies]
+        assert [outcome(shape, body) for body in bodies] == expected
