@@ -16,10 +16,9 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import from_data
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
-from tondo.features.derived.side_tables import provides
 from tondo.features.errors import DefinitionError, NotFound
 from tondo.features.findings import Finding
-from tondo.features.lineage.columns import columns_read
+from tondo.features.lineage.columns import columns_read, provides
 from tondo.training.gallery import ModelVersion
 
 

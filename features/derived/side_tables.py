@@ -16,7 +16,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.derived.state import DERIVED_KEY, read_state
-from tondo.features.lineage.columns import columns_read, signature
+from tondo.features.lineage.columns import columns_read
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import MARK_PREFIX, Lake, source_table_spec
 from tondo.features.values.naming import declared_table, side_table
@@ -29,16 +29,6 @@ if TYPE_CHECKING:
 def in_side_table(source: Source) -> Source:
     """Returns a derived source with the table that it has once its definition is replaced."""
     return replace(source, table=side_table(source.table, derivation_digest(source)))
-
-
-def provides(applied: Source, earlier: Source, columns: Collection[str]) -> bool:
-    """Whether the table of the applied definition has these columns of an earlier one."""
-    needed = with_columns(earlier, columns).columns
-    if applied.table != earlier.table or not needed.items() <= (applied.schema or needed).items():
-        return False
-    return derivation_digest(applied) == derivation_digest(earlier) or all(
-        signature(applied, name) == signature(earlier, name) for name in needed
-    )
 
 
 def locate_source(lake: Lake, source: Source, columns: Collection[str]) -> Source:

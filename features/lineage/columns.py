@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable
 from functools import lru_cache
 from typing import TYPE_CHECKING, NamedTuple
 
-from tondo.features.definitions.derivations import Select
+from tondo.features.definitions.derivations import Select, with_columns
 from tondo.features.definitions.fingerprint import derivation_digest, fingerprint_of, input_options
 from tondo.features.definitions.sources import Source
 
@@ -145,3 +145,13 @@ def _names(source: Source) -> tuple[str, ...]:
         return tuple(source.schema)
     query = _query(source)
     return tuple(query.columns) if query else ()
+
+
+def provides(applied: Source, earlier: Source, columns: Collection[str]) -> bool:
+    """Whether the table of the applied definition has these columns of an earlier one."""
+    needed = with_columns(earlier, columns).columns
+    if applied.table != earlier.table or not needed.items() <= (applied.schema or needed).items():
+        return False
+    return derivation_digest(applied) == derivation_digest(earlier) or all(
+        signature(applied, name) == signature(earlier, name) for name in needed
+    )
