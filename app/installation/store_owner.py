@@ -24,7 +24,7 @@ def check_online_stores(platform: Platform) -> None:
                 raise Conflict(
                     f"the {name} online store belongs to another installation",
                     f"Give this one its own {_SETTINGS[name]}. If it replaces the other, run: "
-                    "tondo features materialize --all --force",
+                    "tondo features materialize --all --full",
                 )
 
 

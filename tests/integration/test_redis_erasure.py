@@ -70,7 +70,7 @@ def test_another_installation_cannot_overwrite_a_view_by_accident(tondo, tmp_pat
     with monkeypatch.context() as patch:
         patch.setenv("TONDO_HOME", str(tmp_path / "staging"))
         open_store().apply(tmp_path / "shop")
-        with pytest.raises(Conflict, match="not in this lake"):
+        with pytest.raises(Conflict, match="another installation"):
             load("x")
         assert "not in this lake" in tondo("doctor").out
     assert orders_of_shop() == 2

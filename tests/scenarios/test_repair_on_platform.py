@@ -42,11 +42,11 @@ def test_a_second_installation_is_refused_until_it_takes_over(tmp_path, settings
     first, second = Lab(tmp_path / "first").apply(), Lab(tmp_path / "second").apply()
     first.load(row()).store.materialize("v")
     with pytest.raises(Conflict, match="another installation"):
-        second.load(row(), row(2)).store.materialize("v", full=True)
+        second.load(row(), row(2)).store.materialize("v")
     with pytest.raises(Conflict, match="another installation"):
         count(second)
     assert count(first) == 1
-    second.store.materialize("v", force=True)
+    second.store.materialize("v", full=True)
     assert count(second) == 2
     with pytest.raises(Conflict, match="another installation"):
         count(first)

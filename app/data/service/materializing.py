@@ -56,13 +56,13 @@ def materialize_with_older_versions(
     ``ref`` is the view's name, or ``name@fingerprint`` for a single definition. ``until`` (UTC µs)
     defaults to the current time, taken after any topic history has loaded. Raises NotFound for an
     unknown view or fingerprint, and BadInput for an unused definition. ``force`` allows emptying a
-    view in use, and taking over the online store of another installation.
+    view in use. It and ``full`` take over the online store of another installation.
     """
     ref, definitions = platform.resolve_name(VIEW, ref), platform.active_definitions()
     views = [locate_views(platform.lake(), [each])[0] for each in _resolve_views(definitions, ref)]
     main_view = views[0]
     if not platform.home.is_former:  # a former home gets a more specific error
-        claim_online_stores(platform, force=force)
+        claim_online_stores(platform, force=force or full)
         if not (full or force):
             check_can_replace(platform, views)
     for source in with_joined_sources([main_view.source]):
