@@ -1,5 +1,6 @@
 """Records pass from the spool into the lake exactly once, whatever crashes in between."""
 
+import lzma
 from dataclasses import astuple, replace
 from pathlib import Path
 
@@ -172,3 +173,14 @@ def test_batches_of_the_first_release_are_read_alike() -> None:
     rows = read_batch(pack_batch(origin, [old]))
     assert rows["states"].to_pylist() == [["value", "value"]]
     assert rows.equals(read_batch(pack_batch(origin, [pack_entry(entry)])))
+
+
+def test_a_released_batch_that_is_grouped_by_entity_is_read_alike():
+    payload = lzma.decompress(
+        (Path(__file__).parents[2] / "released/predictions-v2.xz").read_bytes()
+    )
+    rows = read_batch(payload).drop(["latency_us"]).to_pylist()
+    assert [row.pop("request_id") for row in rows] == ["rows"] * 32 + ["groups"] * 32
+    assert rows[:32] == rows[32:]
+    assert [row["offer__price"] for row in rows[:2]] == [6.25, 7.25]
+    assert ["absent" in row["states"] for row in rows[:4]] == [False, False, True, False]
