@@ -31,6 +31,7 @@ from tondo.examples.bench.load import (
     run_open_loop,
 )
 from tondo.examples.bench.report import Json
+from tondo.features.online.blocks import ServedBlock
 from tondo.serving.capacity.busy import BUSY_LOOP
 from tondo.serving.inputs.body import parse_json, read_request
 from tondo.serving.inputs.call import Call
@@ -45,6 +46,7 @@ _ROUNDS = 15
 _COMPONENTS_BY_PATH: Mapping[str, str] = {
     "serving/web/response_buffering.py": "send the response",
     "serving/web/short_requests.py": "HTTP",
+    "serving/web/ready_requests.py": "HTTP",
     "uvicorn/": "HTTP",
     "serving/prediction_logs/": "prediction log",
     "serving/monitoring/": "metrics",
@@ -140,6 +142,8 @@ async def _time_steps(
     now, plan = time.time_ns() // 1_000, model.plan
 
     def prepare(rows: Sequence[Any]) -> Any:
+        if isinstance(rows, ServedBlock) and model.prepare_many is not None:
+            return model.prepare_many(rows)
         return model.prepare([row.values for row in rows])
 
     requests = [read_request(parse_json(body)) for body in target.bodies]
@@ -147,7 +151,7 @@ async def _time_steps(
     features = [model.reader.read(*read_args) for read_args in inputs]
     times = {
         "read the request": await _time_step(
-            lambda body: plan.rows(read_request(parse_json(body))), target.bodies
+            lambda body: plan.read(parse_json(body), now), target.bodies
         ),
         "features": await _time_step(lambda read_args: model.reader.read(*read_args), inputs),
         "matrix": await _time_step(prepare, features),

@@ -10,6 +10,7 @@ from tondo.examples.bench.report import Json
 from tondo.features.values.naming import did_you_mean
 
 BASELINES = {
+    "blocks": "XGBoost on ready rows; uvicorn with ONNX Runtime, both saturated",
     "cache": "the theoretical hit rate of a TTL cache",
     "code": "calling the function directly; Feast; plain DuckDB and Ray Data",
     "console": "the same pages with one model",
