@@ -1,7 +1,7 @@
 """Loads the C extension as ``native``, which is None if Tondo was built without a C compiler.
 
-Everything works without it, but a prediction takes about 50% longer, and a stream of many
-different entities several times as long.
+Everything works without it, but predictions, and streams of many different entities, take several
+times as long.
 """
 
 from __future__ import annotations
