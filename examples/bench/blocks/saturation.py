@@ -14,7 +14,7 @@ _CONNECTIONS, _SECONDS = (16, 256, 1_024), 2.0
 
 def measure_round(client: Path, ours: Server, bare: Server) -> dict[str, float]:
     """Returns the figures for each number of connections, and for 70% of the first's rate."""
-    figures, rates = {}, []
+    figures, rates = dict[str, float](), []
     for count in _CONNECTIONS:
         cpu_us, rate, failed = _saturate(client, ours, count)
         rates.append(rate)
