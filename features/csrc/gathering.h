@@ -42,7 +42,7 @@ FUNCTION(look_up) {
         PyObject *view = PyLong_FromSsize_t(index), *last_key = NULL, *entry = NULL;
         PyObject *columns = ITEM(key_names, index); /* or the one key of a view without any */
         for (Py_ssize_t i = 0; !failed && i < count; i++) {
-            PyObject *key = !view ? NULL : PyBytes_CheckExact(columns) ? Py_NewRef(columns) : row_key(columns, PyList_GetItem(rows, i));
+            PyObject *key = !view || share_gil(i) ? NULL : PyBytes_CheckExact(columns) ? Py_NewRef(columns) : row_key(columns, PyList_GetItem(rows, i));
             /* Rows often share an entity, such as the customer whose items are ranked. */
             int is_same = key && last_key && (key == Py_None) == (last_key == Py_None) && !compare_bytes(to_span(key), to_span(last_key));
             entry = is_same ? Py_NewRef(entry) : key ? find_entry(cache, versions, view, key, now, time) : NULL;
@@ -176,7 +176,7 @@ FUNCTION(gather) {
     int failed = data && objects && positions && self.values && self.last ? 0 : (PyErr_NoMemory(), -1);
     for (Py_ssize_t i = 0; failed >= 0 && i < count; i++) {
         uint8_t *out = (uint8_t *)PyBytes_AsString(data) + i * stride;
-        failed = read_row(&self, PyList_GetItem(rows, i), i);
+        failed = share_gil(i) ? -1 : read_row(&self, PyList_GetItem(rows, i), i);
         if (!failed) failed = write_row(&self, outputs, output_count, out, objects);
         if (failed) memset(out, 0, stride);
         PyList_SetItem(positions, i, Py_NewRef(failed ? Py_None : self.positions));

@@ -61,7 +61,7 @@ FUNCTION(request_rows) {
     for (Py_ssize_t i = 0; rows && i < count; i++) {
         PyObject *given = !list ? body : is_parsed ? ITEM(list, i) : PyList_GetItem(list, i);
         PyObject *row = checked_row(keys, fields, given, is_parsed, !list && has_time);
-        if (!row || PyList_SetItem(rows, i, row)) Py_CLEAR(rows);
+        if (!row || PyList_SetItem(rows, i, row) || share_gil(i)) Py_CLEAR(rows);
     }
     Py_XDECREF(list);
     if (rows || (PyErr_Occurred() && !PyErr_ExceptionMatches(PyExc_Exception))) return rows;

@@ -37,6 +37,16 @@ static int fail(const char *message) {
     return -1;
 }
 
+/* Lets a waiting thread run now and then, so that a large request does not hold up the event loop.
+ * Running Python code hands over the GIL, which merely releasing it for a moment would not. */
+static PyObject *empty_code, *empty_globals;
+
+static int share_gil(Py_ssize_t row) {
+    if (row % 128 != 127) return 0;
+    PyObject *result = PyErr_Occurred() ? NULL : PyEval_EvalCode(empty_code, empty_globals, empty_globals);
+    return Py_XDECREF(result), result ? 0 : -1;
+}
+
 /* FOREVER does not fit into 64 bits, so this saturates. */
 static int64_t to_time(PyObject *number) {
     int overflow = 0;
@@ -203,6 +213,7 @@ static int start_values(PyObject *module) {
     static const char *texts[] = {NAMES(NAME_TEXT)};
     for (int i = 0; i < NAME_COUNT; i++)
         if (!(names[i] = PyUnicode_InternFromString(texts[i]))) return -1;
+    if (!(empty_code = Py_CompileString("None", "<tondo>", Py_eval_input)) || !(empty_globals = PyDict_New())) return -1;
     if (!finished_row_type) finished_row_type = (PyTypeObject *)PyType_FromSpec(&row_spec);
     return PyModule_AddObjectRef(module, "FinishedRow", (PyObject *)finished_row_type);
 }

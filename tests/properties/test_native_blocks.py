@@ -1,5 +1,6 @@
 """The C kernel agrees with Python and the oracle, and survives damaged cells."""
 
+import sys
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from fractions import Fraction
@@ -202,3 +203,17 @@ def test_requests_are_read_or_refused_as_in_python():
         with without_c():
             expected = [outcome(shape, body) for body in bodies]
         assert [outcome(shape, body) for body in bodies] == expected
+
+
+def test_a_large_request_lets_other_threads_run():
+    """The interpreter switches threads whenever it starts a frame."""
+    plan, frames = plan_of(sums()[0]), []
+    store = SimpleNamespace(read=lambda keys, at: [EntityCells(Version("v", 1, 0))] * len(keys))
+    reader = FeatureReader(plan, store, cache_us=LONG, clock=ManualClock(0))
+    sys.setprofile(lambda frame, event, _: frames.append((frame.f_code.co_filename, event)))
+    try:
+        rows, time = request_shape(plan).read({"rows": [{"entities": {"a": "p"}}] * 1_280}, 1)
+        assert len(reader.read(rows, [time] * len(rows))) == 1_280
+    finally:
+        sys.setprofile(None)
+    assert frames.count(("<tondo>", "call")) == 3 * 10
