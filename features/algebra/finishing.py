@@ -36,7 +36,7 @@ Finisher = Callable[[list[bytes], list[int]], ValueAndState]
 
 _EMPTY_RESULT: ValueAndState = (None, "empty")
 DECODE_ERRORS = (ArithmeticError, LookupError, MemoryError, TypeError, ValueError, struct.error)
-"""What the algebras can raise for a damaged partial."""
+"""The exceptions that decoding a damaged partial can raise."""
 
 
 class PythonRow(NamedTuple):

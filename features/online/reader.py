@@ -184,6 +184,8 @@ class FeatureReader:
                 return self._read_rows(rows, [query_time] * len(rows))
             rows = keyed_rows
         lookups, fetched, fallbacks = self._load(rows, now, query_time)
+        if self._computed_keys and (fetched or fallbacks):  # evicted meanwhile, so keys may differ
+            return self._read_rows(rows, [query_time] * len(rows))
         block = self._gather(rows, lookups, fetched, now, query_time)
         if block is not None and None not in block.positions:
             return block
