@@ -46,6 +46,10 @@ FAULTS = {
         "integration/test_serving_degradation::test_predictions_come_whatever_fails",
         "scenarios/test_app_caches::test_a_silent_store_is_told",
     ],
+    "the online store loses data": [
+        "scenarios/test_repair_on_platform::test_a_running_platform_loads_a_lost_store_again",
+        "unit/app/test_data_rules::test_the_control_loop_reports_and_repairs_a_view_after_an_undo",
+    ],
     "a Cassandra node ends": [
         "integration/test_features_online_cassandra_cluster::test_a_killed_node_is_not_noticed_and_loses_nothing"
     ],
