@@ -6,6 +6,7 @@ import itertools
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+import orjson
 import pytest
 
 from tests.scenarios.support import apply, haproxy_rows, wait_for
@@ -64,7 +65,8 @@ def test_deployments_scale_independently_without_a_failed_request(
     platform: Installation, deployments: None, bodies: Sequence[Body]
 ) -> None:
     """One follows its load, and the other goes to zero and back and then gets new limits."""
-    batch = {"rows": list(itertools.islice(itertools.cycle(bodies), 250))}
+    # Encoded once, or the client would be slower than the replica.
+    batch = orjson.dumps({"rows": list(itertools.islice(itertools.cycle(bodies), 2_000))})
     with Traffic(platform, bodies, connections=2, pause_s=0.05, model=BUSY) as steady:
         wait_for_replicas(platform, BUSY, 1)
         assert replica_status(platform, RARE) == ("0 to 1", "0")

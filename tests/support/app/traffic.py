@@ -105,7 +105,9 @@ def ask(client: httpx.Client, body: Body, model: str = FAMILY) -> Answer:
     request_id = uuid4().hex
     try:
         answer = client.post(
-            f"/v1/models/{model}/predict", json=body, headers={"X-Request-Id": request_id}
+            f"/v1/models/{model}/predict",
+            **{"content" if isinstance(body, bytes) else "json": body},
+            headers={"X-Request-Id": request_id},
         )
     except httpx.HTTPError as error:
         return Answer(request_id, 0, 0, f"{type(error).__name__}: {error}")
