@@ -32,7 +32,7 @@ _MAY_ADD_ROWS = (exp.Anonymous, exp.Explode, exp.Unnest)
 
 @dataclass(slots=True)
 class Slice:
-    """What some result columns depend on, including everything that decides which rows there are.
+    """The parts of a query that determine its rows and the values of some result columns.
 
     Attributes:
         items: The entries of select lists, by the numbers of their query and of their position.
