@@ -31,14 +31,16 @@ def check_online_stores(platform: Platform) -> None:
 def claim_online_stores(platform: Platform, *, force: bool = False) -> None:
     """Takes the stores that have no owner or, with ``force``, all. Raises Conflict for others."""
     for name in platform.settings.online.servers:
-        own_id = _installation_id(platform)
-        with file_lock(platform.home.installation_id), suppress(Unavailable, DamagedData):
+        platform.home.make()
+        with file_lock(platform.home.run / "stores.lock"), suppress(Unavailable, DamagedData):
             owner = markers.read_owner(store := platform.online_backend(name))
-            if owner is None or (force and owner != own_id):
-                markers.set_owner(store, own_id)
+            if owner is None or (force and owner != _installation_id(platform)):
+                own_id = read_or_create(platform.home.installation_id, str(randbits(62)))
+                markers.set_owner(store, int(own_id))
     check_online_stores(platform)
 
 
-def _installation_id(platform: Platform) -> int:
-    platform.home.make()
-    return int(read_or_create(platform.home.installation_id, str(randbits(62))))
+def _installation_id(platform: Platform) -> int | None:
+    # Creates none: a standby machine must be free to receive the primary's.
+    file = platform.home.installation_id
+    return int(file.read_text()) if file.exists() else None

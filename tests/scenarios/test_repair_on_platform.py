@@ -46,6 +46,8 @@ def test_a_second_installation_is_refused_until_it_takes_over(tmp_path, settings
     with pytest.raises(Conflict, match="another installation"):
         count(second)
     assert count(first) == 1
+    # An id of its own would keep a standby machine from receiving the primary's.
+    assert not second.store._platform.home.installation_id.exists()
     second.store.materialize("v", full=True)
     assert count(second) == 2
     with pytest.raises(Conflict, match="another installation"):

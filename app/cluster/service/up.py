@@ -83,12 +83,12 @@ def up(
     """
     with lifecycle_lock(platform, "tondo up"):
         platform.require_primary()
-        claim_online_stores(platform)
         cluster = running_cluster(platform.home.cluster)
         if cluster.is_managed if cluster else not address:
             _check_single_machine(platform.settings)
         if platform.home.copied.exists() or not platform.home.keys.exists():
             _take_over_home(platform, address)
+        claim_online_stores(platform)  # after a takeover, which brings the installation's id
         ensure_operator_key(platform.keys(), platform.home.operator_key)
         cluster = running_cluster(platform.home.cluster)
         if cluster is not None and _is_fully_up(platform.home, platform.settings, cluster):
