@@ -32,6 +32,7 @@ def claim_online_stores(platform: Platform, *, force: bool = False) -> None:
     """Takes the stores that have no owner or, with ``force``, all. Raises Conflict for others."""
     for name in platform.settings.online.servers:
         platform.home.make()
+        platform.home.run.mkdir(mode=0o700, exist_ok=True)
         with file_lock(platform.home.run / "stores.lock"), suppress(Unavailable, DamagedData):
             owner = markers.read_owner(store := platform.online_backend(name))
             if owner is None or (force and owner != _installation_id(platform)):
