@@ -52,23 +52,35 @@ FUNCTION(block_part) {
     return Py_BuildValue("NN", part, own);
 }
 
-/* Writes the outputs with these indexes to a float32 matrix. */
+static int encode_value(PyObject *encoder, Value *value) {
+    PyObject *text = to_object(*value), *code = text ? PyObject_CallFunctionObjArgs(encoder, text, NULL) : NULL;
+    *value = (Value){.number = code && code != Py_None ? PyFloat_AsDouble(code) : NAN, .type = IS_FLOAT};
+    Py_XDECREF(text), Py_XDECREF(code);
+    return PyErr_Occurred() != NULL;
+}
+
+/* Writes the outputs with these indexes to a float32 matrix. If there are encoders, each column has
+ * one or None. An encoder turns a text, or None, into a number or None. */
 FUNCTION(block_matrix) {
     const uint8_t *data;
     const int64_t *columns;
     Py_ssize_t size, width, column_bytes;
-    PyObject *objects;
+    PyObject *objects, *encoders = NULL;
     Py_buffer matrix;
-    if (!PyArg_ParseTuple(arguments, "y#Ony#w*", &data, &size, &objects, &width, &columns, &column_bytes, &matrix)) return NULL;
+    if (!PyArg_ParseTuple(arguments, "y#Ony#w*|O!", &data, &size, &objects, &width, &columns, &column_bytes, &matrix,
+                          &PyTuple_Type, &encoders))
+        return NULL;
     Py_ssize_t count = column_bytes / 8, rows = width > 0 ? size / PACKED_BYTES / width : 0;
     int failed = matrix.len != rows * count * (Py_ssize_t)sizeof(float);
     for (Py_ssize_t i = 0; i < count; i++) failed |= columns[i] < 0 || columns[i] >= width;
+    Py_ssize_t encoder_count = encoders ? PyTuple_Size(encoders) : 0;
     float *out = matrix.buf;
     for (; !failed && rows--; data += width * PACKED_BYTES)
         for (Py_ssize_t i = 0; !failed && i < count; i++) {
             Value value;
             if ((failed = unpack_value(data + columns[i] * PACKED_BYTES, objects, &value))) break;
-            if (value.type == IS_OBJECT) value.number = PyFloat_AsDouble(value.object), failed = PyErr_Occurred() != NULL;
+            if (i < encoder_count && ITEM(encoders, i) != Py_None) failed = encode_value(ITEM(encoders, i), &value);
+            else if (value.type == IS_OBJECT) value.number = PyFloat_AsDouble(value.object), failed = PyErr_Occurred() != NULL;
             *out++ = value.type == IS_NONE ? NAN : to_float32(value.type < IS_FLOAT ? (double)value.whole : value.number);
         }
     PyBuffer_Release(&matrix);

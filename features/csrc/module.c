@@ -5,6 +5,7 @@
  * build fits all versions of Python. */
 
 #include "bytes.h"
+#include "caching.h"
 #include "cells.h"
 #include "gathering.h"
 #include "reader.h"
@@ -335,29 +336,8 @@ static PyType_Slot tree_slots[] = {
 static PyType_Spec tree_spec = {"tondo.features.native.Trees", sizeof(Trees), 0, Py_TPFLAGS_DEFAULT,
                                 tree_slots};
 
-/* ---- cached data that the garbage collector need not scan (online/reads/cache.py) ---- */
-
-static int untrack_tree(PyObject *object, void *types) {
-    if (!PyObject_GC_IsTracked(object)) return 0;
-    int is_data = PyTuple_CheckExact(object) || PyList_CheckExact(object);
-    for (Py_ssize_t i = 0; !is_data && i < PyTuple_Size(types); i++)
-        is_data = (PyObject *)Py_TYPE(object) == PyTuple_GetItem(types, i);
-    if (!is_data) return 0;
-    PyObject_GC_UnTrack(object);
-    traverseproc traverse = (traverseproc)PyType_GetSlot(Py_TYPE(object), Py_tp_traverse);
-    return traverse(object, untrack_tree, types);
-}
-
-static PyObject *untrack(PyObject *module, PyObject *arguments) {
-    PyObject *object, *types;
-    (void)module;
-    if (!PyArg_ParseTuple(arguments, "OO!", &object, &PyTuple_Type, &types)) return NULL;
-    untrack_tree(object, types);
-    Py_RETURN_NONE;
-}
-
 static PyMethodDef functions[] = {
-    {"untrack", untrack, METH_VARARGS, "Untracks nested lists, tuples and objects of these types."},
+    {"add_entries", add_entries, METH_VARARGS, "Adds entries to the cache, and returns its growth."},
     {"key", key, METH_VARARGS, "The key in these columns of a row as bytes, or None."},
     {"split", split, METH_VARARGS, "Parts chosen pairs of values and states into two lists."},
     {"merge_cells", merge_cells, METH_VARARGS, "Merges two tail cells, or returns None."},

@@ -73,10 +73,13 @@ class ServedBlock(Sequence[Served]):
             return [values]
         return [values[row * width : (row + 1) * width] for row in range(len(self.positions))]
 
-    def matrix(self, outputs: bytes) -> NDArray[np.float32]:
-        """Returns the numeric outputs with these indexes (packed int64) as a model's input."""
+    def matrix(self, outputs: bytes, encoders: tuple[object, ...] = ()) -> NDArray[np.float32]:
+        """Returns the outputs with these indexes (packed int64) as a model's input.
+
+        ``encoders`` has a function for each text, which returns its code, and None for each number.
+        """
         matrix = np.empty((len(self.positions), len(outputs) // 8), np.float32)
-        native.block_matrix(self.data, self.objects, self.width, outputs, matrix)
+        native.block_matrix(self.data, self.objects, self.width, outputs, matrix, encoders)
         return matrix
 
     def states(self) -> list[list[str]]:

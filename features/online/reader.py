@@ -32,7 +32,7 @@ from tondo.features.online.reads.read_functions import read_functions
 from tondo.features.online.reads.request_events import create_view_reader
 from tondo.features.online.reads.views import ViewReader, build_splitter
 from tondo.features.online.served import Position, Served
-from tondo.features.online.store import EntityCells, OnlineReads, Version
+from tondo.features.online.store import EntityCells, EntityKey, OnlineReads
 from tondo.features.system.clock import Clock
 from tondo.features.system.lazy_module import LazyModule
 
@@ -99,6 +99,7 @@ class FeatureReader:
         self._key_names = [view.view.event_key_columns for view in plan.views]
         self._max_staleness = plan.max_staleness
         self._views = [create_view_reader(view) for view in plan.views]
+        self._has_shared_views = len({view.id for view in self._views}) < len(self._views)
         indexes: dict[str, int] = {}
         for view in self._views:
             for name in view.names:
@@ -165,22 +166,27 @@ class FeatureReader:
     def read_ready(self, rows: list[Row], query_time: int) -> ServedBlock | Collection[int]:
         """Returns the rows' features, or the numbers of those that need ``read``. Never waits."""
         now, mask = query_time if self._is_replay else self._clock.now(), self._mask
-        if not (self.functions or self._computed_keys):
-            lookups, _, hits = self._cache.look_up(self._key_columns, rows, now, query_time)
-            block = self._gather(rows, lookups, {}, now, query_time)
-            if block is not None and mask is self._mask:
-                if None in block.positions:
-                    return {row for row, each in enumerate(block.positions) if each is None}
-                self._tier_counts[TIER_CACHE] += hits
-                return block
-        return range(len(rows))
+        if self.functions:
+            return range(len(rows))
+        if self._computed_keys:
+            rows, without_keys = self._with_cached_keys(rows, now, query_time)
+            if without_keys:
+                return without_keys
+        lookups, _, hits = self._cache.look_up(self._key_columns, rows, now, query_time)
+        block = self._gather(rows, lookups, {}, now, query_time)
+        if block is None or mask is not self._mask:
+            return range(len(rows))
+        if None in block.positions:
+            return {row for row, each in enumerate(block.positions) if each is None}
+        self._tier_counts[TIER_CACHE] += hits
+        return block
 
     def _read_block(self, rows: list[Row], query_time: int) -> Sequence[Served]:
         """Reads rows with one query time. Python builds only those that C declines."""
         now = query_time if self._is_replay else self._clock.now()
         if self._computed_keys:
-            keyed_rows: list[Any] = [*map(dict, rows)]
-            if not all(self._set_cached_keys(row, now, query_time) for row in keyed_rows):
+            keyed_rows, without_keys = self._with_cached_keys(rows, now, query_time)
+            if without_keys:
                 return self._read_rows(rows, [query_time] * len(rows))
             rows = keyed_rows
         lookups, fetched, fallbacks = self._load(rows, now, query_time)
@@ -189,14 +195,14 @@ class FeatureReader:
         block = self._gather(rows, lookups, fetched, now, query_time)
         if block is not None and None not in block.positions:
             return block
-        return [
-            block[number]
-            if block is not None and block.positions[number] is not None
-            else self._build_result(
-                row, query_time, now, self._entries(lookups, fetched, fallbacks, number)
-            )
-            for number, row in enumerate(rows)
-        ]
+        results = []
+        for number, row in enumerate(rows):
+            if block is not None and block.positions[number] is not None:
+                results.append(block[number])
+            else:
+                entries = self._entries(lookups, fetched, fallbacks, number)
+                results.append(self._build_result(row, query_time, now, entries))
+        return results
 
     def _gather(
         self, rows: list[Row], lookups: list[Lookup], fetched: Fetched, now: int, query_time: int
@@ -330,6 +336,12 @@ class FeatureReader:
             values += self._entry_values(self._views[index], *entries[index], row, query_time)
         return evaluator.set_key(row, values, query_time)
 
+    def _with_cached_keys(self, rows: list[Row], now: int, at: int) -> tuple[list[Row], list[int]]:
+        """Returns the rows with computed keys, and the numbers of those for which that failed."""
+        keyed_rows: list[Any] = [*map(dict, rows)]
+        failed = [n for n, row in enumerate(keyed_rows) if not self._set_cached_keys(row, now, at)]
+        return keyed_rows, failed
+
     def _set_cached_keys(self, row: dict[str, Any], now: int, query_time: int) -> bool:
         """Computes a row's keys from the cache. Returns False on an error or on any miss."""
         entries: RowEntries = [(None, TIER_NONE)] * len(self._views)
@@ -353,8 +365,10 @@ class FeatureReader:
             return lookups, {}, {}
         fetched, fallbacks = self._fetch(misses, now, query_time)
         if fallbacks or any(map(_ORIGIN, fetched.values())):
-            sources = (fallbacks.get(key) or (fetched[key], TIER_STORE) for key in misses)
-            self._tier_counts.update(itertools.starmap(_tier_name, sources))
+            for key in misses:
+                self._tier_counts[
+                    _tier_name(*fallbacks.get(key) or (fetched[key], TIER_STORE))
+                ] += 1
         else:
             self._tier_counts[TIER_STORE] += len(misses)
         return lookups, fetched, fallbacks
@@ -364,70 +378,69 @@ class FeatureReader:
     ) -> tuple[Fetched, Fallbacks]:
         """Reads entities with one request to the store, and caches them."""
         views, mask, read_number = self._views, self._mask, next(self._read_numbers)
-        entities: dict[CacheKey, tuple[str, bytes]] = {}
+        wanted: dict[CacheKey, EntityKey] = {}
         for miss in misses:
-            entities[miss] = views[miss[0]].id, miss[1]
-        wanted = [*dict.fromkeys(entities.values())]  # two roles may read the same entity
+            wanted[miss] = views[miss[0]].id, miss[1]
+        count = len(wanted)
         if self._is_replay and self._cache.is_used:
-            unavailable = self._record_versions({index for index, _ in entities}, read_number)
-            wanted = [entity for entity in wanted if entity[0] not in unavailable]
+            wanted = self._record_versions(wanted, read_number)
         try:
-            results = self._read_store(wanted, query_time) if wanted else {}
+            results = self._read_store([*wanted.values()], query_time)
         except Unavailable:
-            results = {}
+            results = [None] * len(wanted)
         fetched: Fetched = {}
-        versions: dict[int, Version] = {}
-        for miss, entity in entities.items():
-            if (result := results.get(entity)) is not None:
-                try:
-                    fetched[miss] = views[miss[0]].decode(result, now)
-                except DamagedData:
-                    continue
-                if result.version is not None:
-                    versions[miss[0]] = result.version
-        if self._mask:
-            fetched = {
-                k: kept for k, each in fetched.items() if (kept := self._apply_mask(*k, each))
-            }
-        for index, version in () if self._is_replay else versions.items():
-            self._cache.record_version(index, version, read_number)
+        last_index, last_version = -1, None
+        for number, miss in enumerate(wanted):
+            if (result := results[number]) is None:
+                continue
+            try:
+                entry: CachedEntity | None = views[miss[0]].decode(result, now)
+            except DamagedData:
+                continue
+            if miss[0] != last_index or result.version is not last_version:
+                last_index, last_version = miss[0], result.version
+                if last_version is not None and not self._is_replay:
+                    self._cache.record_version(last_index, last_version, read_number)
+            if self._mask:
+                entry = self._apply_mask(*miss, entry)
+            if entry is not None:
+                fetched[miss] = entry
         self._cache.put(fetched, self._cache_limits, read_number)
         fallbacks: Fallbacks = {}
-        for miss in entities.keys() - fetched.keys() if len(fetched) < len(entities) else ():
+        for miss in misses - fetched.keys() if len(fetched) < count else ():
             fallbacks[miss] = self._fallback_entry(*miss, query_time)
         if mask is not self._mask:  # the cells may predate an erasure that just finished
             self._cache.clear()
         return fetched, fallbacks
 
-    def _record_versions(self, views: Iterable[int], read_number: int) -> list[str]:
-        """Records each view's current version in the cache; returns the unavailable views' ids.
+    def _record_versions(
+        self, wanted: dict[CacheKey, EntityKey], read_number: int
+    ) -> dict[CacheKey, EntityKey]:
+        """Records each view's current version in the cache; leaves out the unavailable views.
 
         This is needed during a replay, where reads may return the previous version.
         """
         unavailable_views = []
-        for view_index in views:
+        for view_index in {index for index, _ in wanted}:
             try:
                 for version in self._store.versions(self._views[view_index].id)[:1]:
                     self._cache.record_version(view_index, version, read_number)
             except Unavailable:  # other views may be in another store
                 unavailable_views.append(self._views[view_index].id)
-        return unavailable_views
+        return {miss: each for miss, each in wanted.items() if each[0] not in unavailable_views}
 
-    def _read_store(
-        self, entity_keys: list[tuple[str, bytes]], query_time: int
-    ) -> dict[tuple[str, bytes], EntityCells | None]:
-        """Reads cells from the store, omitting damaged ones so that they do not fail the batch."""
+    def _read_store(self, entities: list[EntityKey], at: int) -> Sequence[EntityCells | None]:
+        """Reads cells from the store. Damaged ones are None, so that they do not fail the batch."""
+        if self._has_shared_views and len(distinct := [*dict.fromkeys(entities)]) < len(entities):
+            results = dict(zip(distinct, self._read_store(distinct, at), strict=True))
+            return [*map(results.get, entities)]
         try:
-            return dict(zip(entity_keys, self._store.read(entity_keys, query_time), strict=True))
+            return self._store.read(entities, at) if entities else ()
         except DamagedData:
-            single_reads = (
-                self._read_store([entity_key], query_time)
-                for entity_key in entity_keys
-                if len(entity_keys) > 1
-            )
-            return {
-                entity_key: result for part in single_reads for entity_key, result in part.items()
-            }
+            if len(entities) == 1:
+                return [None]
+        middle = len(entities) // 2
+        return [*self._read_store(entities[:middle], at), *self._read_store(entities[middle:], at)]
 
     def _apply_mask(
         self, view_index: int, key: bytes, entry: CachedEntity | None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+from functools import lru_cache
 from zlib import crc32
 
 from tondo.features.errors import DamagedData
@@ -33,6 +34,7 @@ def pack_head(head: Head) -> bytes:
     return _HEAD_STRUCT.pack(head.offset, head.through, head.newest is not None, head.newest or 0)
 
 
+@lru_cache(1_024)  # the cells of one read have few different positions
 def unpack_head(raw: bytes) -> Head:
     """Decodes a head position encoded by ``pack_head``."""
     offset, watermark, has_newest, newest_time = _HEAD_STRUCT.unpack(raw)

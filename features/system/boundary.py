@@ -151,7 +151,8 @@ def boundary(function: Callable[Arguments, Value]) -> Callable[Arguments, Value]
             if _should_propagate(error):
                 raise
             raise wrap_error(error, diagnose_wrong_argument(function, args, kwargs)) from error
-        return cast(Value, _wrap_iterator(result)) if isinstance(result, Iterator) else result
+        is_iterator = type(result) is not dict and isinstance(result, Iterator)  # ABCs are slow
+        return cast(Value, _wrap_iterator(cast(Any, result))) if is_iterator else result
 
     return wrapper
 

@@ -24,12 +24,14 @@ from tondo.features.algebra.view import ViewAlgebra, valid_events
 from tondo.features.batch.view_test import events_table
 from tondo.features.compiled import native
 from tondo.features.definitions.library import Library, resolve
+from tondo.features.durations import FOREVER
 from tondo.features.errors import DamagedData
 from tondo.features.online.blocks import ServedBlock
 from tondo.features.online.reader import FeatureReader
-from tondo.features.online.reads.cache import CachedEntity
+from tondo.features.online.reads.cache import CacheBudget, CachedEntity, CellCache
 from tondo.features.online.reads.views import ViewReader
-from tondo.features.online.store import EntityCells, Head, Version
+from tondo.features.online.served import NOWHERE, Position
+from tondo.features.online.store import CacheOrigin, EntityCells, Head, Version
 from tondo.features.testing import ManualClock
 from tondo.features.values.keys import key_bytes
 from tondo.serving.errors import BadInput
@@ -217,3 +219,22 @@ def test_a_large_request_lets_other_threads_run():
     finally:
         sys.setprofile(None)
     assert frames.count(("<tondo>", "call")) == 3 * 10
+
+
+@given(st.integers(0, 2**32))
+def test_entries_are_cached_and_evicted_as_in_python(seed):
+    def fill():
+        choice, cache = Random(seed).choice, CellCache(CacheBudget(60))
+        times = 1, 999, 10**7 + 3, LONG
+        for _ in range(20):
+            origin = choice([None, CacheOrigin("L2", choice(times), choice(times))])
+            entry = CachedEntity(choice([(), (b"x",)]), None, choice([NOWHERE, Position(1, 0)]))
+            entry.through, entry.fetched, entry.origin = choice(times), choice(times), origin
+            keys = [(choice([0, 1]), choice([b"", b"a", b"\xff\x00key"])) for _ in range(3)]
+            entries = {key: replace(entry, size=choice([1, 20, 58])) for key in keys}
+            cache.put(entries, [(choice(times), choice(times)), (LONG, FOREVER)], choice([1, 2]))
+            yield repr(cache._entries), cache.size
+
+    with without_c():
+        expected = [*fill()]
+    assert [*fill()] == expected

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Callable, Sequence
-from operator import methodcaller
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.language.expressions import Col
@@ -14,6 +13,8 @@ from tondo.training.package.columns import (
     NUMERIC_DTYPES,
     MatrixColumn,
     PrepareRows,
+    category_codes,
+    category_encoder,
     output_types,
 )
 
@@ -25,17 +26,25 @@ def compile_batch(
 ) -> PrepareBatch:
     """Returns a batch version of ``prepare``.
 
-    Falls back to ``prepare`` unless every column is an unmodified numeric output.
+    Falls back to ``prepare`` unless every column is an unmodified number or category.
     """
     names = [
         column.expr.name if isinstance(column.expr, Col) and column.length is None else ""
         for column in columns
     ]
-    types = output_types(plan)
-    if not all(types.get(name) in NUMERIC_DTYPES for name in names):
+    types, codes = output_types(plan), category_codes(columns)
+    if not all(
+        types.get(name) in NUMERIC_DTYPES or (name and column.name in codes)
+        for name, column in zip(names, columns, strict=True)
+    ):
         return row_wise_converter(prepare)
+    encoders = tuple(
+        category_encoder(codes[each.name]) if each.name in codes else None
+        for each in columns
+        if codes
+    )
     outputs = array("q", map([*types].index, names)).tobytes()
-    return methodcaller("matrix", outputs)
+    return lambda block: block.matrix(outputs, encoders)
 
 
 def row_wise_converter(prepare: PrepareRows) -> PrepareBatch:

@@ -155,7 +155,7 @@ class LocalModel:
 
     def _predict(self, body: object, explain: bool) -> PredictionResponse:
         self._require_open()
-        request_id = f"{self._id_prefix}{next(self._request_numbers):012x}"
+        request_id = self._id_prefix + next(self._request_numbers).to_bytes(6).hex()
         response = self._predictor.predict(self.family, body, request_id, explain=explain)
         return cast("PredictionResponse", response)
 

@@ -331,11 +331,11 @@ class CassandraStore(OnlineStore, ScannableStore):
             for view, entry in entries.items()
             if entry
         }
+        parts = {view: _part_keys(entry) for view, entry in entries.items() if entry}
         parts_by_key: dict[bytes, list[PartKey]] = {}
         for view, key in dict.fromkeys(entities):
-            entry = entries[view]
-            if entry is not None:
-                parts_by_key.setdefault(key, []).extend(_part_keys(entry))
+            if view in parts:
+                parts_by_key.setdefault(key, []).extend(parts[view])
         cells = self._parts.read(name, parts_by_key) if parts_by_key else {}
         return [
             EntityCells()

@@ -38,7 +38,7 @@ class AgingReader(FeatureReader):
         self._is_stored = FallbackPolicy(plan, [{} for _ in plan.views]).stored_outputs()
 
     def read(self, rows: Sequence[Row], q: Sequence[int]) -> Sequence[Served]:
-        results = super().read(rows, q)
+        results = FeatureReader.read(self, rows, q)
         return [*map(self._mark_stale, results)] if self._is_outdated() else results
 
     def read_ready(self, rows: list[Row], query_time: int) -> ServedBlock | Collection[int]:

@@ -79,6 +79,7 @@ class FeatureCopy(OnlineReads):
             if not (file_format or is_frozen):
                 self._writer.executescript(_SCHEMA)
             self._reader = self._writer if is_frozen else self._connect("")
+            self._cursor = self._reader.cursor()
             if is_frozen:  # otherwise each lookup copies whole pages
                 self._reader.execute(f"PRAGMA mmap_size = {1 << 40}")
                 self._reader.execute("BEGIN")
@@ -201,7 +202,7 @@ class FeatureCopy(OnlineReads):
         rows: list[tuple[bytes | None]] = []
         for start in range(0, len(lookups), 2 * _MAX_LOOKUPS):
             batch = lookups[start : start + 2 * _MAX_LOOKUPS]
-            rows += self._reader.execute(_select_cells(len(batch) // 2), batch)
+            rows += self._cursor.execute(_select_cells(len(batch) // 2), batch)
         cells, results = iter(rows), []
         for name, key in entities:
             results.append(self._to_entity(views[name], key, cells))

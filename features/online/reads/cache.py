@@ -8,7 +8,7 @@ from __future__ import annotations
 import threading
 import weakref
 from collections import OrderedDict
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import product
 from operator import attrgetter
@@ -182,8 +182,8 @@ class CellCache:
 
     def put(
         self,
-        entries: Mapping[CacheKey, CachedEntity],
-        limits: Sequence[tuple[int, int]],
+        entries: dict[CacheKey, CachedEntity],
+        limits: list[tuple[int, int]],
         read_number: int = 0,
     ) -> None:
         """Caches the entries of published views, whose versions must already be recorded.
@@ -193,33 +193,47 @@ class CellCache:
         """
         if not self.is_used:
             return
-        budget, growth = self._budget, 0
+        budget = self._budget
         with self._lock:
-            cached = self._entries
-            for key, entry in entries.items():
-                entry.size += len(key[1])
-                if entry.size > budget.max_bytes or entry.position is NOWHERE:
-                    continue
-                ttl_us, max_age = limits[key[0]]
-                since, stale_from = entry.fetched, entry.through + max_age
-                expires = since + jittered_ttl(ttl_us, key[1], entry.blobs != ())
-                if entry.origin is not None:
-                    since, expires = entry.origin.fetched, min(expires, entry.origin.until)
-                entry.expires = stale_from if since < stale_from < expires else expires
-                entry.read_number = read_number
-                if (old_entry := cached.setdefault(key, entry)) is not entry:
-                    if old_entry.read_number > read_number:
-                        continue
-                    cached[key], growth = entry, growth - old_entry.size
-                    cached.move_to_end(key)
-                growth += entry.size
+            if native is None:
+                growth = self._add(entries, limits, read_number)
+            else:
+                growth = native.add_entries(
+                    self._entries,
+                    entries,
+                    limits,
+                    read_number,
+                    budget.max_bytes,
+                    NOWHERE,
+                    _ENTRY_TYPES,
+                )
             self._grow(growth)
             if budget.used_bytes > budget.max_bytes:
                 budget.make_room()
-        # A full cache has millions of objects and no cycles. If the garbage collector scanned them,
-        # the replica would stop for most of a second.
-        if native is not None:
-            native.untrack([*entries.values()], _ENTRY_TYPES)
+
+    def _add(
+        self, entries: dict[CacheKey, CachedEntity], limits: list[tuple[int, int]], read_number: int
+    ) -> int:
+        """Returns the bytes by which the cache grew. csrc/caching.h does the same."""
+        cached, growth = self._entries, 0
+        for key, entry in entries.items():
+            entry.size += len(key[1])
+            if entry.size > self._budget.max_bytes or entry.position is NOWHERE:
+                continue
+            ttl_us, max_age = limits[key[0]]
+            since, stale_from = entry.fetched, entry.through + max_age
+            expires = since + jittered_ttl(ttl_us, key[1], entry.blobs != ())
+            if entry.origin is not None:
+                since, expires = entry.origin.fetched, min(expires, entry.origin.until)
+            entry.expires = stale_from if since < stale_from < expires else expires
+            entry.read_number = read_number
+            if (old_entry := cached.setdefault(key, entry)) is not entry:
+                if old_entry.read_number > read_number:
+                    continue
+                cached[key], growth = entry, growth - old_entry.size
+                cached.move_to_end(key)
+            growth += entry.size
+        return growth
 
 
 def jittered_ttl(ttl_us: int, key: bytes, is_known: bool, spread: int = 10) -> int:

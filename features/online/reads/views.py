@@ -149,7 +149,7 @@ class ViewReader:
     def decode(self, result: EntityCells, now: int) -> CachedEntity:
         """Turns a store's result into a cache entry. Raises DamagedData."""
         version, heads, freshness = self._last_freshness
-        if result.version is not version or result.positions is not heads:
+        if result.version is not version or result.positions != heads:
             freshness = self._compute_freshness(result.version, result.positions)
         slots, position, newest, floor, through = freshness
         blobs: tuple[bytes, ...] = () if result.tail is None else (result.tail,)

@@ -204,7 +204,9 @@ class SingleServerStore(OnlineStore, ScannableStore):
             return []
         with translate_errors("the online store"):
             for _ in range(versions.MAX_ATTEMPTS):
-                known = {view: self._versions.seen.get(view, _NO_VERSIONS) for view, _ in entities}
+                known = {
+                    view: self._versions.seen.get(view, _NO_VERSIONS) for view in dict(entities)
+                }
                 queries = {
                     view: ViewQuery(view, entry_at(known[view].entries, at)) for view in known
                 }

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import functools
 import struct
 import threading
@@ -225,7 +224,9 @@ class CachedReads(OnlineReads):
                 for name, cells in zip(missing_names, responses, strict=True):
                     if cells is not None and cells.origin is None:  # directly from the store
                         origin = self._build_origin("store", cells, lookups[name][0][1], query_time)
-                        cells = dataclasses.replace(cells, origin=origin)
+                        cells = EntityCells(
+                            cells.version, cells.tail, cells.heads, cells.positions, origin
+                        )
                     result[name] = cells
                 self._write_cache(
                     [(result[name], lookups[name][0][1]) for name in missing_names], query_time
@@ -246,7 +247,8 @@ class CachedReads(OnlineReads):
             if entry is not None:
                 origin = self._build_origin(self._name, entry[0], key, entry[1])
                 if origin.fetched <= query_time < origin.until:
-                    results[name] = dataclasses.replace(entry[0], origin=origin)
+                    results[name] = entry[0]
+                    entry[0].origin = origin
         return results
 
     def _write_cache(
@@ -323,7 +325,7 @@ class SingleFlight(Generic[Key, Value]):
     """Coalesces concurrent fetches, so that a key that several threads need is fetched once."""
 
     def __init__(self) -> None:
-        self._in_flight: dict[Key, Future[Value | None]] = {}
+        self._in_flight: dict[Key, Future[Mapping[Key, Value | None]]] = {}
         self._lock = threading.Lock()
 
     def get(
@@ -335,52 +337,39 @@ class SingleFlight(Generic[Key, Value]):
         had a shorter deadline. A waiter fetches the key itself if it receives None or nears its own
         deadline. ``fetch`` must check the cache first to avoid refetching values that just arrived.
         """
-        claims, in_flight = self._claim(keys)
-        values = dict(self._fetch_claimed(claims, fetch)) if claims else {}
+        own: Future[Mapping[Key, Value | None]] = Future()  # one for all keys, since it is costly
+        with self._lock:
+            flights = {key: self._in_flight.setdefault(key, own) for key in keys}
+        in_flight = {key: future for key, future in flights.items() if future is not own}
+        claims = [key for key in flights if key not in in_flight]
+        values = dict(self._fetch_claimed(claims, own, fetch)) if claims else {}
         # Wait only after fetching: two threads may need each other's keys.
         values |= dict.fromkeys(in_flight)
         with contextlib.suppress(TimeoutError):
             for key, future in in_flight.items():
-                values[key] = _wait_for_fetch(future)
+                values[key] = _wait_for_fetch(future)[key]
         unresolved_keys = [key for key in in_flight if values[key] is None]
         return values | dict(fetch(unresolved_keys)) if unresolved_keys else values
 
-    def _claim(
-        self, keys: Sequence[Key]
-    ) -> tuple[dict[Key, Future[Value | None]], dict[Key, Future[Value | None]]]:
-        claims: dict[Key, Future[Value | None]] = {}
-        in_flight: dict[Key, Future[Value | None]] = {}
-        with self._lock:
-            for key in dict.fromkeys(keys):
-                future = self._in_flight.get(key)
-                if future is None:
-                    claims[key] = self._in_flight[key] = Future()
-                else:
-                    in_flight[key] = future
-        return claims, in_flight
-
     def _fetch_claimed(
         self,
-        claims: Mapping[Key, Future[Value | None]],
+        keys: list[Key],
+        future: Future[Mapping[Key, Value | None]],
         fetch: Callable[[list[Key]], Mapping[Key, Value | None]],
     ) -> Mapping[Key, Value | None]:
         try:
-            values = fetch(list(claims))
-            for key, future in claims.items():
-                future.set_result(values[key])
+            future.set_result(values := fetch(keys))
         except BaseException as error:
-            for future in claims.values():
-                if not future.done():
-                    future.set_exception(error)
+            future.set_exception(error)
             raise
         finally:
             with self._lock:
-                for key in claims:
+                for key in keys:
                     del self._in_flight[key]
         return values
 
 
-def _wait_for_fetch(future: Future[Value | None]) -> Value | None:
+def _wait_for_fetch(future: Future[Value]) -> Value:
     """Waits for another request's fetch. Raises TimeoutError if the deadline is about to pass."""
     deadline = current_deadline()
     timeout_s = None if deadline is NO_DEADLINE else deadline.left() * 4 // 5 / SECOND
