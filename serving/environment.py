@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from tondo.features.system.ray_internals import HAPROXY_THREADS_VARIABLE
+
 _CALLBACK_ENV_VAR = "RAY_SERVE_CONTROLLER_CALLBACK_IMPORT_PATH"
 _BASE_ENV: Mapping[str, str] = {
     "RAY_SERVE_ENABLE_HA_PROXY": "1",
@@ -11,7 +13,6 @@ _BASE_ENV: Mapping[str, str] = {
     # The control actor and scripts call handles from threads without an event loop.
     "RAY_SERVE_RUN_ROUTER_IN_SEPARATE_LOOP": "1",
     "RAY_SERVE_HAPROXY_METRICS_ENABLED": "0",
-    "RAY_SERVE_HAPROXY_NBTHREAD": "1",
     "RAY_worker_niceness": "0",
     # From Ray 2.61 on, metrics would need its token, which Prometheus does not have.
     "RAY_AUTH_SKIP_METRICS": "1",
@@ -73,11 +74,12 @@ def serve_environment(
     stats_port: int = 8404,
     ports: tuple[int, int] = (30000, 31000),
     fallback_ports: tuple[int, int] = (8500, 9500),
+    threads: int = 0,
 ) -> dict[str, str]:
     """Returns the environment variables for the Ray head, Serve controller and replicas.
 
     Set them before the cluster starts. ``run`` is a directory for HAProxy's files. Ray always binds
-    HAProxy's metrics and stats pages to all interfaces.
+    HAProxy's metrics and stats pages to all interfaces. Without ``threads``, each node chooses.
 
     ``fallback_ports`` (HTTP, gRPC) belong to the proxy that HAProxy uses when no replica is
     registered. Platforms on the same machine must use different ports, or they would receive each
@@ -85,6 +87,7 @@ def serve_environment(
     """
     return {
         **_BASE_ENV,
+        **({HAPROXY_THREADS_VARIABLE: str(threads)} if threads else {}),
         "RAY_SERVE_HAPROXY_METRICS_PORT": str(metrics_port),
         "RAY_SERVE_HAPROXY_STATS_PORT": str(stats_port),
         "RAY_SERVE_FALLBACK_PROXY_HTTP_PORT": str(fallback_ports[0]),

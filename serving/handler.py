@@ -9,20 +9,21 @@ from __future__ import annotations
 import asyncio
 import itertools
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from operator import attrgetter
 from secrets import token_hex
 from time import perf_counter_ns
 from typing import Any
 
 import orjson
 
-from tondo.features.errors import NotFound, TondoError
+from tondo.features.errors import DeadlinePassed, NotFound, TondoError
 from tondo.features.system import fibers
 from tondo.features.system.deadline import NO_DEADLINE, current_deadline, set_deadline
 from tondo.serving.admission import Admission
 from tondo.serving.admission.admission import set_caller
-from tondo.serving.errors import Unavailable
-from tondo.serving.inputs.call import Call, RequestGroup
+from tondo.serving.errors import Overloaded, Unavailable
+from tondo.serving.inputs.call import Call, RequestGroup, Response
 from tondo.serving.logs import REQUEST_ID
 from tondo.serving.models.desired import NotLoaded
 from tondo.serving.predictor import Metrics, Predictor
@@ -37,6 +38,8 @@ from tondo.serving.web.access import (
 from tondo.serving.web.problem import error_message_and_hint, error_status
 from tondo.serving.web.request_body import CLIENT_GONE, IncomingBody
 
+ErrorResponder = Callable[[Exception, Call], Response]
+_ARRIVAL = attrgetter("came")
 _REQUEST_ID_PREFIX = token_hex(10)
 _REQUEST_COUNTER = itertools.count()
 _FAVICON_PATH = "/favicon.ico"
@@ -83,24 +86,37 @@ class RequestHandler:
                 retry = asyncio.create_task(request.run_when_loaded(self.predictor, call.answer))
                 return fibers.delegate(retry)
 
-    def handle_group(self, call: Call, group: RequestGroup) -> None:
-        """Answers what it can of a group of predictions. The others must be served one by one."""
+    def handle_group(self, call: Call, group: RequestGroup, to_response: ErrorResponder) -> None:
+        """Answers or refuses what it can of a group of predictions, for which ``call`` stands."""
         if self.is_stopping or self.admission.is_costly(call.path, len(call.body)):
             return
-        start_ns = perf_counter_ns()
+        start_ns, admitted, predictions = perf_counter_ns(), None, group.predictions
+        requests = sorted(group.requests, key=_ARRIVAL)
+        for request in requests:
+            request.id = _request_id(request.headers)
         try:
             self.check_key(call)
-            request = self.admission.enter(call.path, call.headers, call.came)
-            request.check()
-            model, call.tier = call.arguments["model"], request.tier
-            group.responses = self.predictor.predict_together(model, group.bodies, _new_request_id)
+            # Once a request is admitted, those that came after it have even more time.
+            for request in requests:
+                try:
+                    admitted = self.admission.enter(call.path, request.headers, request.came)
+                    admitted.check()
+                except (Overloaded, DeadlinePassed) as error:
+                    request.path, request.operation = call.path, call.operation
+                    self.metrics.answered(call.operation.name, self.failed(request, error), 0)
+                    group.refusals[request] = to_response(error, request)
+                else:
+                    call.tier, remaining = admitted.tier, requests[len(group.refusals) :]
+                    self.predictor.predict_together(call.arguments["model"], remaining, predictions)
+                    break
         except Exception:  # alone, each request gets its own error or fallback, or succeeds
-            return
+            pass
         finally:
             set_deadline(NO_DEADLINE)
-        request.end_group(len(group.responses), start_ns)
+        if admitted is not None:
+            admitted.end_group(len(predictions), start_ns)
         latency_us = (perf_counter_ns() - start_ns) / 1_000
-        for _ in group.responses:
+        for _ in predictions:
             self.metrics.answered(call.operation.name, 200, latency_us)
 
     async def handle(self, call: Call) -> Any:
@@ -203,9 +219,7 @@ class RequestScope:
         self._handler = handler
         self._call = call
         self._start_ns = perf_counter_ns()
-        call.id = call.id or (
-            call.headers.get(b"x-request-id", b"")[:128].decode("latin-1") or _new_request_id()
-        )
+        call.id = call.id or _request_id(call.headers)
         REQUEST_ID.set(call.id)
 
     def __enter__(self) -> None:
@@ -222,9 +236,11 @@ class RequestScope:
         self._handler.metrics.answered(self._call.operation.name, status, latency_us)
 
 
-def _new_request_id() -> str:
-    """Returns a unique 32-digit hex ID: a random per-process prefix followed by a counter.
+def _request_id(headers: Mapping[bytes, bytes]) -> str:
+    """Returns the client's ID, or 32 hex digits: a random per-process prefix and a counter.
 
     Random digits for every request would need a system call each time.
     """
-    return f"{_REQUEST_ID_PREFIX}{next(_REQUEST_COUNTER):012x}"
+    if own_id := headers.get(b"x-request-id"):
+        return own_id[:128].decode("latin-1")
+    return _REQUEST_ID_PREFIX + next(_REQUEST_COUNTER).to_bytes(6).hex()

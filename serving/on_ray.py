@@ -25,6 +25,7 @@ from tondo.features.system.ray_internals import (
     bind_to_node_address,
     delete_application,
     get_serve_applications,
+    observe_all,
     serve_latency_buckets,
     with_fixed_version,
 )
@@ -562,9 +563,7 @@ class RayExporter:
         """Adds values to a histogram."""
         buckets = serve_latency_buckets() if _is_serve_metric(name) else list(LATENCY_BUCKETS_MS)
         histogram = self._get_or_create_metric("Histogram", name, labels, boundaries=buckets)
-        tags = dict(labels)
-        for value in values:
-            histogram.observe(value, tags)
+        observe_all(histogram, values, dict(labels))
 
     def level(self, name: str, value: float, labels: Mapping[str, str] = NO_LABELS) -> None:
         """Sets a gauge."""

@@ -21,11 +21,13 @@ from tondo.features.online.blocks import ServedBlock
 from tondo.features.system import fibers
 from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import current_deadline
-from tondo.serving.arms.split import CURRENT_ARM, SHADOW, strip_arm_suffix
+from tondo.serving.arms.evidence import has_finite_predictions
+from tondo.serving.arms.split import CURRENT_ARM, SHADOW, serving_name, strip_arm_suffix
 from tondo.serving.arms.trial import ActiveSplit
 from tondo.serving.capacity.cpu_affinity import unpin_thread
 from tondo.serving.errors import DidNotLoad, NotFound, Unavailable, UnknownModel
 from tondo.serving.inputs.body import Request, read_request
+from tondo.serving.inputs.call import Call
 from tondo.serving.inputs.degradation import Degradation, compute_degradation, has_no_features
 from tondo.serving.inputs.fields import suggest_names
 from tondo.serving.inputs.plan import RequestShape, provenance
@@ -52,7 +54,12 @@ from tondo.serving.models.model import (
     with_arm,
 )
 from tondo.serving.models.suspension import ModelCircuitBreaker
-from tondo.serving.models.together import read_together, split_response
+from tondo.serving.models.together import (
+    ParsedRequests,
+    parse_together,
+    read_together,
+    split_response,
+)
 from tondo.serving.monitoring.metrics import NullMetrics
 from tondo.serving.prediction_logs.buffer import NullPredictionLog
 from tondo.serving.prediction_logs.records import PredictionEntry
@@ -253,31 +260,58 @@ class Predictor:
         return fallback
 
     def predict_together(
-        self, name: str, bodies: Sequence[bytes], new_id: Callable[[], str]
-    ) -> dict[int, dict[str, object]]:
-        """Answers JSON requests in one pass, and returns the responses by their numbers.
+        self, name: str, requests: Sequence[Call], responses: dict[Call, bytes]
+    ) -> None:
+        """Answers JSON requests in one pass for each arm, and adds them to ``responses``.
 
         It never waits. Requests that are invalid, degraded or not cached are left for ``predict``,
-        as all are if this raises.
+        as are all without a response if this raises.
         """
-        start_ns, loaded, now = perf_counter_ns(), self._loaded, self.clock.now()
-        if name in loaded.trials or name in self._forwarded_models or name not in loaded.models:
+        loaded, now = self._loaded, self.clock.now()
+        if name in self._forwarded_models or name not in loaded.models:
+            return
+        current_model = self._get_ready_model(loaded.models[name])
+        if current_model.read_ready is None:
+            return
+        parsed = parse_together(current_model.plan, requests, now)
+        if (trial := loaded.trials.get(name)) is None:
+            responses |= self._score_together(name, loaded.models[name], current_model, parsed, now)
+            return
+        keys = [key.name for key in current_model.plan.keys]
+        for arm, members in trial.assign_all(parsed.rows, keys).items():
+            start_ns, desired = perf_counter_ns(), loaded.models[serving_name(name, arm)]
+            model, own = self._get_ready_model(desired), ParsedRequests(members, parsed.query_time)
+            if model.plan is not current_model.plan:
+                own = parse_together(model.plan, members, now)
+            responses |= (bodies := self._score_together(name, desired, model, own, now))
+            trial.count_answers(arm, len(bodies), perf_counter_ns() - start_ns)
+
+    def _score_together(
+        self,
+        name: str,
+        desired: DesiredModel,
+        model: LoadedModel,
+        requests: ParsedRequests,
+        now: int,
+    ) -> dict[Call, bytes]:
+        start_ns = perf_counter_ns()
+        rows, block = read_together(model.read_ready, requests) if model.read_ready else ([], None)
+        if block is None:
             return {}
-        model = self._get_ready_model(loaded.models[name])
-        if (ready := read_together(model, bodies, now)) is None:
+        scored = self._circuit_breaker.call(desired.name, model.check, model.score_features, block)
+        version = with_arm(model.version, desired.arm)
+        response = _build_response(version, scored, "")
+        if name in self._loaded.trials and not has_finite_predictions(response):
             return {}
-        sizes, rows, block = ready
-        scored = self._circuit_breaker.call(name, model.check, model.score_features, block)
-        latency_us = self._record_latency(name, start_ns)
-        version = with_arm(model.version, loaded.models[name].arm)
-        requests = [(new_id(), size) for size in sizes.values()]
+        bodies = split_response(response, requests)
+        sizes = [(request.id, len(own_rows)) for request, own_rows in requests.rows.items()]
+        latency_us = self._record_latency(desired.name, start_ns)
         self._log.record(
-            PredictionEntry("", version, model.plan, rows, now, scored, latency_us, requests)
+            PredictionEntry("", version, model.plan, rows, now, scored, latency_us, sizes)
         )
         self._count_states(block)
-        self.fallback_counts.by_model[name] += len(requests)
-        responses = split_response(_build_response(version, scored, ""), requests)
-        return dict(zip(sizes, responses, strict=True))
+        self.fallback_counts.by_model[name] += len(bodies)
+        return bodies
 
     def _predict_with_trial(
         self,

@@ -24,6 +24,7 @@ def node_environment(settings: Settings) -> dict[str, str]:
         LOCAL,
         metrics_port=serving_settings.haproxy_metrics_port,
         stats_port=serving_settings.haproxy_stats_port,
+        threads=serving_settings.haproxy_threads,
         ports=(serving_settings.first_replica_port, serving_settings.last_replica_port),
     )
     return {**MULTI_NODE_ENV, **serve_variables, **NO_TELEMETRY_ENV, **NO_RAY_REPORTS_ENV}

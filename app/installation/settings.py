@@ -177,6 +177,7 @@ class ServingSettings(_SettingsGroup):
     model_bytes: Annotated[int, Field(ge=1)]
     haproxy_metrics_port: Port
     haproxy_stats_port: Port
+    haproxy_threads: Annotated[int, Field(ge=0, le=64)]
     grpc_port: Annotated[int, Field(ge=0, le=65535)]
     first_replica_port: Port
     last_replica_port: Port

@@ -10,7 +10,7 @@ import os
 import re
 import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -21,6 +21,7 @@ from typing import Any, Protocol
 _HAPROXY_RULES_PATH = Path(__file__).parents[2] / "configs" / "haproxy.cfg"
 _LOOPBACK_BY_WILDCARD = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
 """Maps wildcard bind addresses to loopback addresses."""
+HAPROXY_THREADS_VARIABLE = "RAY_SERVE_HAPROXY_NBTHREAD"
 _HAPROXY_START_S = 0.08
 """The time within which a new HAProxy process usually listens."""
 
@@ -108,6 +109,7 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
     """
     import asyncio
 
+    from ray._private.utils import get_num_cpus
     from ray.serve._private import haproxy
     from ray.util.metrics import Counter
 
@@ -119,6 +121,8 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
 
         def __init__(self, *arguments: Any, **options: Any) -> None:
             super().__init__(*arguments, **options)
+            if HAPROXY_THREADS_VARIABLE not in os.environ:
+                self.cfg.nbthread = haproxy_threads(get_num_cpus(override_docker_cpu_warning=True))
             self._proc: Any = None
             self._replace_lock = asyncio.Lock()
             self._monitor_tasks: set[asyncio.Task[None]] = set()
@@ -201,6 +205,11 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
             self._proc = new_process
 
     haproxy.HAProxyApi = SupervisedHAProxy
+
+
+def haproxy_threads(cpus: float) -> int:
+    """Returns HAProxy's threads for a node. It needs about as much CPU time as the replicas do."""
+    return min(max(int(cpus) // 2, 1), 64)  # more would need thread groups
 
 
 def with_rules(configuration: str, log_fd: int | None = None) -> str:
@@ -568,3 +577,11 @@ def refresh_loopback_mode(environment: Mapping[str, str]) -> None:
 
     if environment.get(ray_constants.ENABLE_RAY_CLUSTERS_ENV_VAR) == "0":
         ray_constants.ENABLE_RAY_CLUSTER = False
+
+
+def observe_all(histogram: Any, values: Iterable[float], tags: dict[str, str]) -> None:
+    """Adds values to a histogram. ``observe`` would merge and check the tags again for each."""
+    if not histogram._discard_metric:
+        histogram._validate_tags(tags := histogram._get_final_tags(tags))
+        for value in values:
+            histogram._metric.record(value, tags)

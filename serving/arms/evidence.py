@@ -72,15 +72,20 @@ class Evidence:
         """Calls an arm and counts its response. Errors count only if passed to ``fail``."""
         start_ns = unqueued_time_ns()
         response = predict()
-        tally = self._tallies[arm]
-        tally.requests += 1
+        tally = self.count(arm, 1, unqueued_time_ns() - start_ns)
         if response["degradation"]["level"]:
             tally.degraded += 1
-        if self._late_us and unqueued_time_ns() - start_ns > self._late_us * 1_000:
-            tally.late += 1
         if not has_finite_predictions(response):
             tally.fail("the model predicts NaN or infinity")
         return response
+
+    def count(self, arm: str, requests: int, took_ns: int) -> Tally:
+        """Counts answered requests, each with an equal share of the time."""
+        tally = self._tallies[arm]
+        tally.requests += requests
+        if self._late_us and took_ns > requests * self._late_us * 1_000:
+            tally.late += requests
+        return tally
 
     def fail(self, arm: str, error: Exception) -> None:
         """Records a failed request for an arm, unless it failed because of overload."""

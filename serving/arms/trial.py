@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 from time import perf_counter_ns
 from typing import Any
 
@@ -20,6 +21,7 @@ from tondo.serving.arms.evidence import (
 from tondo.serving.arms.split import CURRENT_ARM, SHADOW, Assignment, Split, serving_name
 from tondo.serving.capacity.cpu_affinity import unpin_thread
 from tondo.serving.errors import ModelQueueFull
+from tondo.serving.inputs.call import Call
 from tondo.serving.models.desired import DesiredModel, NeedsThread, NotLoaded
 
 _PAUSE_FACTOR = 49
@@ -52,9 +54,14 @@ class ShadowThrottle:
         self._is_busy = False
         self._free_at = 0
 
+    @property
+    def is_free(self) -> bool:
+        """Whether the shadow is neither busy nor pausing."""
+        return not self._is_busy and perf_counter_ns() >= self._free_at
+
     def try_submit(self, work: Callable[[], object]) -> None:
         """Queues work unless the shadow is busy or pausing. Errors are ignored."""
-        if self._is_busy or perf_counter_ns() < self._free_at:
+        if not self.is_free:
             return
         self._is_busy = True
         self._worker.submit(lambda: self._run(work))
@@ -129,6 +136,21 @@ class ActiveSplit:
         finally:
             if self.split.shadowed:  # also if the new version is meant to fix the current one
                 self._throttle.try_submit(partial(self._score_shadow, ask, baseline))
+
+    def assign_all(
+        self, requests: Mapping[Call, list[Any]], keys: Sequence[str]
+    ) -> dict[str, dict[Call, list[Any]]]:
+        """Divides requests by arm. Leaves one for ``answer`` if a shadow needs it."""
+        arms: dict[str, dict[Call, list[Any]]] = {CURRENT_ARM: {}}  # first, since others may fail
+        start = 1 if self.split.shadowed and self._throttle.is_free else 0
+        for request, rows in islice(requests.items(), start, None):
+            arms.setdefault(self._assignment.assign_arm(rows, keys), {})[request] = rows
+        return arms
+
+    def count_answers(self, arm: str, count: int, took_ns: int) -> None:
+        """Counts requests that an arm answered together, with finite scores and no degradation."""
+        if count:
+            self._evidence.count(arm, count, took_ns)
 
     def data(self) -> dict[str, Any]:
         """Returns the current stage's statistics as JSON data."""

@@ -11,6 +11,9 @@ if TYPE_CHECKING:
     from tondo.serving.predictor import Predictor
 
 JSON_MEDIA_TYPE = b"application/json"
+Headers = Sequence[tuple[bytes, bytes]]
+Response = tuple[int, Headers, bytes]
+"""Status, headers and body."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,10 +35,14 @@ UNKNOWN_OPERATION = ServedOperation("other", is_cheap=True)
 
 @dataclass(slots=True, eq=False)
 class RequestGroup:
-    """The bodies of requests with the same path and headers, and the responses by their numbers."""
+    """Requests for one path whose headers mean the same, and what became of them.
 
-    bodies: list[bytes]
-    responses: dict[int, dict[str, Any]] = field(default_factory=dict)
+    A request that has neither a prediction nor a refusal must be served alone.
+    """
+
+    requests: list[Call]
+    predictions: dict[Call, bytes] = field(default_factory=dict)
+    refusals: dict[Call, Response] = field(default_factory=dict)
 
 
 @dataclass(slots=True, eq=False)

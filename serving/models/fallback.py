@@ -115,7 +115,7 @@ def _try_fallback_model(
         return None
     degradation = replace(result.degradation, level=4, fallback=policy.fallback, reason=reason)
     return FallbackPrediction(
-        model.version, result._replace(degradation=degradation), model, rows, query_time
+        model.version, replace(result, degradation=degradation), model, rows, query_time
     )
 
 

@@ -131,7 +131,7 @@ class ReplicaLoader:
             kinds=column_kinds(package.plan, manifest.columns) if package.has_own_code else {},
             trouble=runtime.health_warning,
             check=partial(runtime.check, sample),
-            scores_together=manifest.parity.served in _TREE_RUNTIMES,
+            read_ready=reader.read_ready if manifest.parity.served in _TREE_RUNTIMES else None,
             checks_scores=True,
             conversions=conversions_by_input(manifest.columns),
             gpu_refusal=gpu_refusal,
@@ -142,6 +142,7 @@ class ReplicaLoader:
             loaded_model = replace(
                 loaded_model,
                 reader=functions,
+                read_ready=None,
                 trouble=lambda: "; ".join(filter(None, (warning() for warning in warnings))),
                 function_error=functions.load_error,
             )

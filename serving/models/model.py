@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Protocol
 
 import numpy as np
 from numpy.typing import NDArray
@@ -28,6 +28,8 @@ from tondo.training.package.own_code.process import CodeFailed
 _SMALL_REQUEST_ROWS = 32
 """Requests with at most this many rows are fast enough to skip the deadline check."""
 MatrixBuilder = Callable[[Sequence[Sequence[object]]], NDArray[np.float32]]
+ReadyReader = Callable[[list[Any], int], ServedBlock | Collection[int]]
+"""See ``FeatureReader.read_ready``."""
 HealthProbe = Callable[[], float]
 """A health check that scores a known-good row and returns the duration in seconds."""
 
@@ -75,7 +77,8 @@ def _copy_with_arm(version: RespondingVersion, arm: str) -> RespondingVersion:
     return replace(version, arm=arm)
 
 
-class ScoreResult(NamedTuple):
+@dataclass(slots=True)
+class ScoreResult:
     """A request's predictions, with the features that they were computed from.
 
     For classifiers, ``classes`` contains each row's most probable class.
@@ -121,8 +124,8 @@ class LoadedModel:
     kinds: Mapping[str, str] = field(default_factory=dict)
     trouble: Callable[[], str] = str
     check: HealthProbe | None = None
-    scores_together: bool = False
-    """Whether requests can share a call: it never waits, and no row affects another's score."""
+    read_ready: ReadyReader | None = None
+    """Set if requests can share a call: it never waits, and no row affects another's score."""
     checks_scores: bool = False
     """Whether a request fails if a probability is NaN, not in [0, 1], or classes do not add up."""
     conversions: Mapping[str, Conversion] = field(default_factory=dict)

@@ -2,53 +2,63 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable
 from itertools import chain
-from typing import Any
+from typing import Any, NamedTuple
 
 import orjson
 
 from tondo.features.online.blocks import ServedBlock
-from tondo.features.online.reader import FeatureReader
 from tondo.serving.errors import BadInput
-from tondo.serving.models.model import LoadedModel
+from tondo.serving.inputs.call import Call
+from tondo.serving.inputs.plan import RequestShape
+from tondo.serving.models.model import ReadyReader
+
+
+class ParsedRequests(NamedTuple):
+    """The rows of valid requests that have one query time."""
+
+    rows: dict[Call, list[Any]]
+    query_time: int
+
+
+def parse_together(plan: RequestShape, requests: Iterable[Call], now: int) -> ParsedRequests:
+    """Leaves out invalid requests, and those that ask for another time than the first."""
+    rows_by_request: dict[Call, list[Any]] = {}
+    query_time = now
+    for request in requests:
+        try:
+            rows, time = plan.read(orjson.loads(request.body), now)
+        except (BadInput, orjson.JSONDecodeError):
+            continue
+        if time == query_time or not rows_by_request:
+            rows_by_request[request], query_time = rows, time
+    return ParsedRequests(rows_by_request, query_time)
 
 
 def read_together(
-    model: LoadedModel, bodies: Sequence[bytes], now: int
-) -> tuple[dict[int, int], list[Any], ServedBlock] | None:
-    """Returns the row count of each request that is ready, and all their rows and features."""
-    reader, read = model.reader, model.plan.read
-    if not (model.scores_together and isinstance(reader, FeatureReader)):
-        return None
-    requests, query_time = dict[int, list[Any]](), now
-    for number, body in enumerate(bodies):
-        try:
-            rows, time = read(orjson.loads(body), now)
-        except (BadInput, orjson.JSONDecodeError):
-            continue
-        if time == query_time or not requests:
-            requests[number], query_time = rows, time
-    while requests:
-        all_rows = [*chain(*requests.values())]
-        result = reader.read_ready(all_rows, query_time)
+    read: ReadyReader, requests: ParsedRequests
+) -> tuple[list[Any], ServedBlock | None]:
+    """Removes the requests that are not ready, and returns the others' rows and features."""
+    while requests.rows:
+        all_rows = [*chain(*requests.rows.values())]
+        result = read(all_rows, requests.query_time)
         if isinstance(result, ServedBlock):
-            return dict(zip(requests, map(len, requests.values()), strict=True)), all_rows, result
-        owners = [number for number, rows in requests.items() for _ in rows]
+            return all_rows, result
+        owners = [request for request, rows in requests.rows.items() for _ in rows]
         for row in result:
-            requests.pop(owners[row], None)
-    return None
+            requests.rows.pop(owners[row], None)
+    return [], None
 
 
-def split_response(
-    whole: dict[str, Any], requests: Iterable[tuple[str, int]]
-) -> Iterator[dict[str, object]]:
-    """Yields the response for each id and row count."""
-    start, predictions, classes = 0, whole["predictions"], whole.get("predicted_classes")
-    for request_id, size in requests:
-        response, end = whole.copy(), start + size
-        response["predictions"], response["request_id"] = predictions[start:end], request_id
+def split_response(response: dict[str, Any], requests: ParsedRequests) -> dict[Call, bytes]:
+    """Returns each request's part of a response as JSON. It overwrites ``response``."""
+    predictions, classes = response["predictions"], response.get("predicted_classes")
+    start, bodies = 0, {}
+    for request, rows in requests.rows.items():
+        end = start + len(rows)
+        response["predictions"], response["request_id"] = predictions[start:end], request.id
         if classes:
             response["predicted_classes"] = classes[start:end]
-        start = end
-        yield response
+        start, bodies[request] = end, orjson.dumps(response)
+    return bodies

@@ -33,7 +33,7 @@ InputObserver = Callable[[Matrix, NDArray[np.float64]], None]
 """A callback that receives a request's feature matrix and scores."""
 SCORE_COLUMN = "score"
 """The name of the model's own score among the columns of a monitor."""
-_MAX_BUFFERED_ROWS = 32
+_MAX_BUFFERED_ROWS = 128
 """Requests with more rows than this are counted inline."""
 _FLUSH_BYTES = 16 * 1024 * 1024
 """The total buffer size that triggers a count, even if each model has few requests."""

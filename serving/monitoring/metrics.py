@@ -19,8 +19,8 @@ ResponseLatencies = Mapping[tuple[str, int], Sequence[float]]
 NO_LABELS: Mapping[str, str] = MappingProxyType({})
 T = TypeVar("T")
 _BUFFER_CAPACITY = 200_000
-_BATCH_SIZE, _PAUSE_S = 64, 0.001
-"""Ray takes 3 µs per value, so export in batches with pauses to avoid stalling requests."""
+_BATCH_SIZE, _PAUSE_S = 128, 0.001
+"""Ray takes 1.5 µs per value, so export in batches with pauses to avoid stalling requests."""
 _log = logging.getLogger("tondo.serving")
 
 

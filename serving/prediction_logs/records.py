@@ -71,7 +71,7 @@ class PredictionEntry:
         start, scored = 0, self.scored
         for request_id, size in self.requests:
             rows, start = slice(start, start + size), start + size
-            part = scored._replace(predictions=scored.predictions[rows], served=scored.served[rows])
+            part = replace(scored, predictions=scored.predictions[rows], served=scored.served[rows])
             yield replace(
                 self, request_id=request_id, rows=self.rows[rows], scored=part, requests=()
             )
@@ -164,13 +164,16 @@ def split_batch(payload: bytes, max_bytes: int) -> list[bytes]:
 
 
 def _pack_record(entry: PredictionEntry, start: int, count: int = _MAX_RECORD_ROWS) -> bytes:
-    rows, (scores, served, degradation, _) = entry.rows, entry.scored
+    rows, scored = entry.rows, entry.scored
+    scores, served, degradation = scored.predictions, scored.served, scored.degradation
     chunk = slice(start, start + count)
     if len(rows) > count:
         rows, scores, served = rows[chunk], scores[chunk], served[chunk]
     features = _encode_block(served) if type(served) is ServedBlock else [*map(_encode_row, served)]
     names: Iterable[object] = entry.request_id, start
-    if entry.requests:
+    if len(entry.requests) == len(entry.rows):
+        names = [name for name, _ in entry.requests[chunk]], [0] * len(rows)
+    elif entry.requests:
         pairs = [(name, number) for name, size in entry.requests for number in range(size)]
         names = zip(*pairs[chunk], strict=True)
     record = *names, entry.logged_at, entry.latency_us, degradation.level, rows, scores, features

@@ -20,7 +20,7 @@ from opentelemetry.trace import Span, SpanKind, StatusCode
 
 from tondo.features.errors import TondoError
 from tondo.features.online import Served
-from tondo.serving.inputs.call import Call
+from tondo.serving.inputs.call import Call, Response
 from tondo.serving.models.desired import DesiredModel
 from tondo.serving.models.model import FeatureRowReader, LoadedModel, MatrixScorer
 from tondo.serving.models.slots import ServiceLoader
@@ -28,14 +28,7 @@ from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.serving.predictor import OnlineFeatures, PredictionLog
 from tondo.serving.tracing.tracer import RequestTracer, is_traced
 from tondo.serving.web.routes import match_route
-from tondo.serving.web.shell import (
-    Message,
-    PredictionApp,
-    Receive,
-    Response,
-    Scope,
-    Send,
-)
+from tondo.serving.web.shell import Message, PredictionApp, Receive, Scope, Send
 
 ModelLoader = Callable[[DesiredModel], LoadedModel]
 _PARENT_SCOPE_KEY = "tondo.parent"
@@ -66,11 +59,15 @@ class TracedApp:
 
     def at_once(self, call: Call) -> Response | None:
         """Serves a short request inline. Returns None if it must be traced on the ASGI path."""
-        if call.group is not None:
-            return None  # each request is sampled by itself
-        parent = self.traces.sampled(call.headers)
-        call.more_scope = ((_PARENT_SCOPE_KEY, parent),)
-        return self.app.at_once(call) if parent is None else None
+        if (group := call.group) is None:
+            return None if self._is_sampled(call) else self.app.at_once(call)
+        group.requests = [each for each in group.requests if not self._is_sampled(each)]
+        return self.app.at_once(call)
+
+    def _is_sampled(self, call: Call) -> bool:
+        if not call.more_scope:  # a request that its group left must not get a second chance
+            call.more_scope = ((_PARENT_SCOPE_KEY, self.traces.sampled(call.headers)),)
+        return call.more_scope[0][1] is not None
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,9 +5,9 @@ from __future__ import annotations
 from tondo.features.errors import TondoError
 from tondo.serving.capacity.demand import Demand
 from tondo.serving.handler import RequestHandler
-from tondo.serving.inputs.call import Call
+from tondo.serving.inputs.call import Call, Response
 from tondo.serving.inputs.policy import NO_POLICIES
-from tondo.serving.web.shell import FastPathApp, Receive, Response, Scope, Send
+from tondo.serving.web.shell import FastPathApp, Receive, Scope, Send
 
 _MODEL_PATHS = ("/v1/models/", "/v2/models/")
 """The paths that HAProxy routes to dedicated replicas. Those with a tier's prefix never are."""

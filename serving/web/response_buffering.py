@@ -63,7 +63,7 @@ class CoalescingTransport:
         """Buffers response headers, or writes data together with any buffered headers."""
         if self._buffered_headers:
             data, self._buffered_headers = self._buffered_headers + data, b""
-        elif data.startswith(b"HTTP/1.1 ") and data.endswith(b"\r\n\r\n"):
+        elif data.endswith(b"\r\n\r\n") and data.startswith(b"HTTP/1.1 "):
             self._buffered_headers = data
             self._loop.call_soon(self.flush)
             return

@@ -11,12 +11,12 @@ from dataclasses import dataclass
 import uvicorn
 
 from tondo.features.errors import Conflict, TondoError
-from tondo.serving.inputs.call import Call
+from tondo.serving.inputs.call import Call, Headers
 from tondo.serving.monitoring.prometheus import MEDIA_TYPE, PrometheusExporter
 from tondo.serving.replica import Replica, tune_interpreter
 from tondo.serving.web.access import OpenAccess
 from tondo.serving.web.response_buffering import enable_write_coalescing
-from tondo.serving.web.shell import FastPathMiddleware, Headers, Receive, Scope, Send
+from tondo.serving.web.shell import FastPathMiddleware, Receive, Scope, Send
 
 _METRICS_PATH = "/metrics"
 _KEEP_ALIVE_S = 75

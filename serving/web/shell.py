@@ -11,7 +11,7 @@ passes them directly to ``at_once`` (see short_requests.py).
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, MutableMapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, MutableMapping
 from functools import partial
 from typing import Any, Protocol
 
@@ -24,7 +24,7 @@ from tondo.serving.capacity.busy import ARRIVAL_KEY, BUSY_LOOP
 from tondo.serving.errors import NotFound, Overloaded
 from tondo.serving.handler import RequestHandler, RequestScope
 from tondo.serving.inputs.arrow import ARROW_MEDIA_TYPE
-from tondo.serving.inputs.call import Call, Reply
+from tondo.serving.inputs.call import Call, Reply, Response
 from tondo.serving.logs import REQUEST_ID
 from tondo.serving.models.desired import NotLoaded
 from tondo.serving.predictor import Metrics, Predictor
@@ -40,9 +40,6 @@ Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
 Send = Callable[[Message], Awaitable[None]]
 App = Callable[[Scope, Receive, Send], Awaitable[None]]
-Headers = Sequence[tuple[bytes, bytes]]
-Response = tuple[int, Headers, bytes]
-"""Status, headers and body."""
 
 _NDJSON_MEDIA_TYPES = (b"application/x-ndjson", b"application/ndjson", b"application/jsonl")
 _SLO_EXCLUDED_HEADER = (b"x-tondo-slo", b"excluded")
@@ -167,7 +164,7 @@ class PredictionApp:
             return None
         if call.group is not None:
             if route.operation == "predict" and call.kind != ARROW_MEDIA_TYPE and not call.query:
-                self.handler.handle_group(call, call.group)
+                self.handler.handle_group(call, call.group, self.error_response)
             return None
         # Costly requests take turns with the loop's other work. Cheap ones must stay here: the ASGI
         # path doubles their cost, just when a backlog has built up.

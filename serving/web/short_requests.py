@@ -4,62 +4,86 @@ A request qualifies if its body is short and no earlier request on the connectio
 response. The handler can still fall back to the ASGI path, for example to load a model. A request
 that waits for a store or a model batch is suspended, and holds up only its own connection.
 
-Clients tend to repeat the same headers, so parsed headers are cached. Requests with cached headers
-are served together (see ready_requests.py).
+Clients tend to repeat the same headers, so parsed headers are cached. Requests that arrive in one
+piece are served together (see ready_requests.py).
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from functools import lru_cache
 from time import perf_counter_ns
-from typing import Any, NamedTuple
 from urllib.parse import unquote
 from weakref import WeakKeyDictionary
 
 import httptools
-import orjson
 from uvicorn.protocols.http.httptools_impl import STATUS_LINE
 
 from tondo.features.system import fibers
 from tondo.serving.admission import LONG
 from tondo.serving.capacity.busy import BUSY_LOOP
-from tondo.serving.inputs.call import Call
-from tondo.serving.web.ready_requests import MAX_GROUPED_BYTES, ReadyRequests, RequestKind
+from tondo.serving.inputs.call import Call, Headers, Response
+from tondo.serving.web.ready_requests import (
+    MAX_GROUPED_BYTES,
+    ReadyRequests,
+    RequestKind,
+    request_kind,
+)
 from tondo.serving.web.response_buffering import CoalescingHttpProtocol
-from tondo.serving.web.shell import FastPathMiddleware, Headers, Response
+from tondo.serving.web.shell import FastPathMiddleware
 
 _CACHE_SIZE = 4_096
-_PREDICTION = (
-    b"%bcontent-type: application/json\r\ncontent-length: %d\r\nx-request-id: %b\r\n\r\n%b"
-)
+_UNIQUE_HEADERS = frozenset((b"traceparent", b"x-request-id"))
 _END_OF_HEADERS = b"\r\n\r\n"
 
 
 class ShortRequests(CoalescingHttpProtocol):
     """A Uvicorn protocol that uses ASGI only for requests that cannot be served inline."""
 
-    _short_request: Call | None = None
-    """The short request that is being received."""
-    _is_between_requests = True
-    """Whether the parser has read the last request to its end."""
-    _is_first_in_read = True
-    """Whether this is the first request in the received data. Later ones must yield to the loop."""
-    _extra_scope: Sequence[tuple[str, object]] = ()
-    """Extra scope entries that the handler sets for a request on the ASGI path."""
-    _suspended_request: Call | None = None
-    _held_data = b""
-    """What the client sent while a request was suspended."""
-    _is_shutting_down = False
-    _body_bytes_before_read: int | None = None
-    _data = _previous_tail = b""
-    _last_active_at = 0.0
+    # Uvicorn's own attributes are too many for Python's fast instance dictionaries.
+    __slots__ = (
+        "_began_in_read",
+        "_body_bytes_before_read",
+        "_data",
+        "_extra_scope",
+        "_held_data",
+        "_is_between_requests",
+        "_is_first_in_read",
+        "_is_shutting_down",
+        "_last_active_at",
+        "_previous_tail",
+        "_raw_transport",
+        "_ready",
+        "_short_request",
+        "_socket",
+        "_suspended_request",
+        "cycle",
+        "flow",
+        "timeout_keep_alive_task",
+    )
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         """Sets up a new connection."""
         super().connection_made(transport)
+        self._short_request: Call | None = None
+        """The short request that is being received."""
+        self._is_between_requests = True
+        """Whether the parser has read the last request to its end."""
+        self._is_first_in_read = True
+        """Whether this is the first request in the data. Later ones must yield to the loop."""
+        self._extra_scope: Sequence[tuple[str, object]] = ()
+        """Extra scope entries that the handler sets for a request on the ASGI path."""
+        self._suspended_request: Call | None = None
+        self._held_data = b""
+        """What the client sent while a request was suspended."""
+        self._is_shutting_down = self._began_in_read = False
+        self._body_bytes_before_read: int | None = None
+        self._data = self._previous_tail = b""
+        self._last_active_at = 0.0
         self._ready = _ready_requests.setdefault(self.server_state, ReadyRequests(self.loop))
+        self._ready.has_accepted, self._raw_transport = True, transport
 
     def data_received(self, data: bytes) -> None:
         """Handles bytes received on the connection."""
@@ -74,20 +98,26 @@ class ShortRequests(CoalescingHttpProtocol):
             return
         request = Call(head.path, head.headers, data[end:], head.query)
         if head.kind is not None:
-            request.came = BUSY_LOOP.came(self._socket, perf_counter_ns())
-            self._suspended_request, self._data = request, data
-            self._ready.add(head.kind, self, request)
+            self._data = data
+            self._wait_for_group(head.kind, request)
         elif not self._try_serve_inline(request):
             self._parse(data, is_first=False)
 
-    def send_prediction(self, response: dict[str, Any]) -> None:
+    def _wait_for_group(self, kind: RequestKind, request: Call) -> None:
+        request.came = BUSY_LOOP.came(self._socket, perf_counter_ns())
+        self._suspended_request = request
+        self._ready.add(kind, self, request)
+
+    def finish(self, response: bytes, now: float) -> None:
         """Sends the response that the waiting request got in its group."""
-        self._suspended_request, self._last_active_at = None, self.loop.time()
-        if not self.transport.is_closing():
-            body, request_id = orjson.dumps(response), response["request_id"].encode()
-            preamble = _encode_preamble(200, tuple(self.server_state.default_headers))
-            self._write(_PREDICTION % (preamble, len(body), request_id, body))
-            self._resume()
+        self._suspended_request, self._last_active_at = None, now
+        if not self._raw_transport.is_closing():
+            # A turn of the loop has passed since the request, so no earlier headers are buffered.
+            self._raw_transport.write(response)
+            if self.timeout_keep_alive_task is None:
+                self.timeout_keep_alive_handler()
+            if self._is_shutting_down or self._held_data:
+                self._resume()
 
     def serve_alone(self, request: Call) -> None:
         """Serves the waiting request without a group."""
@@ -109,6 +139,7 @@ class ShortRequests(CoalescingHttpProtocol):
             b"" if self._is_between_requests else (self._previous_tail + self._data[-3:])[-3:]
         )
         self._data, self._is_first_in_read = data, is_first
+        self._began_in_read = self._is_between_requests
         super().data_received(data)
 
     def on_message_begin(self) -> None:
@@ -140,9 +171,8 @@ class ShortRequests(CoalescingHttpProtocol):
         request, self._is_between_requests = self._short_request, True
         if request is not None:
             self._is_first_in_read = False
-            if self._is_last_in_read(request) and self._try_serve_inline(request):
+            if self._is_last_in_read(request) and self._serve_parsed(request):
                 self._short_request = None
-                self._cache_headers(request)
                 return
             self._start_asgi_request(request.headers)
         super().on_message_complete()
@@ -195,26 +225,28 @@ class ShortRequests(CoalescingHttpProtocol):
             self.data_received(data)
 
     def _send(self, response: Response) -> None:
-        self._write(self._encode_response(*response))
-
-    def _write(self, response: bytes) -> None:
-        self.server_state.total_requests += 1
-        self.transport.write(response)
+        self.transport.write(self.encode_response(*response))
         if self.timeout_keep_alive_task is None:
             self.timeout_keep_alive_handler()
 
-    def _cache_headers(self, request: Call) -> None:
-        """Caches the parsed headers of a request that arrived in a single read."""
-        length = len(request.body)
-        head = self._data[: len(self._data) - length]
-        if head.endswith(_END_OF_HEADERS) and head.count(_END_OF_HEADERS) == 1:
+    def _serve_parsed(self, request: Call) -> bool:
+        """Serves a request whose headers were not cached. Returns False if it needs ASGI."""
+        if not self._began_in_read:  # its bytes are gone, so it could not be parsed again
+            return self._try_serve_inline(request)
+        headers, length = request.headers, len(request.body)
+        kind = request_kind(self.url, headers) if length <= MAX_GROUPED_BYTES else None
+        head = _RequestHead(request.path, request.query, headers, length, kind)
+        if kind is not None and kind.tier:
+            self._wait_for_group(kind, request)
+        elif not self._try_serve_inline(request):
+            return False
+        elif kind is not None:
+            kind.tier = request.tier
+        if headers.keys().isdisjoint(_UNIQUE_HEADERS):
             if len(_header_cache) >= _CACHE_SIZE:
                 _header_cache.clear()
-            path, query = _split_url(self.url)
-            headers, kind = request.headers, None
-            if length <= MAX_GROUPED_BYTES and b"x-request-id" not in headers:
-                kind = _request_kind(self.url, *{**headers, b"content-length": b""}.items())
-            _header_cache[head] = _RequestHead(self.root_path + path, query, headers, length, kind)
+            _header_cache[self._data[: len(self._data) - length]] = head
+        return True
 
     def _is_last_in_read(self, request: Call) -> bool:
         """Whether no pipelined request follows, whose response could overtake this one's."""
@@ -259,9 +291,14 @@ class ShortRequests(CoalescingHttpProtocol):
         if request is not None and request.body:
             super().on_body(request.body)
 
-    def _encode_response(self, status: int, headers: Headers, body: bytes) -> bytes:
-        preamble = _encode_preamble(status, tuple(self.server_state.default_headers))
-        return b"".join((preamble, *[b"%b: %b\r\n" % header for header in headers], b"\r\n", body))
+    def encode_preamble(self, status: int) -> bytes:
+        """Returns the status line and Uvicorn's default headers."""
+        return _encode_preamble(status, tuple(self.server_state.default_headers))
+
+    def encode_response(self, status: int, headers: Headers, body: bytes) -> bytes:
+        """Returns a whole response."""
+        lines = [b"%b: %b\r\n" % header for header in headers]
+        return b"".join((self.encode_preamble(status), *lines, b"\r\n", body))
 
     # Uvicorn starts and cancels a timer for each request. Here one timer looks at the time of the
     # last request, and starts again for what is left.
@@ -299,7 +336,8 @@ class ShortRequests(CoalescingHttpProtocol):
             self.timeout_keep_alive_task.cancel()
 
 
-class _RequestHead(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class _RequestHead:
     """A parsed request line and headers."""
 
     path: str
@@ -311,11 +349,6 @@ class _RequestHead(NamedTuple):
 
 _header_cache: dict[bytes, _RequestHead] = {}
 _ready_requests = WeakKeyDictionary[object, ReadyRequests]()
-
-
-@lru_cache(_CACHE_SIZE)
-def _request_kind(url: bytes, *headers: tuple[bytes, bytes]) -> RequestKind:
-    return RequestKind()
 
 
 @lru_cache(_CACHE_SIZE)

@@ -14,11 +14,11 @@ from tondo.serving.capacity.dedicated_replicas import (
     tier_path_prefix,
 )
 from tondo.serving.handler import RequestHandler
-from tondo.serving.inputs.call import Call
+from tondo.serving.inputs.call import Call, Response
 from tondo.serving.web.problem import PROBLEM_JSON
 from tondo.serving.web.request_body import discard_body
 from tondo.serving.web.routes import match_route
-from tondo.serving.web.shell import FastPathApp, Receive, Response, Scope, Send
+from tondo.serving.web.shell import FastPathApp, Receive, Scope, Send
 
 
 class TierRouter:

@@ -71,6 +71,7 @@ def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
         str(haproxy_folder(cluster_id)),
         metrics_port=serving_settings.haproxy_metrics_port,
         stats_port=serving_settings.haproxy_stats_port,
+        threads=serving_settings.haproxy_threads,
         ports=(serving_settings.first_replica_port, serving_settings.last_replica_port),
         fallback_ports=(find_free_port(), find_free_port()),
     )

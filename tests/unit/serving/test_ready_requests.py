@@ -3,6 +3,7 @@
 import asyncio
 import json
 import socket
+from collections import Counter
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -13,11 +14,15 @@ from uvicorn.server import ServerState
 from tests.support.features.online_world import COMPUTED, CUT, LIFE, VIEW, World, plan
 from tests.unit.conftest import Bench
 from tondo.features.durations import HOUR
+from tondo.serving.arms.split import Split, serving_name
+from tondo.serving.capacity.busy import BUSY_LOOP
+from tondo.serving.inputs.call import Call
 from tondo.serving.inputs.plan import request_shape
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.prediction_logs.buffer import BufferedLog
-from tondo.serving.web import short_requests
+from tondo.serving.tracing.replica import TracedApp
+from tondo.serving.web import ready_requests, short_requests
 from tondo.serving.web.shell import FastPathMiddleware
 from tondo.training.package.columns import matrix_from_rows
 
@@ -45,7 +50,7 @@ class Replica(Bench):
             return scores
 
         parts = {"prepare": matrix_from_rows, "runtime": SimpleNamespace(predict=predict)}
-        return replace(super().load(wanted), plan=shape, scores_together=True, **parts)
+        return replace(super().load(wanted), plan=shape, read_ready=self.reader.read_ready, **parts)
 
     def exchange(self, *requests, rate=1.0):
         """Delivers the requests in one turn of the loop. Returns the responses, and the log."""
@@ -53,6 +58,7 @@ class Replica(Bench):
         self.calls, self.sink.tables = [], []
         responses = asyncio.run(self._exchange(requests))
         log.flush()
+        self.ids = [body.get("request_id") for _, body in responses]
         numbers = {body.pop("request_id", ""): n for n, (_, body) in enumerate(responses)}
         rows = (row for _, table in self.sink.tables for row in table.to_pylist())
         return responses, {
@@ -86,14 +92,17 @@ def server(tmp_path, monkeypatch):
     server = Replica(tmp_path)
     monkeypatch.setattr(FastPathMiddleware, "at_once", server.app.at_once)
     monkeypatch.setattr(short_requests, "_header_cache", {})
+    ready_requests._shared_kind.cache_clear()
     monkeypatch.setattr(server.app.admission, "is_costly", lambda *_: False)
     return server
 
 
-def request(keys, limit=10, model="t4", host="localhost", timeout="60"):
+def request(keys, limit=10, model="t4", host="localhost", timeout="60", header="accept: */*"):
     body = json.dumps({"rows": [{"entities": {"k": k}, "request": {"limit": limit}} for k in keys]})
     headers = f"host: {host}\r\nx-request-timeout-seconds: {timeout}\r\ncontent-length: {len(body)}"
-    return f"POST /v1/models/{model}/predict HTTP/1.1\r\n{headers}\r\n\r\n{body}".encode()
+    return (
+        f"POST /v1/models/{model}/predict HTTP/1.1\r\n{header}\r\n{headers}\r\n\r\n{body}".encode()
+    )
 
 
 @pytest.mark.parametrize("rate", [1.0, 0.6])
@@ -133,3 +142,71 @@ def test_tier_1_goes_first_and_no_hit_waits_for_the_store(server):
     responses, _ = server.exchange(request("z"), *requests)
     assert server.calls == [("t1", 1), ("t4", 2), ("t4", 1)]
     assert [body["degradation"]["level"] for _, body in responses] == [2, 0, 0, 0]
+
+
+def test_requests_keep_their_own_ids(server):
+    server.exchange(request("a"))
+    server.exchange(*(request("a", header=f"x-request-id: r{n}") for n in range(3)))
+    assert (server.calls, server.ids) == ([("t4", 3)], ["r0", "r1", "r2"])
+    assert len(short_requests._header_cache) == 1
+
+
+def test_each_arm_scores_its_own_requests(server, monkeypatch):
+    canary = DesiredModel(serving_name("t4", "canary"), 5, "/p", "d5", "canary")
+    models = canary, server.predictor.loaded.models["t4"]
+    split = Split("t4", "salt", shares={"canary": 0.5})
+    server.replica.set_models(DesiredState(models, (), 2, splits=(split,)))
+    requests = [request(keys, 20 + n) for n, keys in enumerate([*"abcdefgh", "ab", "cd"])]
+    server.exchange(*requests)
+    together = server.exchange(*requests)
+    assert [name for name, _ in server.calls] == ["t4", canary.name]
+    monkeypatch.setattr(server.predictor, "predict_together", lambda *_: None)
+    assert server.exchange(*requests) == together
+    tallies = server.predictor.loaded.trials["t4"].data()["arms"]
+    arms = [body["model"]["arm"] for _, body in together[0]]
+    assert {arm: each["requests"] for arm, each in tallies.items()} == Counter(3 * arms)
+
+
+def test_a_group_is_refused_like_its_requests(server, monkeypatch):
+    requests = [request("a"), request("b"), request("a", model="t1")]
+    server.exchange(*requests)
+    server.app.admission.shedding.close(4, server.clock.now())
+    with monkeypatch.context() as patch:
+        patch.setattr(server.app.handler, "handle_group", lambda *_: None)
+        alone = server.exchange(*requests)
+    assert [status for status, _ in alone[0]] == [503, 503, 200]
+    monkeypatch.setattr(server.app.handler, "handle_inline", None)
+    assert server.exchange(*requests[:2])[0] == alone[0][:2]
+    assert server.app.admission.outcomes()["t4"][:2] == (2, 4)
+
+
+def test_only_the_requests_that_waited_too_long_time_out(server, monkeypatch):
+    server.exchange(request("a"))
+    waits = iter([0, 61 * 10**9, 0])
+    monkeypatch.setattr(BUSY_LOOP, "came", lambda _, now: now - next(waits))
+    responses, _ = server.exchange(*[request("a")] * 3)
+    assert ([status for status, _ in responses], server.calls) == ([200, 504, 200], [("t4", 2)])
+
+
+def test_a_traced_request_leaves_its_group(server, monkeypatch):
+    server.exchange(request("a"))
+    decisions = iter([None, "sampled", None, None])  # one for each request, even for the miss
+    app = TracedApp(server.app, SimpleNamespace(sampled=lambda _: next(decisions)))
+    monkeypatch.setattr(FastPathMiddleware, "at_once", app.at_once)
+    responses, _ = server.exchange(*map(request, "aaaz"))
+    assert [status for status, _ in responses] == [200] * 4
+    assert server.calls == [("t4", 2), ("t4", 1), ("t4", 1)]
+
+
+@pytest.mark.parametrize(("connections", "turns"), [(0, 1), (5, 6), (1_000, 65)])
+def test_a_burst_of_connections_is_accepted_first_but_cannot_starve_requests(connections, turns):
+    callbacks, served = [], []
+    loop = SimpleNamespace(call_soon=lambda *call: callbacks.append(call), time=float)
+    ready = ready_requests.ReadyRequests(loop)
+    ready.add(
+        ready_requests.RequestKind(), SimpleNamespace(serve_alone=served.append), Call("/", {})
+    )
+    for turn, (callback, *arguments) in enumerate(callbacks):
+        ready.has_accepted = turn < connections
+        callback(*arguments)
+    assert (len(callbacks), len(served)) == (turns, 1)

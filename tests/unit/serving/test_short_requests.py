@@ -17,10 +17,10 @@ from tests.unit.conftest import BODY, Bench
 from tondo.features.system.deadline import NO_DEADLINE, current_deadline
 from tondo.serving.capacity.busy import BUSY_LOOP
 from tondo.serving.capacity.dedicated_replicas import ReplicaPlacement
-from tondo.serving.inputs.call import Call
+from tondo.serving.inputs.call import Call, Response
 from tondo.serving.logs import REQUEST_ID
 from tondo.serving.web import short_requests
-from tondo.serving.web.shell import FastPathMiddleware, Receive, Response, Scope, Send
+from tondo.serving.web.shell import FastPathMiddleware, Receive, Scope, Send
 from tondo.serving.web.short_requests import ShortRequests
 from tondo.serving.web.tier_path import TierRouter
 

@@ -66,7 +66,7 @@ def test_everything_spooled_is_committed_once(tmp_path: Path) -> None:
 def test_each_type_of_answer_is_committed_apart(tmp_path: Path) -> None:
     """A family may answer with classes from now on; batches of release 0.1 do not name a type."""
     number, lake = bare("1", {"n": 1}), KeptTable()
-    scored = number.scored._replace(predictions=[{"cat": 0.25, "dog": 0.75}])
+    scored = replace(number.scored, predictions=[{"cat": 0.25, "dog": 0.75}])
     classes = replace(
         number, version=RespondingVersion("m", 2, answers="map<str,float>"), scored=scored
     )
@@ -165,7 +165,7 @@ def test_batches_of_the_first_release_are_read_alike() -> None:
     entry = bare("r", {"n": 1})
     plan = replace(entry.plan, outputs=("a", "b"), dtypes=("float", "float"))
     served = Served([1.5, 2.5], ["value"] * 2, ["none"] * 2, {}, is_plain=True)
-    entry = replace(entry, plan=plan, scored=entry.scored._replace(served=[served]))
+    entry = replace(entry, plan=plan, scored=replace(entry.scored, served=[served]))
     *header, ((at, values, *usual, positions),) = msgpack.unpackb(pack_entry(entry))
     assert usual == [None, None]
     old = msgpack.packb([*header, [[at, values, served.states, served.substitutes, positions]]])

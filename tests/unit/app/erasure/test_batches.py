@@ -97,7 +97,7 @@ def test_keys_can_be_decoded() -> None:
 def test_only_the_rows_of_pending_keys_are_not_logged(tmp_path: Path) -> None:
     log, entry = BufferedLog(SpoolSink(tmp_path)), bare("r", {"card": "b"})
     log.excluded = {table_name("m"): [Subject.from_key(CARD, ["b"])]}
-    scored = entry.scored._replace(predictions=[0.1, 0.2, 0.3], served=entry.scored.served * 3)
+    scored = replace(entry.scored, predictions=[0.1, 0.2, 0.3], served=entry.scored.served * 3)
     log.record(entry)
     log.record(replace(entry, rows=[{"card": card} for card in "abc"], scored=scored))
     assert log.flush().written == 2
