@@ -10,7 +10,7 @@ from tondo.examples.bench.report import Json
 from tondo.features.values.naming import did_you_mean
 
 BASELINES = {
-    "blocks": "XGBoost on ready rows; uvicorn with ONNX Runtime, both saturated",
+    "blocks": "XGBoost on ready rows; uvicorn with ONNX Runtime, both saturated; Feast",
     "cache": "the theoretical hit rate of a TTL cache",
     "code": "calling the function directly; Feast; plain DuckDB and Ray Data",
     "console": "the same pages with one model",
@@ -29,7 +29,7 @@ BASELINES = {
     "point-in-time": "equivalent SQL in DuckDB; Feast",
     "replay": "a point-in-time join of as many rows; one join and 12 plain XGBoost trainings",
     "scale": "one worker process; a tenth of the rows",
-    "serving": "uvicorn with ONNX Runtime; stock Ray Serve",
+    "serving": "uvicorn with ONNX Runtime; Ray Serve, stock and throughput-optimized",
     "startup": "ray start with a minimal Serve application",
     "stores": "the same platform with the embedded online store",
     "stream": "a plain loop over the same events, without windowing",

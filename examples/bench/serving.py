@@ -2,7 +2,8 @@
 
 Each server is tested with the same load generator: first closed-loop on 1 and 8 keep-alive
 connections, then open-loop at half of its peak throughput. The baselines are bare uvicorn with ONNX
-Runtime (the upper bound), default Ray Serve with XGBoost, and MLServer if configured.
+Runtime (the upper bound), Ray Serve with XGBoost (by default and throughput-optimized), and
+MLServer if configured.
 """
 
 from __future__ import annotations
@@ -49,9 +50,11 @@ from tondo.examples.bench.report import (
     run_in_new_process,
 )
 from tondo.examples.bench.rows import infer_targets, measure_formats, predict_targets, repeat_rows
+from tondo.examples.bench.sandbox import assign_ports
 from tondo.examples.bench.store_misses import measure_stores
 from tondo.examples.bench.tail_latency import Server, compare_with_bare
 from tondo.examples.demo.stage import FAMILY
+from tondo.serving.environment import serve_environment
 from tondo.serving.models.desired import load_state
 from tondo.serving.monitoring.metrics import NullExporter
 from tondo.training.package import Package, input_names, load_package
@@ -64,6 +67,7 @@ _TAIL_REQUESTS = 20_000
 _DURATION_S = 3.0
 _BATCH_SIZE = 10_000
 _MODEL_COUNT = 2_500
+_BASELINE_PORTS = (32_000, 32_100)
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
@@ -176,6 +180,7 @@ def _configure_baselines(
     baselines = {
         "bare": _configure_baseline("bare", onnx_path, row),
         "stock": _configure_baseline("stock_serve", xgboost_path, row),
+        "optimized": _configure_baseline("stock_serve", xgboost_path, row, *_optimize(folder)),
     }
     if mlserver_python:
         baselines["mlserver"] = _configure_mlserver(
@@ -184,11 +189,33 @@ def _configure_baselines(
     return baselines
 
 
-def _configure_baseline(module: str, model: Path, row: Sequence[float]) -> _Baseline:
+def _optimize(folder: Path) -> list[str]:
+    """Returns a command prefix for Serve's throughput-optimized mode with its own HAProxy."""
+    metrics, stats, http, grpc = map(
+        int, assign_ports(["metrics", "stats", "http", "grpc"]).values()
+    )
+    variables = serve_environment(
+        str(folder),
+        metrics_port=metrics,
+        stats_port=stats,
+        ports=_BASELINE_PORTS,
+        fallback_ports=(http, grpc),
+        threads=1,
+    )
+    del variables["RAY_SERVE_RUN_ROUTER_IN_SEPARATE_LOOP"]
+    return [
+        "env",
+        *(f"{name}={value}" for name, value in variables.items() if "CALLBACK" not in name),
+    ]
+
+
+def _configure_baseline(module: str, model: Path, row: Sequence[float], *prefix: str) -> _Baseline:
     port = find_free_port()
     command = [sys.executable, "-m", f"tondo.examples.bench.arms.{module}", str(model), str(port)]
     url = f"http://{HOST}:{port}/"
-    return _Baseline(command, url, LoadTarget(f"{url}predict", [orjson.dumps({"features": row})]))
+    return _Baseline(
+        [*prefix, *command], url, LoadTarget(f"{url}predict", [orjson.dumps({"features": row})])
+    )
 
 
 def _configure_mlserver(python: str, model: Path, row: Sequence[float], folder: Path) -> _Baseline:

@@ -40,7 +40,7 @@ ENTITY_COUNT = 1_000_000
 _RATE, _HIT_RATE, _ROUNDS, _CONNECTIONS = 1_000, 0.9, 3, 32
 _MAX_REQUESTS = 10_000
 _SETTINGS = {"TONDO_SERVING_REPLICAS": "1", "TONDO_ONLINE_CACHE_S": "3600"}
-_SERVICE = "return_risk"
+_SERVICE, _WITH_ACTORS = "return_risk", "cassandra_with_cache_actors"
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
@@ -54,11 +54,14 @@ def run(platform: Platform, size: int | None = None) -> Json:
         sandbox, client = create_sandbox(Path(folder)), build_client(Path(folder))
         _deploy_template(sandbox)
         _ingest_customers(sandbox, entities, platform.clock.now())
+        if "cassandra" in stores:
+            stores[_WITH_ACTORS] = {**stores["cassandra"], "TONDO_ONLINE_CACHE_ACTORS": "1"}
         for name, variables in stores.items():
             with_store = replace(
                 sandbox, environment={**sandbox.environment, **_SETTINGS, **variables}
             )
-            with_store.run("tondo", "features", "materialize", "buying", "returning", "--full")
+            if name != _WITH_ACTORS:
+                with_store.run("tondo", "features", "materialize", "buying", "returning", "--full")
             try:
                 with_store.run("tondo", "up")
                 results[name] = _measure(client, with_store, entities)
@@ -77,7 +80,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
             f"{name}_p95": results[name]["p95_ms"] / results["embedded"]["p95_ms"]
             if name in results
             else None
-            for name in ("redis", "cassandra")
+            for name in ("redis", "cassandra", _WITH_ACTORS)
         },
         packages=("ray",),
     )

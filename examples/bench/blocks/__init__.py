@@ -15,7 +15,7 @@ import xgboost
 
 from tondo.app.cluster.service.ports import find_free_port
 from tondo.app.installation.compose import Platform
-from tondo.examples.bench.blocks import in_process, saturation
+from tondo.examples.bench.blocks import in_process, lookups, proxied, saturation
 from tondo.examples.bench.blocks.ranking import FAMILY, SEED, build_model, request
 from tondo.examples.bench.cpu import serving_processes
 from tondo.examples.bench.deployed import require_cluster
@@ -50,13 +50,16 @@ def run(platform: Platform, size: int | None = None) -> Json:
         rounds = [
             in_process.measure_round(file, booster, matrix, entities, n) for n in range(_ROUNDS)
         ]
+        client = build_client(sandbox.folder)
         try:
             sandbox.run("tondo", "up")
             sandbox.run("tondo", "wait", "Deployment/rank", "--for", "Ready")
-            loads = _measure_servers(sandbox, trees, np.nan_to_num(matrix[0]))
+            loads = _measure_servers(client, sandbox, trees, np.nan_to_num(matrix[0]))
         finally:
             sandbox.run("tondo", "down")
-    figures = {n: median(each[n] for each in runs) for runs in (rounds, loads) for n in runs[0]}
+        home = sandbox.platform().home.root
+        figures = lookups.measure(client, home, platform.settings, entities, _ROUNDS)
+    figures |= {n: median(each[n] for each in runs) for runs in (rounds, loads) for n in runs[0]}
     return build_report(
         "blocks",
         seed=SEED,
@@ -67,9 +70,11 @@ def run(platform: Platform, size: int | None = None) -> Json:
     )
 
 
-def _measure_servers(sandbox: Sandbox, trees: Path, row: Any) -> list[dict[str, float]]:
+def _measure_servers(
+    client: Path, sandbox: Sandbox, trees: Path, row: Any
+) -> list[dict[str, float]]:
     platform, port, onnx_file = sandbox.platform(), find_free_port(), sandbox.folder / FILES["onnx"]
-    client, cluster = build_client(sandbox.folder), require_cluster(platform)
+    cluster = require_cluster(platform)
     convert_to_onnx(trees, onnx_file, len(row))
     bodies = [orjson.dumps(request(number, [number])) for number in range(_HOT_ENTITIES)]
     key = platform.home.operator_key.read_text().strip()
@@ -80,4 +85,10 @@ def _measure_servers(sandbox: Sandbox, trees: Path, row: Any) -> list[dict[str, 
         groups = serving_processes(cluster)
         ours = Server(target, [*groups["replicas"], *groups["haproxy"]])
         bare = Server(LoadTarget(url, [orjson.dumps({"features": row.tolist()})]), [process])
-        return [saturation.measure_round(client, ours, bare) for _ in range(_ROUNDS)]
+        with proxied.run_proxy(groups["haproxy"][0], sandbox.folder, port) as proxy_url:
+            behind_proxy = replace(bare.target, url=proxy_url)
+            # Latency first: after a saturated run, the log's writer has a backlog.
+            latencies = [
+                proxied.measure_round(client, target, behind_proxy) for _ in range(_ROUNDS)
+            ]
+        return [each | saturation.measure_round(client, ours, bare) for each in latencies]
