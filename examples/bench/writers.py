@@ -1,4 +1,4 @@
-"""Benchmarks the single-writer processes that limit a platform's total throughput.
+"""Benchmarks the writers that limit the throughput of a platform (events) or node (predictions).
 
 The event writer validates and appends events received over HTTP. The prediction writer converts the
 replicas' logs to columnar format and commits them to the lake. Both run in this process on

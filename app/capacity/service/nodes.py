@@ -11,6 +11,8 @@ from tondo.app.capacity.service.measurements import Measurements
 from tondo.app.capacity.service.prices import NodeKind, NodeType, Prices
 from tondo.app.capacity.service.serving import SHARED_CACHE_TTL_S, ReplicaEstimate
 from tondo.app.capacity.service.workload import Workload
+from tondo.app.installation.settings import Settings
+from tondo.features.system.ray_internals import haproxy_threads
 from tondo.serving.capacity.autoscaling import TARGET_LOAD
 
 GB, DAY_S = 1e9, 86_400
@@ -43,23 +45,26 @@ def size_serving_nodes(
     replicas: ReplicaEstimate,
     benchmarks: Measurements,
     prices: Prices,
-    object_store_bytes: int,
+    settings: Settings,
     materialization_cpus: float,
 ) -> NodeGroup:
-    """Sizes serving nodes at one core per replica or worker, plus one for HAProxy and Ray."""
+    """Sizes serving nodes: a core per replica or worker, one for Ray, HAProxy and the log."""
     node, worker_count = prices.nodes["serving"], _count_stream_workers(workload, benchmarks)
     loader_count = math.ceil(materialization_cpus / TARGET_LOAD)
     process_count = replicas.number + worker_count + loader_count
     process_bytes = benchmarks["serving.replica_memory_bytes"]
     process_bytes += workload.models * workload.model_bytes / replicas.number
-    idle_bytes = benchmarks["demo.idle_memory_bytes"] + object_store_bytes
-    proxied_per_s = TARGET_LOAD * 1e6 / benchmarks["serving.haproxy_cpu_us_per_prediction"]
+    idle_bytes = benchmarks["demo.idle_memory_bytes"] + settings.ray.object_store_bytes
+    threads = settings.serving.haproxy_threads or haproxy_threads(node.cpus)
+    proxy_us_per_s = (
+        workload.predictions_per_s * benchmarks["serving.haproxy_cpu_us_per_prediction"]
+    )
+    proxy_cpus = proxy_us_per_s / 1e6 / TARGET_LOAD
+    cpus = process_count + proxy_cpus + prediction_writer_cpus(workload, benchmarks) / TARGET_LOAD
     max_processes = {
-        "CPU": node.cpus - 1.0,
+        "CPU": (node.cpus - 1.0) * process_count / cpus,
         "memory": (node.memory_gb * GB - idle_bytes) / process_bytes,
-        "HAProxy (one thread per node)": proxied_per_s
-        * replicas.number
-        / workload.predictions_per_s,
+        "HAProxy's threads": threads * process_count / proxy_cpus,
     }
     reason = min(max_processes, key=lambda name: max_processes[name])
     node_count = math.ceil(process_count / max(1, math.floor(max_processes[reason])))
@@ -70,7 +75,7 @@ def size_serving_nodes(
         "serving",
         node_count + spare_count,
         spare_count,
-        process_count,
+        cpus,
         process_count * process_bytes,
         text,
     )
@@ -188,3 +193,13 @@ def replication_factor(uptime: float, availability: float) -> int:
     while cluster_availability(factor, factor // 2 + 1, uptime) < availability:
         factor += 2
     return factor
+
+
+def prediction_writer_cpus(workload: Workload, benchmarks: Measurements) -> float:
+    """Returns the cores that committing the prediction log takes."""
+    return (
+        workload.predictions_per_s
+        * workload.log_rate
+        * benchmarks["writers.prediction_cpu_us"]
+        / 1e6
+    )

@@ -13,6 +13,7 @@ from tondo.app.capacity.service.nodes import (
     DAY_S,
     GB,
     NodeGroup,
+    prediction_writer_cpus,
     size_cache_nodes,
     size_log_nodes,
     size_serving_nodes,
@@ -73,9 +74,7 @@ def plan_capacity(
     popularity = PopularityDistribution.zipf(workload.entities, workload.exponent)
     replicas = plan_replicas(workload, popularity, benchmarks, settings.serving.model_bytes)
     loads = plan_materialization(workload, benchmarks)
-    serving_group = size_serving_nodes(
-        workload, replicas, benchmarks, prices, settings.ray.object_store_bytes, loads.cpus
-    )
+    serving_group = size_serving_nodes(workload, replicas, benchmarks, prices, settings, loads.cpus)
     nodes = [
         NodeGroup("head", 1, 0, 0, 0, "one, without replicas"),
         serving_group,
@@ -101,7 +100,7 @@ def plan_capacity(
         storage_bytes=storage_bytes,
         storage_monthly=None if price is None else storage_bytes / GB * price,
         limits=_find_bottlenecks(
-            workload, replicas, loads, serving_group.number, benchmarks, settings.serving
+            workload, replicas, loads, serving_group, benchmarks, settings.serving
         ),
         measured=sorted(benchmarks.used.values(), key=lambda measurement: measurement.name),
     )
@@ -111,7 +110,7 @@ def _find_bottlenecks(
     workload: Workload,
     replicas: ReplicaEstimate,
     loads: MaterializationEstimate,
-    node_count: int,
+    nodes: NodeGroup,
     benchmarks: Measurements,
     settings: ServingSettings,
 ) -> list[Bottleneck]:
@@ -120,10 +119,11 @@ def _find_bottlenecks(
         workload.predictions_per_s,
         settings.last_replica_port - settings.first_replica_port,
     )
-    writer_load = rate * workload.log_rate * benchmarks["writers.prediction_cpu_us"] / 1e6
+    writer_load = prediction_writer_cpus(workload, benchmarks) / (nodes.number - nodes.spare)
     bottlenecks = [
         Bottleneck(
-            "the prediction writer", writer_load, "one process commits all prediction logs",
+            "the prediction writer", writer_load,
+            "one process commits each node's prediction logs",
             "Set serving.log_rate to "
             f"{_format_rounded_down(workload.log_rate / writer_load)} or less."
             if writer_load else "",
@@ -155,7 +155,7 @@ def _find_bottlenecks(
             _SPLIT_HINT,
         ),
         Bottleneck(
-            "the nodes of a Ray cluster", node_count / _MAX_RAY_NODES,
+            "the nodes of a Ray cluster", nodes.number / _MAX_RAY_NODES,
             f"Ray is tested with up to {_MAX_RAY_NODES:,} nodes",
             _SPLIT_HINT,
         ),
