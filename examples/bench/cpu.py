@@ -53,9 +53,10 @@ def steal_time_s() -> float:
 def serving_processes(cluster: Cluster) -> dict[str, ProcessGroup]:
     """Returns the local serving processes, grouped into ``replicas`` and ``haproxy``."""
     processes = cluster_processes(cluster)
+    control_api = replica_processes(processes, "tondo-api:")
     proxies = [process for process in processes if process.name() == "haproxy"]
     return {
-        "replicas": replica_processes(processes),
+        "replicas": [each for each in replica_processes(processes) if each not in control_api],
         # Use the newest process: after a reload, the old one only drains its requests.
         "haproxy": sorted(proxies, key=psutil.Process.create_time)[-1:],
     }

@@ -88,7 +88,7 @@ def _measure_servers(
         with proxied.run_proxy(groups["haproxy"][0], sandbox.folder, port) as proxy_url:
             behind_proxy = replace(bare.target, url=proxy_url)
             # Latency first: after a saturated run, the log's writer has a backlog.
-            latencies = [
-                proxied.measure_round(client, target, behind_proxy) for _ in range(_ROUNDS)
-            ]
-        return [each | saturation.measure_round(client, ours, bare) for each in latencies]
+            rounds = [proxied.measure_round(client, target, behind_proxy) for _ in range(_ROUNDS)]
+        for measure in (saturation.measure_steady_round, saturation.measure_round):
+            rounds = [each | measure(client, ours, bare) for each in rounds]
+        return rounds

@@ -12,6 +12,15 @@ from tondo.examples.bench.tail_latency import Server
 _CONNECTIONS, _SECONDS = (16, 256, 1_024), 2.0
 
 
+def measure_steady_round(client: Path, ours: Server, bare: Server) -> dict[str, float]:
+    """Compares CPU time with few connections. Run it before any round with more.
+
+    After those, HAProxy takes about a minute to close its spare connections to the replica.
+    """
+    own_us, bare_us = (_saturate(client, each, _CONNECTIONS[0])[0] for each in (ours, bare))
+    return {"cpu_us_steady": own_us, "cpu_steady_vs_bare": own_us / bare_us}
+
+
 def measure_round(client: Path, ours: Server, bare: Server) -> dict[str, float]:
     """Returns the figures for each number of connections, and for 70% of the first's rate."""
     figures, rates = dict[str, float](), []
