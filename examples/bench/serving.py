@@ -117,7 +117,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     return build_report(
         "serving",
         seed=SEED,
-        baseline="uvicorn with ONNX Runtime, and stock Ray Serve, without feature lookups",
+        baseline="uvicorn with ONNX Runtime, and Ray Serve, without feature lookups",
         values={
             **{
                 f"{name}_{connections}": result

@@ -159,6 +159,7 @@ ONLY_HERE_MAY = {
     "app/api/tracking/server": {"a2wsgi", "mlflow"},
     "app/models/service/model_source": {"mlflow"},
     "examples/bench/arms/feast_join": {"feast", "pandas"},
+    "examples/bench/arms/feast_lookups": {"feast", "pandas"},
     "examples/bench/arms/feast_on_demand": {"feast", "pandas"},
     "examples/bench/arms/feast_refresh": {"feast"},
     "examples/bench/console": {"playwright"},

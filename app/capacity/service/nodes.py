@@ -60,11 +60,13 @@ def size_serving_nodes(
         workload.predictions_per_s * benchmarks["serving.haproxy_cpu_us_per_prediction"]
     )
     proxy_cpus = proxy_us_per_s / 1e6 / TARGET_LOAD
-    cpus = process_count + proxy_cpus + prediction_writer_cpus(workload, benchmarks) / TARGET_LOAD
+    writer_cpus = prediction_writer_cpus(workload, benchmarks) / TARGET_LOAD
+    cpus = process_count + proxy_cpus + writer_cpus
     max_processes = {
         "CPU": (node.cpus - 1.0) * process_count / cpus,
         "memory": (node.memory_gb * GB - idle_bytes) / process_bytes,
         "HAProxy's threads": threads * process_count / proxy_cpus,
+        "one prediction writer per node": process_count / writer_cpus if writer_cpus else math.inf,
     }
     reason = min(max_processes, key=lambda name: max_processes[name])
     node_count = math.ceil(process_count / max(1, math.floor(max_processes[reason])))

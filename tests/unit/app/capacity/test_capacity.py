@@ -116,12 +116,28 @@ def test_more_replicas_find_less_in_their_caches() -> None:
     assert hits[0] > hits[-1] > 0
 
 
-def test_the_first_to_break_is_told_with_a_way_out() -> None:
+def with_writer(folder: Path, cpu_us: float, log_rate: float = 1) -> CapacityEstimate:
+    """A plan in which committing a prediction takes this long."""
+    report = folder / "writers.json"
+    report.write_text(json.dumps({"name": "writers", "values": {"prediction_cpu_us": cpu_us}}))
+    load, figures = replace(LOAD, log_rate=log_rate), load_measurements(report)
+    return plan_capacity(load, figures, load_prices(), load_settings(environ={}))
+
+
+def test_each_serving_node_has_a_writer(tmp_path: Path) -> None:
+    """Their CPU time is planned, and there are enough nodes for none to be above 60%."""
+    without, nodes = (with_writer(tmp_path, 300, rate).nodes[1] for rate in (0, 1))
+    writers = LOAD.predictions_per_s * 300e-6 / 0.6
+    assert nodes.cpus - without.cpus == pytest.approx(writers)
+    assert without.number < writers <= nodes.number - nodes.spare
+
+
+def test_the_first_to_break_is_told_with_a_way_out(tmp_path: Path) -> None:
     """A log rate that is taken from the advice is one that the writer can bear."""
-    first = planned(replace(LOAD, log_rate=1)).limits[0]
+    first = with_writer(tmp_path, 100_000).limits[0]
     assert (first.part, first.load > 1) == ("the prediction writer", True)
     advised = float(first.then.split(" to ")[1].split(" or ")[0])
-    again = {one.part: one for one in planned(replace(LOAD, log_rate=advised)).limits}
+    again = {one.part: one for one in with_writer(tmp_path, 100_000, advised).limits}
     assert 0.8 < again["the prediction writer"].load <= 1
     loads = [limit.load for limit in planned().limits]
     assert sorted(loads, reverse=True) == loads
