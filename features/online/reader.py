@@ -366,9 +366,8 @@ class FeatureReader:
         fetched, fallbacks = self._fetch(misses, now, query_time)
         if fallbacks or any(map(_ORIGIN, fetched.values())):
             for key in misses:
-                self._tier_counts[
-                    _tier_name(*fallbacks.get(key) or (fetched[key], TIER_STORE))
-                ] += 1
+                entry, origin = fallbacks.get(key) or (fetched[key], TIER_STORE)
+                self._tier_counts[_tier_name(entry, origin)] += 1
         else:
             self._tier_counts[TIER_STORE] += len(misses)
         return lookups, fetched, fallbacks

@@ -151,8 +151,9 @@ def boundary(function: Callable[Arguments, Value]) -> Callable[Arguments, Value]
             if _should_propagate(error):
                 raise
             raise wrap_error(error, diagnose_wrong_argument(function, args, kwargs)) from error
-        is_iterator = type(result) is not dict and isinstance(result, Iterator)  # ABCs are slow
-        return cast(Value, _wrap_iterator(cast(Any, result))) if is_iterator else result
+        if type(result) is not dict and isinstance(result, Iterator):  # checking an ABC is slow
+            return cast(Value, _wrap_iterator(result))
+        return result
 
     return wrapper
 

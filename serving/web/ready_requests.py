@@ -112,15 +112,15 @@ def _serve_group(kind: RequestKind, waiting: dict[Call, WaitingConnection], now:
         serve(call := Call(first.path, first.headers, first.body, first.query, group=group))
         kind.tier, kind.was_ready = call.tier or kind.tier, len(group.predictions) == len(waiting)
         # All are encoded first: each write wakes the proxy, which then finds more to read.
-        preamble, responses = waiting[first].encode_preamble(200), []
+        preamble, responses = waiting[first].encode_preamble(200), {}
         for request, body in group.predictions.items():
             parts = preamble, len(body), request.id.encode("latin-1"), body
-            responses.append((waiting.pop(request), _PREDICTION % parts))
+            responses[request] = _PREDICTION % parts
         for request, refusal in group.refusals.items():
-            connection = waiting.pop(request)
-            responses.append((connection, connection.encode_response(*refusal)))
-        for connection, response in responses:
-            connection.finish(response, now)
+            responses[request] = waiting[request].encode_response(*refusal)
+        for request, response in responses.items():
+            waiting[request].finish(response, now)
+            del waiting[request]
     for request, connection in waiting.items():
         connection.serve_alone(request)
         kind.tier = request.tier or kind.tier
