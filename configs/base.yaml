@@ -54,7 +54,7 @@ serving:
   model_bytes: 1000000000       # memory for loaded models in each replica
   haproxy_metrics_port: 9101    # Ray binds it to all interfaces
   haproxy_stats_port: 8404      # Ray binds it to all interfaces
-  haproxy_threads: 0            # 0: one for every two CPUs of each node
+  haproxy_threads: 1            # on each node; 0: one for every two of its CPUs
   grpc_port: 0                  # the Open Inference Protocol over gRPC; 0: off
   first_replica_port: 30000     # start of the port range for replicas, behind HAProxy
   last_replica_port: 31000      # end of the port range for replicas

@@ -74,12 +74,12 @@ def serve_environment(
     stats_port: int = 8404,
     ports: tuple[int, int] = (30000, 31000),
     fallback_ports: tuple[int, int] = (8500, 9500),
-    threads: int = 0,
+    threads: int = 1,
 ) -> dict[str, str]:
     """Returns the environment variables for the Ray head, Serve controller and replicas.
 
     Set them before the cluster starts. ``run`` is a directory for HAProxy's files. Ray always binds
-    HAProxy's metrics and stats pages to all interfaces. Without ``threads``, each node chooses.
+    HAProxy's metrics and stats pages to all interfaces. With 0 ``threads``, each node chooses.
 
     ``fallback_ports`` (HTTP, gRPC) belong to the proxy that HAProxy uses when no replica is
     registered. Platforms on the same machine must use different ports, or they would receive each

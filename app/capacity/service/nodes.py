@@ -65,7 +65,7 @@ def size_serving_nodes(
     max_processes = {
         "CPU": (node.cpus - 1.0) * process_count / cpus,
         "memory": (node.memory_gb * GB - idle_bytes) / process_bytes,
-        "HAProxy's threads": threads * process_count / proxy_cpus,
+        "serving.haproxy_threads": threads * process_count / proxy_cpus,
         "one prediction writer per node": process_count / writer_cpus if writer_cpus else math.inf,
     }
     reason = min(max_processes, key=lambda name: max_processes[name])

@@ -230,3 +230,13 @@ def test_a_plan_says_what_it_rests_on(tondo: Tondo) -> None:
                  "--hit-rate", "0.95").out  # fmt: skip
     for part in ("NODES", "cassandra", "Redis", "BREAKS FIRST", "MEASURED", "benchmark of "):
         assert part in told
+
+
+def test_more_proxy_threads_need_fewer_nodes() -> None:
+    """With 0, half of a node's 16 CPUs may run HAProxy."""
+    load, plans = replace(LOAD, predictions_per_s=1e6, entities=100, hit_rate=1), {}
+    for threads in "108":
+        settings = load_settings(environ={"TONDO_SERVING_HAPROXY_THREADS": threads})
+        plans[threads] = plan_capacity(load, load_measurements(), load_prices(), settings).nodes[1]
+    assert plans["1"].decided_by.startswith("serving.haproxy_threads")
+    assert plans["0"].number == plans["8"].number < plans["1"].number
