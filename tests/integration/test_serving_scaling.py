@@ -26,7 +26,7 @@ from tondo.serving.models.desired import load_state
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(400)]
 MODEL = "tier-1"
-ROWS = 128
+ROWS = 32  # with many more, the clients would queue for long enough to be refused
 
 
 class Clients:
@@ -65,9 +65,10 @@ class Clients:
         with httpx.Client(headers=self._headers, timeout=30, trust_env=False) as client:
             while not self._stop.wait(self.pause_s):
                 try:
-                    answer = client.post(self._url, content=self._body)
+                    # Explained and not parsed, so that it costs the replica more than the client.
+                    answer = client.post(f"{self._url}?explain=1", content=self._body)
                     is_good = (
-                        answer.status_code == 200 and not answer.json()["degradation"]["level"]
+                        answer.status_code == 200 and b'"degradation":{"level":0' in answer.content
                     )
                     told = "" if is_good else f"{answer.status_code} {answer.text[:300]}"
                 except httpx.HTTPError as error:
