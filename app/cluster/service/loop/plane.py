@@ -374,7 +374,8 @@ class ControlPlane:
         reason = gate_block_reason(self.catalog, self.gallery, version)
         if not reason:
             return ValidationVerdict()
-        hint = f"To override, run: tondo models promote {version.name} --force --reason accepted"
+        command = f"tondo models promote {version.name} --force --reason accepted"
+        hint = f"To make it the champion anyway, and start its rollout, run: {command}"
         return ValidationVerdict(f"blocked by a training gate: {reason}", hint)
 
     def _check_consistency(
