@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from tondo.features.system.ray_internals import HAPROXY_THREADS_VARIABLE
-
 _CALLBACK_ENV_VAR = "RAY_SERVE_CONTROLLER_CALLBACK_IMPORT_PATH"
 _BASE_ENV: Mapping[str, str] = {
     "RAY_SERVE_ENABLE_HA_PROXY": "1",
@@ -87,7 +85,7 @@ def serve_environment(
     """
     return {
         **_BASE_ENV,
-        **({HAPROXY_THREADS_VARIABLE: str(threads)} if threads else {}),
+        **({"RAY_SERVE_HAPROXY_NBTHREAD": str(threads)} if threads else {}),
         "RAY_SERVE_HAPROXY_METRICS_PORT": str(metrics_port),
         "RAY_SERVE_HAPROXY_STATS_PORT": str(stats_port),
         "RAY_SERVE_FALLBACK_PROXY_HTTP_PORT": str(fallback_ports[0]),

@@ -21,7 +21,6 @@ from typing import Any, Protocol
 _HAPROXY_RULES_PATH = Path(__file__).parents[2] / "configs" / "haproxy.cfg"
 _LOOPBACK_BY_WILDCARD = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
 """Maps wildcard bind addresses to loopback addresses."""
-HAPROXY_THREADS_VARIABLE = "RAY_SERVE_HAPROXY_NBTHREAD"
 _HAPROXY_START_S = 0.08
 """The time within which a new HAProxy process usually listens."""
 
@@ -121,7 +120,7 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
 
         def __init__(self, *arguments: Any, **options: Any) -> None:
             super().__init__(*arguments, **options)
-            if HAPROXY_THREADS_VARIABLE not in os.environ:
+            if "RAY_SERVE_HAPROXY_NBTHREAD" not in os.environ:
                 self.cfg.nbthread = haproxy_threads(get_num_cpus(override_docker_cpu_warning=True))
             self._proc: Any = None
             self._replace_lock = asyncio.Lock()
