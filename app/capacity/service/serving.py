@@ -11,7 +11,7 @@ from tondo.app.capacity.service.workload import Workload
 from tondo.serving.capacity.autoscaling import TARGET_LOAD
 
 BENCHMARK_FEATURES, BENCHMARK_VIEWS = 28, 5
-"""The number of features and views per prediction in the serving benchmark."""
+"""The size of a prediction that the benchmark stands for. Its model is a little larger."""
 REPLICA_CACHE_TTL_S, SHARED_CACHE_TTL_S = 60.0, 300.0
 """The defaults of ``online.cache_s`` and ``online.shared_cache_s``."""
 _MIN_VIEWS, _MAX_VIEWS = 1, 5
