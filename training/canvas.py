@@ -20,6 +20,7 @@ from tondo.features.values.timestamps import to_epoch_micros
 from tondo.training.definition.argument_types import check_fields
 from tondo.training.definition.kinds import OUTPUT_KINDS, OutputKind, kind_for_objective
 from tondo.training.definition.metric_names import DEFAULT_TOP_K, RANKED_KINDS, parse_top_k
+from tondo.training.definition.naive_rules import NaiveRules
 from tondo.training.definition.segment_definitions import (
     Segments,
     column_names,
@@ -107,6 +108,8 @@ class Gates:
         significance: A significance level, such as 0.01. If set, a candidate only counts as
             worse than the champion if a paired test shows it at this level, and it must be
             significantly better than a constant prediction.
+        naive: If set, a candidate is held if it is clearly worse than a rule such as the last
+            known label of the same entity. For probabilities and single values.
     """
 
     min_primary: float | None = None
@@ -114,6 +117,7 @@ class Gates:
     max_calibration_error: float | None = None
     max_logloss_rise: float | None = 0.2
     significance: float | None = None
+    naive: NaiveRules | None = None
 
     def __post_init__(self) -> None:
         check_fields(self)
@@ -449,6 +453,12 @@ class CanvasModel:
         """The spine columns that the segments read."""
         expressions = segment_expressions(self.segments).values()
         return tuple(dict.fromkeys(name for expr in expressions for name in column_names(expr)))
+
+    @property
+    def naive_columns(self) -> tuple[str, ...]:
+        """The spine columns that ``Gates(naive=…)`` names."""
+        keys = self.gates.naive.entities if self.gates.naive else ()
+        return tuple(dict.fromkeys(name for key in keys for name in key))
 
     @property
     def left_out(self) -> frozenset[str]:

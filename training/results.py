@@ -85,3 +85,10 @@ class TuningSummary(TypedDict):
     seconds: float
     trials: list[TuningTrial]
     noPlot: NotRequired[str]
+
+
+class NaiveScore(TypedDict):
+    """The best naive rule, as a noun phrase, and its primary metric on the test rows."""
+
+    rule: str
+    value: float

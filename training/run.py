@@ -11,6 +11,7 @@ from pathlib import Path
 
 import numpy as np
 import orjson
+import pyarrow as pa
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.findings import Finding
@@ -40,6 +41,7 @@ from tondo.training.gates.import_leakage import (
     import_leakage_warning,
 )
 from tondo.training.gates.learned_rows import SeenRows, training_cutoff_override
+from tondo.training.gates.naive import check_against_rules
 from tondo.training.gates.promotion import Decision, Hold, Promote, decide
 from tondo.training.package import Package, validate_in_child
 from tondo.training.package.arrays import Floats, Ints, Matrix
@@ -48,7 +50,7 @@ from tondo.training.package.memory import profile_package
 from tondo.training.progress import Progress, ProgressReporter, ignore_progress
 from tondo.training.provenance import CodeState, library_versions
 from tondo.training.refit import Refit, refit_notes, refit_on_all_rows, refit_problem, refit_record
-from tondo.training.results import ModelInputs
+from tondo.training.results import ModelInputs, NaiveScore
 from tondo.training.rows.population import population_inputs
 from tondo.training.scoring.evaluation import Evaluation
 from tondo.training.scoring.joined_segments import join_segments, with_segments
@@ -119,6 +121,8 @@ class RunInputs:
     """A description of any label change. If set, the champion comparison is skipped."""
     segment_plan: ServicePlan | None = None
     """The features that segments read from outside the model's service."""
+    labeled_rows: pa.Table | None = None
+    """All rows of the spine with the time at which they became known, for the naive rules."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -153,6 +157,7 @@ class RunResult:
     """The test metrics of ranking by popularity, if the model has this baseline."""
     notes: tuple[str, ...] = ()
     """Facts that help to read the metrics. Unlike remarks, they are not warnings."""
+    naive: NaiveScore | None = None
 
 
 def run_model(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunResult:
@@ -197,7 +202,7 @@ def _evaluate_and_register(
     stepper.run_until("evaluate")
     dataset, fitted_model, package, evaluation = (stepper.outputs[name].value for name in STEPS)
     baselines = _evaluate_baselines(stepper, frames, ports)
-    comparison, decision, remarks = _apply_gates(
+    comparison, decision, naive, remarks = _apply_gates(
         model, inputs, dataset, fitted_model, package, evaluation
     )
     stepper.remarks.extend(remarks)
@@ -221,6 +226,7 @@ def _evaluate_and_register(
         decision,
         popularity,
         [*notes, *context.frame.record.get("notes", ())],
+        naive,
     )
     page_data_path = write_numbers(inputs.folder / "evaluation.json", page_data)
     context.report(Progress("register"))
@@ -247,6 +253,7 @@ def _evaluate_and_register(
         remarks=(*read_findings(measurements), *stepper.remarks),
         popularity=popularity,
         notes=tuple(notes),
+        naive=naive,
     )
     _write_report(result)
     return result
@@ -341,8 +348,8 @@ def _apply_gates(
     fitted_model: FittedModel,
     package: Package,
     evaluation: Evaluation,
-) -> tuple[Comparison, Decision, list[Finding]]:
-    """Applies the gates, and returns the champion comparison, the decision and any warnings."""
+) -> tuple[Comparison, Decision, NaiveScore | None, list[Finding]]:
+    """Returns the champion comparison, the gates' decision, the best naive rule and warnings."""
     package_dataset = dataset.for_package(package)
     runtime = evaluation_runtime(package, retrieval_items(dataset))
     scores = runtime.predict(package_dataset.test.matrix)
@@ -356,6 +363,7 @@ def _apply_gates(
         )
 
     constant_check = check_against_constant(model, dataset, scores, score_validation)
+    naive_check = check_against_rules(model, dataset, scores, inputs.labeled_rows)
     comparison, decision = _compare_and_decide(model, inputs, dataset, scores, evaluation)
     hold_reason = constant_check.hold_reason(model.gates)
     candidate = Candidate(
@@ -371,12 +379,17 @@ def _apply_gates(
         has_parents=bool(inputs.parents),
         is_useless=bool(hold_reason),
     )
-    remarks = [*fitted_model.remarks, *run_checks(CANDIDATE_CHECKS, candidate)]
+    remarks = [
+        *fitted_model.remarks,
+        *run_checks(CANDIDATE_CHECKS, candidate),
+        *naive_check.remarks,
+    ]
+    hold_reason = hold_reason or naive_check.hold_reason(model.gates)
     if hold_reason and isinstance(decision, Promote):
         decision = Hold(hold_reason)
-    elif doubt := constant_check.problem or constant_check.doubt:
+    elif doubt := constant_check.problem or naive_check.problem or constant_check.doubt:
         remarks.append(Finding("weak-model", doubt))
-    return comparison, decision, remarks
+    return comparison, decision, naive_check.best, remarks
 
 
 def _compare_and_decide(
@@ -524,6 +537,7 @@ def _write_report(result: RunResult) -> None:
         "evaluation": result.evaluation.data(),
         "baselines": {name: baseline.data() for name, baseline in result.baselines.items()},
         "popularity": result.popularity,
+        "naive": result.naive,
         "notes": result.notes,
         "champion": result.champion,
         "not_compared": result.not_compared,

@@ -6,7 +6,7 @@ from typing_extensions import TypedDict
 
 from tondo.features.findings.finding import FindingData
 from tondo.training.backtest.results import BacktestResult
-from tondo.training.results import TuningSummary
+from tondo.training.results import NaiveScore, TuningSummary
 
 
 class StartedRun(TypedDict):
@@ -65,6 +65,7 @@ class TrainingDetails(TypedDict, total=False):
     baselines: dict[str, float | None]
     champion: dict[str, float | None] | None
     popularity: dict[str, float | None]
+    naive: NaiveScore
     notes: list[str]
     notCompared: str
     promotable: bool

@@ -1,4 +1,4 @@
-"""The naive baseline of a fold, which uses its labels but no features."""
+"""The naive baseline of a backtest, which uses known labels but no features."""
 
 from __future__ import annotations
 
@@ -7,32 +7,45 @@ from dataclasses import dataclass
 import numpy as np
 import pyarrow as pa
 
+from tondo.features.definitions.plan import ServicePlan
+from tondo.training.backtest.folds import Fold, select_rows
 from tondo.training.canvas import CanvasModel
-from tondo.training.dataset import Split, label_values
+from tondo.training.dataset import Split, label_values, split_rows
 from tondo.training.gates.constant import RandomBaseline, constant_scores
+from tondo.training.naive.history import LabelHistory, Rule
+from tondo.training.naive.knowledge import entity_keys, label_history, reads_history
+from tondo.training.naive.rules import choose_rule, rule_scores
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Ints
 from tondo.training.rows.spine import LABEL
 from tondo.training.rows.training_rows import recency_weights
 from tondo.training.scoring.jackknife import Predictions
 from tondo.training.scoring.metrics import Outcomes
-from tondo.training.scoring.popularity import item_popularity
+from tondo.training.scoring.popularity import item_columns, item_popularity
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class NaiveBaseline:
-    """The best constant for a model's metric, or the popularity of a ranking's ``item`` column."""
+    """The best constant for a model's metric, or the popularity of a ranking's ``item`` column.
+
+    With a ``rule``, the constant only stands in where its ``history`` has no known label.
+    """
 
     model: CanvasModel
     item: str = ""
+    rule: Rule | None = None
+    history: LabelHistory | None = None
 
     @property
     def columns(self) -> list[str]:
         """The columns that ``predict`` reads from the known rows."""
-        return [self.model.spine.time, LABEL, *filter(None, [self.item])]
+        entity = self.rule.entity if self.rule else ()
+        return [*dict.fromkeys([self.model.spine.time, LABEL, *entity, *filter(None, [self.item])])]
 
     def describe(self) -> str:
         """Names the baseline's prediction, as a noun phrase."""
+        if self.rule:
+            return self.rule.describe()
         if self.model.metric == "f1":
             return "random guessing"
         if self.model.answer_kind == "ranking":
@@ -58,5 +71,27 @@ class NaiveBaseline:
             split = Split(known_rows, np.empty((0, 0), np.float32), known_labels)
             weights = recency_weights(self.model, split)
             scores = constant_scores(answer, self.model.metric, known_labels, labels, weights)
+        if self.rule and self.history:
+            scores = rule_scores(self.model, self.history, self.rule, known_rows, rows, scores[0])
         kind = RandomBaseline if self.model.metric == "f1" else Predictions
         return kind(Outcomes(labels, scores, queries), answer)
+
+
+def choose_baseline(
+    fold: Fold, all_rows: pa.Table, known_at: Ints, plan: ServicePlan
+) -> NaiveBaseline:
+    """Chooses the baseline for all periods, from the rows of the first fold that can be trained."""
+    model, constant = fold.model, NaiveBaseline(fold.model)
+    if model.answer_kind == "ranking":
+        columns = item_columns(model, plan.key_columns, select_rows(all_rows, fold.row_indexes()))
+        return NaiveBaseline(model, columns[0] if len(columns) == 1 else "")
+    if not reads_history(model, has_label_times=True):
+        return constant
+    history = label_history(model, plan, all_rows, known_at)
+    columns = [*history.rows.column_names, *model.split.columns, *filter(None, [model.spine.group])]
+    rows = select_rows(all_rows.select([*dict.fromkeys(columns)]), fold.row_indexes())
+    train, *held_out = split_rows(model, rows).values()
+    value = constant.predict(Answer(model.answer_kind), train, train[:1], None).outcomes.score[0]
+    keys = entity_keys(model, plan)
+    rule = choose_rule(model, history, keys, train, pa.concat_tables(held_out), value)
+    return NaiveBaseline(model, rule=rule, history=history) if rule else constant

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from tondo.features.definitions.periods import format_period
 from tondo.features.findings.results import with_findings
 from tondo.training.backtest import summary
-from tondo.training.backtest.baseline import NaiveBaseline
+from tondo.training.backtest.baseline import NaiveBaseline, choose_baseline
 from tondo.training.backtest.dates import format_date, format_timestamp, read_times
 from tondo.training.backtest.fitting import FoldFitter
 from tondo.training.backtest.fold_model import FoldModel, Scorer, open_scorer
@@ -21,7 +21,6 @@ from tondo.training.backtest.scoring import (
     NEVER_RETRAINED,
     RETRAINED,
     ScoredRows,
-    choose_baseline,
     score_period,
 )
 from tondo.training.progress import Progress
@@ -35,7 +34,7 @@ def run_backtest(
     start_time, model = time.perf_counter(), fitter.context.model
     keys = list(fitter.context.frame.plan.key_columns)
     first_fold = next(fold for fold in plan.folds if not fold.problem)
-    baseline = choose_baseline(first_fold, plan.rows, keys)
+    baseline = choose_baseline(first_fold, fitter.rows, plan.known_at, fitter.context.frame.plan)
     entity, periods = entity_columns(model, keys, plan.rows), []
     for fold, trained, scored in _score_folds(plan, fitter, baseline, first_fold):
         model_summary = trained.summary if trained else None

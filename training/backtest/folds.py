@@ -59,11 +59,12 @@ class FoldPlan:
     """The folds, and the spine rows that they train on or score, in order of time.
 
     Rows from ``labeled_until`` on are not scored, since the data or its complete labels end there.
-    Up to ``immature_until``, the reason is their labels.
+    Up to ``immature_until``, the reason is their labels. ``known_at`` has each row's ``KNOWN_AT``.
     """
 
     folds: Sequence[Fold]
     rows: pa.Table
+    known_at: Ints
     labeled_until: int
     immature_until: int
 
@@ -97,6 +98,7 @@ def plan_folds(
     return FoldPlan(
         folds=[replace(fold, first_row=fold.first_row - first) for fold in folds],
         rows=(rows if model.spine.has_delay else rows.drop_columns(KNOWN_AT))[first:last],
+        known_at=known_at[first:last],
         labeled_until=labeled_until,
         immature_until=spine.complete_until
         if spine.immature

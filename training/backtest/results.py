@@ -91,7 +91,7 @@ class BacktestResult(TypedDict):
     start: str
     end: str
     training_rows: str  # a sentence about the rows that each fold learns from
-    baseline: str  # such as "the mean training label"
+    baseline: str  # the best naive rule, such as "the last known label"
     intervals: str  # a sentence about the confidence intervals
     never_retrained_at: str | None  # the date of the first fold that could be trained
     periods: list[BacktestPeriod]

@@ -15,7 +15,6 @@ from tondo.training.dataset import label_values
 from tondo.training.rows.spine import LABEL
 from tondo.training.scoring.jackknife import Predictions
 from tondo.training.scoring.metrics import Outcomes
-from tondo.training.scoring.popularity import item_columns
 
 RETRAINED, NEVER_RETRAINED, BASELINE = "retrained", "never_retrained", "baseline"
 
@@ -30,14 +29,6 @@ class ScoredRows:
     rows: pa.Table
     predictions: Mapping[str, Predictions]
     rejected: int = 0
-
-
-def choose_baseline(fold: Fold, all_rows: pa.Table, keys: list[str]) -> NaiveBaseline:
-    """Chooses the baseline for all periods, from the first fold that can be trained."""
-    if fold.model.answer_kind != "ranking":
-        return NaiveBaseline(fold.model)
-    columns = item_columns(fold.model, keys, select_rows(all_rows, fold.row_indexes()))
-    return NaiveBaseline(fold.model, columns[0] if len(columns) == 1 else "")
 
 
 def score_period(

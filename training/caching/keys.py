@@ -95,8 +95,9 @@ def serialize_definition(model: CanvasModel) -> dict[str, Any]:
     """Serializes a model without its custom steps. Raises BadInput for an unsupported value."""
     writer, names = ValueWriter(None), [f.name for f in fields(model) if f.name not in STEPS]
     data = {name: writer.data(getattr(model, name)) for name in names}
-    if model.gates.significance is None:  # keeps the digests that earlier releases recorded
-        del data["gates"]["fields"]["significance"]
+    for name in ("significance", "naive"):  # keeps the digests that earlier releases recorded
+        if getattr(model.gates, name) is None:
+            del data["gates"]["fields"][name]
     if not model.spine.has_delay:  # likewise
         spine = {k: v for k, v in data["spine"]["fields"].items() if k not in TIMING_OPTIONS}
         data["spine"] = {"is": "tondo.training.canvas:Spine", "fields": spine}

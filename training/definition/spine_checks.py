@@ -69,6 +69,7 @@ def _check_regular_rows(
     columns_by_reader = {
         **{f"service {p.name!r}": (*p.key_columns, *p.request_columns) for p in plans},
         "segments=": model.segment_columns,
+        "naive=": model.naive_columns,
         "the split": model.split.columns,
         "group=": (spine.group,),
         "the label": tuple(name for label in labels for name in label.row_columns),

@@ -20,6 +20,7 @@ from tondo.training.package import Package, Runtime
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Ints
 from tondo.training.package.contributions import raw_output_unit
+from tondo.training.results import NaiveScore
 from tondo.training.scoring.evaluation import Evaluation, outcomes
 from tondo.training.scoring.jackknife import t_quantile
 from tondo.training.scoring.metrics import (
@@ -82,6 +83,7 @@ def build_page_data(
     decision: Decision,
     popularity: Mapping[str, float | None] | None = None,
     notes: Collection[str] = (),
+    naive: NaiveScore | None = None,
 ) -> PageNumbers:
     """Combines the measurements with the training run's results into the page's data."""
     return {
@@ -99,6 +101,7 @@ def build_page_data(
         "best_round": fitted_model.best_round,
         "popularity": dict(popularity or {}),
         "notes": list(notes),
+        "naive": naive,
     }
 
 

@@ -6,7 +6,7 @@ The page must also be able to render data written by earlier releases.
 from typing import Any, NotRequired, TypedDict
 
 from tondo.features.findings.finding import FindingData
-from tondo.training.results import ModelAnswer
+from tondo.training.results import ModelAnswer, NaiveScore
 
 
 class ConfusionMatrix(TypedDict):
@@ -104,3 +104,4 @@ class PageNumbers(PageMeasurements):
     best_round: int
     popularity: NotRequired[dict[str, float | None]]
     notes: NotRequired[list[str]]
+    naive: NotRequired[NaiveScore | None]

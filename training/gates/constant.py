@@ -18,13 +18,14 @@ from tondo.training.rows.training_rows import concat_splits, recency_weights
 from tondo.training.scoring.jackknife import Predictions
 from tondo.training.scoring.metrics import Outcomes, quantile_levels
 from tondo.training.scoring.paired import (
+    compute_lead,
+    is_significant,
     jackknife_groups,
-    metric_improvement,
     resampled_entity,
-    significance_margin,
 )
 from tondo.training.scoring.scores import popularity_ranks
 
+CONSTANT_NAME = "a constant prediction"
 _SIGNIFICANCE_LEVEL = 0.05
 """The significance level for the comparison with a constant."""
 _RELATIVE_TOLERANCE = 1e-6
@@ -61,10 +62,6 @@ def check_against_constant(
 ) -> ConstantCheck:
     """Compares a model's primary test metric with the best constant baseline.
 
-    The baseline is the best of three constants, fitted to the training rows, the validation rows,
-    and the weighted rows that the model was trained on. For macro F1, the baseline is random
-    guessing, which beats any constant.
-
     ``test_scores`` contains the model's test scores. ``score_validation`` returns its validation
     scores, or None if it was trained on those rows, and is called only if the test result is not
     significant.
@@ -74,37 +71,10 @@ def check_against_constant(
     value = candidate.metric(metric)
     if value is None or not np.isfinite(test_scores).any() or not np.isfinite(value):
         return ConstantCheck()  # the gates give the reason
-
-    def predict_constant(
-        fit_split: Split, score_split: Split, *, is_weighted: bool = False
-    ) -> Floats:
-        weights = recency_weights(model, fit_split) if is_weighted else None
-        return constant_scores(answer, metric, fit_split.label, score_split.label, weights)
-
-    def build_baseline(splits: Sequence[Split], scores: Floats) -> Predictions:
-        constant_predictions = _combine_predictions(answer, splits, scores)
-        return (
-            RandomBaseline(constant_predictions.outcomes, answer)
-            if metric == "f1"
-            else constant_predictions
-        )
-
-    training_rows = (
-        concat_splits(dataset.train, dataset.validate) if model.refit is True else dataset.train
-    )
-    weighted_scores = predict_constant(training_rows, dataset.test, is_weighted=True)
-    unweighted_scores = (
-        predict_constant(fit_split, dataset.test) for fit_split in (dataset.train, dataset.validate)
-    )
-    baselines = [
-        build_baseline([dataset.test], scores) for scores in (*unweighted_scores, weighted_scores)
-    ]
-    best_constant = min(baselines, key=lambda baseline: _compute_lead(metric, candidate, baseline))
-    baseline_score = best_constant.metric(metric) or 0.0
-    baseline_name = (
-        "random guessing" if isinstance(best_constant, RandomBaseline) else "a constant prediction"
-    )
-    if _compute_lead(metric, candidate, best_constant) <= _RELATIVE_TOLERANCE * abs(baseline_score):
+    constant = best_constant(model, dataset)
+    baseline_score = constant.metric(metric) or 0.0
+    baseline_name = "random guessing" if isinstance(constant, RandomBaseline) else CONSTANT_NAME
+    if compute_lead(metric, candidate, constant) <= _RELATIVE_TOLERANCE * abs(baseline_score):
         return ConstantCheck(
             f"{metric} {format_score(value)} is no better than {baseline_name} "
             f"({format_score(baseline_score)})"
@@ -115,23 +85,59 @@ def check_against_constant(
         and (test_scores == test_scores[0]).all()
     ):
         return ConstantCheck("the model makes the same constant prediction for every test row")
-    if _is_significant(
-        metric, candidate, best_constant, jackknife_groups(model, dataset.test.table)
-    ):
+    groups = jackknife_groups(model, dataset.test.table)
+    if is_significant(metric, candidate, constant, groups, _SIGNIFICANCE_LEVEL):
         return ConstantCheck()
     splits = [dataset.validate, dataset.test]
-    pre_refit_scores = predict_constant(dataset.train, dataset.validate, is_weighted=True)
-    if (validation_scores := score_validation()) is not None and _is_significant(
+    pre_refit_scores = _fit_constant(model, answer, dataset.train, dataset.validate)
+    scores = np.concatenate([pre_refit_scores, _learned_constant(model, dataset)])
+    if (validation_scores := score_validation()) is not None and is_significant(
         metric,
         _combine_predictions(answer, splits, np.concatenate([validation_scores, test_scores])),
-        build_baseline(splits, np.concatenate([pre_refit_scores, weighted_scores])),
+        _build_baseline(metric, answer, splits, scores),
         _groups_of_both_splits(model, dataset),
+        _SIGNIFICANCE_LEVEL,
     ):
         return ConstantCheck()
     return ConstantCheck(
         doubt=f"{metric} {format_score(value)} is not significantly better than {baseline_name} "
         f"({format_score(baseline_score)})"
     )
+
+
+def best_constant(model: CanvasModel, dataset: Dataset) -> Predictions:
+    """Returns the test predictions of the best of three constants.
+
+    They are fitted to the training rows, the validation rows, and the weighted rows that the model
+    was trained on. For macro F1, the baseline is random guessing, which beats any constant.
+    """
+    metric, answer, test = model.metric, dataset.answer, dataset.test
+    unweighted_scores = (
+        constant_scores(answer, metric, split.label, test.label)
+        for split in (dataset.train, dataset.validate)
+    )
+    baselines = [
+        _build_baseline(metric, answer, [test], scores)
+        for scores in (*unweighted_scores, _learned_constant(model, dataset))
+    ]
+    return max(baselines, key=lambda baseline: compute_lead(metric, baseline, baselines[0]))
+
+
+def _learned_constant(model: CanvasModel, dataset: Dataset) -> Floats:
+    rows = concat_splits(dataset.train, dataset.validate) if model.refit is True else dataset.train
+    return _fit_constant(model, dataset.answer, rows, dataset.test)
+
+
+def _fit_constant(model: CanvasModel, answer: Answer, train: Split, scored: Split) -> Floats:
+    weights = recency_weights(model, train)
+    return constant_scores(answer, model.metric, train.label, scored.label, weights)
+
+
+def _build_baseline(
+    metric: str, answer: Answer, splits: Sequence[Split], scores: Floats
+) -> Predictions:
+    predictions = _combine_predictions(answer, splits, scores)
+    return RandomBaseline(predictions.outcomes, answer) if metric == "f1" else predictions
 
 
 def constant_scores(
@@ -175,20 +181,6 @@ def _combine_predictions(answer: Answer, splits: Sequence[Split], scores: Floats
     labels = np.concatenate([split.label for split in splits])
     return Predictions(
         Outcomes(labels, scores, np.concatenate(queries) if queries else None), answer
-    )
-
-
-def _compute_lead(metric: str, predictions: Predictions, other: Predictions) -> float:
-    return metric_improvement(
-        metric, predictions.metric(metric) or 0.0, other.metric(metric) or 0.0
-    )
-
-
-def _is_significant(
-    metric: str, predictions: Predictions, other: Predictions, groups: Ints
-) -> bool:
-    return _compute_lead(metric, predictions, other) > significance_margin(
-        metric, predictions, other, groups, _SIGNIFICANCE_LEVEL
     )
 
 

@@ -191,6 +191,7 @@ def _passthrough_columns(model: CanvasModel, plans: Iterable[ServicePlan]) -> li
     inputs = [name for plan in plans for name in (*plan.key_columns, *plan.request_columns)]
     extra_columns = [
         *model.segment_columns,
+        *model.naive_columns,
         model.item,
         *model.split.columns,
         spine.served,

@@ -66,6 +66,21 @@ def metric_improvement(metric: str, candidate: float, reference: float) -> float
     return candidate - reference if metric in HIGHER_IS_BETTER else reference - candidate
 
 
+def compute_lead(metric: str, predictions: Predictions, other: Predictions) -> float:
+    """Returns how much better ``predictions`` are than ``other``. An undefined metric is 0."""
+    return metric_improvement(
+        metric, predictions.metric(metric) or 0.0, other.metric(metric) or 0.0
+    )
+
+
+def is_significant(
+    metric: str, predictions: Predictions, other: Predictions, groups: Ints, level: float
+) -> bool:
+    """Whether ``predictions`` are significantly better than ``other`` at ``level`` (one-sided)."""
+    margin = significance_margin(metric, predictions, other, groups, level)
+    return compute_lead(metric, predictions, other) > margin
+
+
 def significance_margin(
     metric: str, candidate: Predictions, reference: Predictions, groups: Ints, level: float
 ) -> float:

@@ -148,6 +148,8 @@ def format_training_result(done: TrainingResult | FinishedRun) -> str:
     if done["version"] is None:
         lines = [f"{done['family']}  {value}" if done["value"] is not None else done["family"]]
         lines += [f"{done['why']}; no version was registered"]
+    if naive := done.get("naive"):
+        lines += [f"best naive rule: {format_cell(naive['value'])} ({naive['rule']})"]
     lines += [*_format_ranking_metrics(done), *done.get("notes", ())]
     lines += [f"cached steps: {', '.join(done['cached'])}"] if done["cached"] else []
     lines += format_findings(read_findings(done))

@@ -10,6 +10,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+import pyarrow as pa
+
 from tondo.app.catalog.production import production_version
 from tondo.app.catalog.run_phases import CANCELLED, FAILED, RUNNING, SUCCEEDED, UNCHANGED
 from tondo.app.catalog.run_status import build_run_status, failure_detail
@@ -72,6 +74,7 @@ from tondo.training.gates.import_leakage import IMPORTED_KEY
 from tondo.training.gates.label_change import VersionLabel, describe_label_change
 from tondo.training.gates.learned_rows import load_seen_rows
 from tondo.training.gates.promotion import Decision, Promote
+from tondo.training.naive.knowledge import reads_history
 from tondo.training.package import Package, load_package
 from tondo.training.package.mlflow import unpack_model
 from tondo.training.progress import Progress
@@ -130,7 +133,8 @@ class Run:
     """A training run and its dependencies.
 
     If ``recorded_inputs`` is set, the feature join is skipped. ``code`` is the digest and Git state
-    of the model's code at load time. ``spine`` holds the rows once delayed labels are computed.
+    of the model's code at load time. ``spine`` holds the rows once delayed labels are computed,
+    and ``labeled_rows`` also those outside the splits.
     """
 
     platform: Platform
@@ -144,6 +148,7 @@ class Run:
     format_progress: ProgressFormatter = field(default_factory=ProgressFormatter)
     recorded_inputs: RunInputs | None = None
     spine: LabeledSpine | None = None
+    labeled_rows: pa.Table | None = None
     edits: ProjectEdits = field(default_factory=ProjectEdits)
 
     @property
@@ -170,6 +175,9 @@ class Run:
                     if is_new_version
                     else result["why"]
                 )
+                if self.model.gates.naive and "naive" in result and result["promotable"]:
+                    naive = result["naive"]
+                    message += f"; {naive['rule']} scores {format_score(naive['value'])}"
                 write_result(self.folder, result)  # before the status, which clients poll
                 self._record_status(
                     UNCHANGED if is_unchanged else SUCCEEDED, message, usage, **detail
@@ -244,9 +252,10 @@ class Run:
         spine = row_source.read_labeled_spine(
             row_source.resolve_plans(), champion, self.request.as_of
         )
+        run = replace(self, labeled_rows=spine.rows)
         model, spine = split_with_gaps(self.model, spine)
         with pin_snapshots(self.platform.lake(), spine.snapshots):
-            result = replace(self, model=model, spine=spine)._train_and_evaluate()
+            result = replace(run, model=model, spine=spine)._train_and_evaluate()
         if "remarks" in result:
             result = set_findings(result, [*spine.messages, *read_findings(result)])
         return result
@@ -283,7 +292,11 @@ class Run:
             return run_result.unchanged_result(model.family, existing_version, self.request.run_id)
         # Erasure does not clean the results of runs.
         data_remarks = [*map(without_tracebacks, self._data_remarks(inputs))]
-        inputs = replace(inputs, segment_plan=self._row_source.resolve_segment_plan(inputs.plans))
+        inputs = replace(
+            inputs,
+            segment_plan=self._row_source.resolve_segment_plan(inputs.plans),
+            labeled_rows=self._rows_for_naive_rules(inputs),
+        )
         result = run_model(model, inputs, ports)
         result = replace(result, remarks=(*result.remarks, *data_remarks))
         if self.request.search is not None:
@@ -306,6 +319,13 @@ class Run:
         return run_result.registered_result(
             result, self.request.run_id, is_promoted, views_to_materialize, digest
         )
+
+    def _rows_for_naive_rules(self, inputs: RunInputs) -> pa.Table | None:
+        if not reads_history(self.model):
+            return None
+        if self.labeled_rows is None and self.model.gates.naive:  # only a gate is worth a new read
+            return self._row_source.read_labeled_spine(inputs.plans).rows
+        return self.labeled_rows
 
     def _edit_warnings(self) -> list[Finding]:
         """Returns the warning about edits that this run does not use."""

@@ -31,6 +31,8 @@ def registered_result(
     details: TrainingDetails = {"held": decision.why} if isinstance(decision, Hold) else {}
     if result.popularity:
         details["popularity"] = dict(result.popularity)
+    if result.naive:
+        details["naive"] = result.naive
     if result.notes:
         details["notes"] = list(result.notes)
     data: TrainingResult = {

@@ -86,6 +86,8 @@ def model_warnings(
 
 def _option_problems(model: CanvasModel) -> Iterator[Finding]:
     """Reports options that are out of range or ignored for the model's output kind."""
+    from tondo.training.definition.naive_rules import NAIVE_KINDS
+
     kind, gates = model.answer_kind, model.gates
     default_levels = model.__dataclass_fields__["quantiles"].default
     if kind != "quantiles" and tuple(model.quantiles) != default_levels:
@@ -94,6 +96,11 @@ def _option_problems(model: CanvasModel) -> Iterator[Finding]:
         yield Finding(
             "ignored-option",
             f"max_calibration_error= requires probabilities, but the model predicts {kind}.",
+        )
+    if kind not in NAIVE_KINDS and gates.naive:
+        yield Finding(
+            "ignored-option",
+            f"naive= requires a probability or a value, but the model predicts {kind}.",
         )
     bounds = (
         bound

@@ -66,6 +66,7 @@ def _column_warnings(
     if spine_columns:
         yield from _spine_warnings(address, model.spine, spine_columns)
         yield from _unmatched_warnings(f"{address}: segments", model.segment_columns, spine_columns)
+        yield from _unmatched_warnings(f"{address}: naive", model.naive_columns, spine_columns)
     for monitor in monitors:
         patterns = [name.partition("[")[0] for name in monitor.spec["columns"]]
         monitor_columns = [*outputs, *(model.columns or ()), "score"]

@@ -23,7 +23,9 @@ from tondo.app.errors import DamagedData, Unavailable
 from tondo.features import FeatureService, FeatureView, Library, col, hours, mean
 from tondo.training.artifacts import LocalArtifacts
 from tondo.training.canvas import Gates
+from tondo.training.definition.naive_rules import NaiveRules
 from tondo.training.gates.constant import ConstantCheck
+from tondo.training.gates.naive import NaiveCheck
 from tondo.training.gates.promotion import Hold, decide
 from tondo.training.package.answer import Answer
 
@@ -140,7 +142,7 @@ def test_the_documented_checks_are_made(with_view: Stored, tmp_path: Path) -> No
         found = decide({"auc": auc}, {"auc": 0.9}, gates, "auc", most_lost=0.2)
         return "is held" if isinstance(found, Hold) else "passes"
 
-    def useless(check: ConstantCheck, gates: Gates) -> str:
+    def useless(check: ConstantCheck | NaiveCheck, gates: Gates) -> str:
         return "is held" if check.hold_reason(gates) else "passes"
 
     assert useless(ConstantCheck(doubt="chance"), Gates()) == "passes"
@@ -160,6 +162,7 @@ def test_the_documented_checks_are_made(with_view: Stored, tmp_path: Path) -> No
         "answers": "is not registered",
         "constant": useless(ConstantCheck(problem="no better"), Gates()),
         "significance": useless(ConstantCheck(doubt="chance"), Gates(significance=0.01)),
+        "naive": useless(NaiveCheck(problem="worse"), Gates(naive=NaiveRules())),
         "min_primary": held({"auc": 0.6}, None),
         "max_loss": held(good, {"auc": 0.81}),
         "training.max_loss": lost(0.7, Gates(max_loss=1.0)),
