@@ -112,12 +112,19 @@ WARNINGS = {
         "uncompared-version": "A version replaces one with which it was not compared.",
         "weak-model": "A model is no better than a constant or another simple baseline.",
     },
+    "New projects": {
+        "uncertain-key": "`init` cannot tell how a table is linked, or what an id refers to.",
+        "uncertain-label": "`init` cannot tell when a label is known, or which events it counts.",
+        "uncertain-time": "A table may have an event time that `init` does not use.",
+    },
     "Earlier releases": {"uncategorized": "A warning from a release that had no codes."},
 }
 """Something is probably wrong. They are grouped as on the reference page."""
 NOTES = {
     "backtest-method": "An assumption or a limit of a backtest.",
     "derive-next": "A load has made derived tables outdated.",
+    "inferred": "`init` has inferred something from the data, which an option can change.",
+    "not-read": "`init` does not use a file, a table or a part of one.",
     "optional-event-id": "A request can carry its event's id, so that the event counts once.",
     "partial-training": "A language model did not learn from all rows.",
     "row-selection": "Which rows were used, and which were left out by design.",

@@ -146,7 +146,6 @@ ONLY_HERE_MAY = {
     "app/installation/postgres_connection": {"psycopg"},
     "app/llm/service/trials": {"bastioncorpus", "faker"},
     "examples/demo/plain": {"xgboost"},
-    "app/starter/service/draft/trial_model": {"xgboost"},
     "app/backup/service/copying": {"lmdb"},
     "examples/bench/arms/mlflow_registry": {"mlflow"},
     "examples/bench/arms/nothing_mlserver": {"mlserver"},

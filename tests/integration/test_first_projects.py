@@ -27,7 +27,7 @@ from sklearn.preprocessing import OneHotEncoder, StandardScaler
 import tondo
 from tondo.app.projects.service.loading.paths import load_model
 from tondo.app.starter.service.draft.project import draft_project
-from tondo.app.starter.service.draft.tables import read_tables
+from tondo.app.starter.service.draft.read.stage import read_tables
 from tondo.features.durations import DAY
 from tondo.features.reading.format import Format
 from tondo.training import RandomSplit, TimeSplit, load_training_set

@@ -26,7 +26,7 @@ def test_the_list_has_exactly_the_codes_in_the_source():
 @pytest.mark.parametrize("is_wrong", [True, False], ids=["mistake", "near miss"])
 @pytest.mark.parametrize("code", sorted(CODES))
 def test_only_the_mistake_raises_the_code(tmp_path, reported, code, is_wrong):
-    for name in ("models", "projects", "tables"):  # here, because they are slow to import
+    for name in ("drafts", "models", "projects", "tables"):  # here, since they import slowly
         import_module(f"tests.support.findings.{name}")
     returned = list(CASES[code](Lab(tmp_path, is_wrong)) or ())
     findings = [*reported, *returned]

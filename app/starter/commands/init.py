@@ -82,6 +82,18 @@ def init(
         list[str] | None,
         typer.Option(metavar="COLUMNS", help="Columns to use even if they look like leaks."),
     ] = None,
+    drop: Annotated[
+        list[str] | None,
+        typer.Option(metavar="COLUMNS", help="Columns to ignore, such as those known too late."),
+    ] = None,
+    label_delay: Annotated[
+        str,
+        typer.Option(
+            metavar="DURATION",
+            help="How long it takes to know a label, such as 7d. With none, earlier labels are "
+            "not features.",
+        ),
+    ] = "",
     within: Annotated[
         list[str] | None,
         typer.Option(
@@ -111,57 +123,40 @@ def init(
     """
     from tondo.app.starter.service.templates import create_project, project_name
 
+    options: dict[str, Any] = {
+        "ahead": ahead,
+        "horizon": horizon,
+        "time": time,
+        "key": key,
+        "link": link,
+        "keep": keep,
+        "drop": drop,
+        "label_delay": label_delay,
+        "within": within,
+        "ids": ids,
+        "duplicates": duplicates,
+        "answer": answer,
+        "blank_is_no": blank_is_no,
+        "every": every,
+        "where": where,
+    }
+    options = {name: value for name, value in options.items() if value}
     with usage():
         if data:
             from tondo.app.starter.service.draft.project import draft_project
             from tondo.features.reading.format import Format
 
-            report = draft_project(
-                folder,
-                project_name(folder),
-                [*data, *(more or [])],
-                predict,
-                format=Format(**written),
-                ahead=parse_duration(ahead) if ahead else 0,
-                time=time or (),
-                key=key or (),
-                link=link or (),
-                keep=keep or (),
-                within=within or (),
-                ids=ids or (),
-                duplicates=duplicates or (),
-                ask=_prompt_user,
-                answer=answer,
-                blank_is_no=blank_is_no,
-                horizon=parse_duration(horizon) if horizon else 0,
-                every=every,
-                where=where or (),
-            )
-            notes, commands = report.notes, report.commands
-        elif any(
-            (
-                more,
-                predict,
-                horizon,
-                where,
-                every,
-                ahead,
-                time,
-                key,
-                link,
-                keep,
-                within,
-                ids,
-                duplicates,
-                answer,
-                blank_is_no,
-            )
-        ):
+            options |= {n: parse_duration(options[n]) for n in ("ahead", "horizon") if n in options}
+            options |= {"format": Format(**written), "ask": _prompt_user}
+            files = [*data, *(more or [])]
+            report = draft_project(folder, project_name(folder), files, predict, **options)
+            lines, commands = report.screen(folder), report.commands
+        elif more or predict or options:
             raise BadInput("no training data specified", "Pass your files with --data.")
         else:
             create_project(folder, template, datetime.now(UTC))
-            notes, commands = [], ["tondo deploy"]
-    for line in notes:
+            lines, commands = [], ["tondo deploy"]
+    for line in lines:
         print_note(line)
     echo(f"Created the project {folder.resolve().name} in {folder}. Next:")
     for command in (f"cd {shlex.quote(str(folder))}", *commands):

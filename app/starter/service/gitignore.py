@@ -10,6 +10,7 @@ _DATA_IGNORE_RULES = """\
 # RAY_RUNTIME_ENV_IGNORE_GITIGNORE=1.
 /data/
 /raw/
+/init-report.txt
 
 """
 _STATE_IGNORE_RULES = """\

@@ -1,1 +1,1 @@
-"""Drafts a project from the user's tables by choosing the label, features and split."""
+"""Drafts a project from the user's tables. ``project.py`` runs the stages, a folder each."""

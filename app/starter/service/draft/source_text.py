@@ -6,17 +6,10 @@ import json
 import re
 import unicodedata
 
-from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND
+from tondo.app.starter.service.draft.profile.periods import duration_parts
 
 MAX_LINE_WIDTH = 92
 """The length above which a generated line is wrapped."""
-_DURATION_UNITS = (
-    ("days", DAY),
-    ("hours", HOUR),
-    ("minutes", MINUTE),
-    ("seconds", SECOND),
-    ("milliseconds", MILLISECOND),
-)
 
 
 def to_feature_name(name: str) -> str:
@@ -36,7 +29,7 @@ def render_column(name: str) -> str:
     return f"f.col({to_literal(name)})"
 
 
-def render_duration(length: int) -> str:
+def render_duration(length: int, prefix: str = "f.") -> str:
     """Returns the expression for a duration (µs), such as ``f.days(7)``."""
-    unit, size = next((u, s) for u, s in _DURATION_UNITS if length % s == 0)
-    return f"f.{unit}({length // size})"
+    count, unit = duration_parts(length)
+    return f"{prefix}{unit}({count})"

@@ -8,8 +8,6 @@ from pathlib import Path
 import pandas as pd
 import pyarrow.parquet as pq
 
-from tondo.app.starter.service.draft.omissions import NO_FEATURE_REASON
-
 
 def read(path: Path) -> pd.DataFrame:
     """All that a file has, read without Tondo."""
@@ -22,7 +20,6 @@ def check_accounting(files: Path, project: Path, said: str) -> None:
     """Each file and column is used or named, each table linked, and unlabeled rows are counted."""
     code = "".join(path.read_text() for path in project.glob("*.py"))
     code = re.sub(r"schema=\{.*?\}", "", code, flags=re.DOTALL)
-    assert NO_FEATURE_REASON not in said
     for path in files.iterdir():
         if path.suffix not in (".csv", ".parquet") or path.name.startswith("_"):
             assert re.search(rf"Not read: .*{path.name}", said), said

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import runpy
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,6 +15,7 @@ import pytest
 
 import tondo as tondo_api
 from tondo.app.starter.service.draft.project import draft_project
+from tondo.app.starter.service.draft.write.report import REPORT_FILE, DraftReport
 from tondo.features.reading.format import Format
 
 ROWS = 900
@@ -26,7 +28,22 @@ class Draft:
     """A drafted project, and what ``init`` said about it."""
 
     folder: Path
-    said: str
+    report: DraftReport | None = None
+
+    @property
+    def said(self) -> str:
+        """The full report."""
+        return (self.folder / REPORT_FILE).read_text()
+
+    @property
+    def questions(self) -> list[str]:
+        """The codes of the warnings."""
+        return [finding.code for finding in self.report.warnings]
+
+    @property
+    def model(self) -> Any:
+        """The definition of the model."""
+        return runpy.run_path(str(self.folder / "models/y/model.py"))["MODEL"]
 
     @property
     def definitions(self) -> str:
@@ -68,8 +85,8 @@ def draft(tmp_path: Path) -> Drafter:
     def run(tables: Tables, **options: Any) -> Draft:
         folder = tmp_path / f"p{len(list(tmp_path.glob('p[0-9]*')))}"
         files = write(tmp_path, tables)
-        lines = draft_project(folder, folder.name, files, "y", format=Format(), **options)
-        return Draft(folder, "\n".join(lines))
+        options = {"format": Format(), **options}
+        return Draft(folder, draft_project(folder, folder.name, files, "y", **options))
 
     return run
 

@@ -70,10 +70,10 @@ def test_every_type_is_used_or_named(tmp_path: Path, random: Random, time: str) 
     }
     files = [write(tmp_path / f"{name}.arrow", columns) for name, columns in tables.items()]
     lines = draft_project(tmp_path / "p", "p", files, "y", format=Format(), time=time)
-    project = Draft(tmp_path / "p", "\n".join(lines))
+    project = Draft(tmp_path / "p", lines)
     for name in (f"{table}_{name}" for table in tables for name in VALUES):
         assert name in project.said or project.reads(f"{name}(_a)?")  # a struct is flattened
-    assert "loans_texts contains lists; the model uses only their length" in project.said
+    assert 'f.col("loans_texts").length()' in project.definitions
     project.load()
 
 

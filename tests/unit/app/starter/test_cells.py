@@ -15,12 +15,12 @@ from tests.support.app.starter.prepare_script import check_prepare_script
 from tests.support.app.starter.structure import ROWS, Drafter, days, draft, loans, random, write
 from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.project import draft_project
-from tondo.app.starter.service.draft.tables import Table, read_tables
+from tondo.app.starter.service.draft.read.stage import read_tables
+from tondo.app.starter.service.draft.tables import Table
 from tondo.features.reading.format import Format
 
 __all__ = ["draft", "random"]
 Random = np.random.Generator
-FORMS = {"day-first": "%d/%m/%Y %H:%M", "month-first": "%m/%d/%Y %H:%M"}
 
 
 def month(random: Random, number: int, days: int = 28) -> dict[str, Any]:
@@ -37,35 +37,12 @@ def read(folder: Path, files: dict[str, dict[str, Any]], **options: Any) -> Tabl
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("name", ["s_2025-{:02}", "s_{:02}_2025", "s_part{}"])
-@pytest.mark.parametrize("order", FORMS)
-def test_each_file_must_fit_the_date_order(
-    tmp_path: Path, random: Random, name: str, order: str
-) -> None:
-    """Its name or its period shows the order of a file that has no day after the 12th."""
-    months = {number: month(random, number, 10 if number == 4 else 28) for number in range(1, 5)}
-    files = {
-        name.format(number): rows | {"sold_at": rows["sold_at"].strftime(FORMS[order])}
-        for number, rows in months.items()
-    }
-    times = read(tmp_path, files).columns["sold_at"].values.to_pandas().dt.tz_localize(None)
-    assert list(times) == [time for rows in months.values() for time in rows["sold_at"]]
-    (other,) = set(FORMS) - {order}
-    files[name.format(4)]["sold_at"] = months[4]["sold_at"].strftime(FORMS[other])
-    with pytest.raises(BadInput, match=f"{name.format(4)}.csv.*2025-04-01 to 2025-04-10") as error:
-        read(tmp_path, files)
-    assert f"--dates {order}" in error.value.hint
-    assert f"Check: {name.format(4)}" in " ".join(read(tmp_path, files, dates=order).notes)
-
-
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("column", "change", "note"),
     [
         ("price", lambda prices: prices * 100, "price is typically"),
         ("price", lambda prices: prices / 1000, "price is typically"),
         ("sold_at", lambda times: times + pd.Timedelta(hours=6), "6 hours later"),
-        ("sold_at", lambda times: times.tz_localize("UTC"), "has a time zone in s_3.csv"),
     ],
 )
 def test_a_file_with_another_unit_or_zone_is_named(
@@ -73,9 +50,9 @@ def test_a_file_with_another_unit_or_zone_is_named(
 ) -> None:
     """Files that agree get no warning."""
     files = {f"s_{number}": month(random, number) for number in range(1, 5)}
-    assert "Check" not in " ".join(read(tmp_path, files).notes)
+    assert {finding.code for finding in read(tmp_path, files).findings} == {"inferred"}
     files["s_3"][column] = change(files["s_3"][column])
-    (warning,) = [text for text in read(tmp_path, files).notes if "Check" in text]
+    (warning,) = [each for each in read(tmp_path, files).findings if each.code == "files-differ"]
     assert note in warning
     assert "s_3.csv" in warning
 
@@ -152,11 +129,11 @@ def test_sentinels_are_counted(draft: Drafter, random: Random, sentinel: float) 
     columns = {n: np.where(is_missing, sentinel, random.uniform(1, 300, ROWS)) for n in "xy"}
     price = np.where(is_missing, sentinel, random.uniform(-12_000, 12_000, ROWS))
     said = draft({"loans": loans(random, price=price, **columns)}).said
-    assert re.findall(rf"(\w+) of loans is {sentinel} in {is_missing.sum()} rows", said) == [*"yx"]
+    assert re.findall(rf"loans\.(\w+) is {sentinel} in {is_missing.sum()} rows", said) == [*"yx"]
 
 
-def test_a_second_column_with_the_same_keys_is_offered(draft: Drafter, random: Random) -> None:
-    """Three origins are too few to prove a link, even if they also link to another table."""
+def test_a_second_column_with_the_same_keys_is_linked(draft: Drafter, random: Random) -> None:
+    """Three origins are enough, even if they also link to another table."""
     codes = [f"{a}{b}X" for a in "ABCDEFGH" for b in "KLMNOPQR"]
     flights = loans(random, origin=random.choice(codes[:3], ROWS), dest=random.choice(codes, ROWS))
     times = days(np.arange(240).repeat(3) + 0.25)
@@ -165,8 +142,7 @@ def test_a_second_column_with_the_same_keys_is_offered(draft: Drafter, random: R
         "airports": {"faa": codes, "altitude": random.random(64)},
         "weather": {"origin": codes[:3] * 240, "at": times, "wind": random.random(720)},
     }
-    assert "add --link flights.origin=airports.faa." in draft(tables).said
-    said = draft(tables, link="flights.origin=airports.faa").said
+    said = draft(tables).said
     for line in ("each origin from airports", "each dest from airports", "history of weather"):
         assert line in said
 

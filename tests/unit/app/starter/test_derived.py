@@ -52,7 +52,7 @@ def test_running_labels_are_named_unless_shifted(
         "overall": orders.y.rolling(7).mean().shift(shift),
     }
     text = output(tmp_path, orders=orders.assign(**columns).reset_index())
-    assert text.count("a running mean or sum") == (0 if shift else len(columns))
+    assert text.count("a running sum or mean") == (0 if shift else len(columns))
 
 
 @pytest.mark.sampled
@@ -60,7 +60,7 @@ def test_running_labels_are_named_unless_shifted(
 def test_the_finer_time_wins(tmp_path: Path, orders: pd.DataFrame, period: str) -> None:
     """The start of a period is earlier, but is not when a row happened."""
     orders["period"] = orders.ordered_at.dt.to_period(period).dt.start_time
-    assert "event time of orders is ordered_at" in output(tmp_path, orders=orders)
+    assert "Time:    ordered_at" in output(tmp_path, orders=orders)
 
 
 @pytest.mark.parametrize(("ahead", "words"), [(MINUTE, "1 minute"), (DAY, "1 day")])
@@ -70,18 +70,8 @@ def test_the_horizon_is_stated(
     """One below the step is questioned."""
     sales = pd.DataFrame({"date": pd.date_range("2022-01-01", periods=900), "y": orders.amount})
     text = output(tmp_path, ahead, sales=sales)
-    assert f"forecasts {words} ahead" in text
-    assert ("Check: --ahead" in text) == (ahead < DAY)
-
-
-@pytest.mark.parametrize("kind", ["csv", "parquet"])
-def test_a_fraction_among_ids_is_named(tmp_path: Path, orders: pd.DataFrame, kind: str) -> None:
-    """In a text file, the column stays a key."""
-    orders["customer_id"] = np.where(orders.index == 5, 12.5, orders.customer_id)
-    getattr(orders, f"to_{kind}")(tmp_path / f"orders.{kind}", index=False)
-    text = output(tmp_path)
-    assert "12.5" in text
-    assert kind == "parquet" or "history of orders for the same customer_id" in text
+    assert f"known until {words} before" in text
+    assert ("? --ahead is" in text) == (ahead < DAY)
 
 
 @pytest.mark.parametrize("folder", ["", "orders"])
@@ -94,14 +84,6 @@ def test_a_file_without_header_is_named(tmp_path: Path, orders: pd.DataFrame, fo
         )
     with pytest.raises(BadInput, match=r"orders_0\.csv seems to have no header"):
         output(tmp_path)
-
-
-def test_attributes_are_not_added_up(tmp_path: Path, orders: pd.DataFrame) -> None:
-    """An age plus a height means nothing."""
-    wide = pd.DataFrame({"customer_id": range(1, 61), "age": range(60), "height": 1.7})
-    text = output(tmp_path, orders=orders, traits=wide.melt("customer_id"))
-    assert "Give each variable its own column" in text
-    assert "value_sum" not in text
 
 
 def test_half_converted_dates_get_a_warning(tmp_path: Path, orders: pd.DataFrame) -> None:

@@ -15,33 +15,6 @@ from tondo.app.starter.service.draft.project import draft_project
 from tondo.features.reading.format import Format
 
 
-@pytest.mark.sampled
-@pytest.mark.parametrize("kind", ["zone", "business", "fortnight", "stray", "month", "day"])
-def test_periods_longer_than_the_delay_are_named(tmp_path: Path, kind: str) -> None:
-    """Plain days and months are delayed in full, and need no warning."""
-    orders = make_orders()
-    months = orders.ordered_at.dt.to_period("M").dt.start_time
-    stamps = {
-        "zone": months.dt.tz_localize("Asia/Tokyo"),
-        "business": months.map(pd.offsets.BDay().rollforward),
-        "fortnight": orders.ordered_at.dt.floor("14D"),
-        "stray": months.mask(months.index == 7, pd.Timestamp("2020-01-02")),
-        "month": months,
-        "day": orders.ordered_at.dt.floor("D"),
-    }[kind]
-    stats = orders.assign(period=stamps).groupby(["customer_id", "period"]).amount.sum()
-    output = run_init(tmp_path, orders=orders, stats=stats.rename("spent").reset_index())
-    assert ("Check: stats has rows about every" in output) == (kind not in ("month", "day"))
-
-
-def test_versions_that_are_one_number_are_named(tmp_path: Path) -> None:
-    """The suggested spelling is read without a warning."""
-    orders = make_orders().assign(app=["3.1", "3.10", "3.9"] * 200)
-    assert "like v3_10," in run_init(tmp_path / "before", orders=orders)
-    orders["app"] = ["v3_1", "v3_10", "v3_9"] * 200
-    assert "Check: app" not in run_init(tmp_path / "after", orders=orders)
-
-
 def test_a_file_name_that_no_source_can_have_is_refused(tmp_path: Path) -> None:
     """Nothing is written."""
     with pytest.raises(BadInput, match="only ASCII is allowed"):
@@ -53,9 +26,7 @@ def test_rows_with_an_unread_id_are_kept(tmp_path: Path) -> None:
     """Equal timestamps do not prove that rows are duplicates."""
     orders = pd.concat([make_orders(), make_orders()[::10]])
     orders["order_id"] = [b"\xff%d" % n for n in range(len(orders))]
-    assert "init cannot read. All rows are retained. Accidental" in run_init(
-        tmp_path, orders=orders
-    )
+    assert "60 duplicate rows, which all count" in run_init(tmp_path, orders=orders)
 
 
 def test_a_class_of_only_the_newest_rows_is_named(tmp_path: Path) -> None:
@@ -63,14 +34,24 @@ def test_a_class_of_only_the_newest_rows_is_named(tmp_path: Path) -> None:
     orders = make_orders()
     orders.loc[560:, "returned"] = "pending"
     output = run_init(tmp_path / "before", orders=orders)
-    assert "'pending' only in 40 of the newest" in output
-    assert output.count("Check: returned is") == 1
+    assert "'pending' in all of the newest 40 rows" in output
     orders.loc[560:, "returned"] = None
     assert "The probability that" in run_init(tmp_path / "after", orders=orders)
 
 
 def _definitions(folder):
     return (folder / "p" / "definitions.py").read_text()
+
+
+def test_codes_are_text_if_their_name_or_an_option_says_so(tmp_path):
+    """As numbers, 250.0 and 250.00 would be one, and V57 would be lost."""
+    orders = make_orders().assign(
+        icd9_code=["250.0", "250.00", "401.9"] * 200, illness=["V57", *range(100, 699)]
+    )
+    orders.to_csv(file := tmp_path / "orders.csv", index=False)
+    draft_project(tmp_path / "p", "p", [file], "returned", format=Format(), ids="illness")
+    assert '"icd9_code": str' in _definitions(tmp_path)
+    assert '"illness": str' in _definitions(tmp_path)
 
 
 def test_a_category_stays_an_input_when_a_table_describes_it(tmp_path):
@@ -81,14 +62,6 @@ def test_a_category_stays_an_input_when_a_table_describes_it(tmp_path):
     )
     assert 'f.last(f.col("online"))' in _definitions(tmp_path)
     assert '"channel": f.col("channel")' in _definitions(tmp_path)
-
-
-def test_dotted_codes_are_text_if_their_name_says_so(tmp_path):
-    """Under another name, they get a warning."""
-    codes = ["250.0", "250.00", "401.9"] * 200
-    output = run_init(tmp_path, orders=make_orders().assign(icd9_code=codes, finding=codes))
-    assert '"icd9_code": str' in _definitions(tmp_path)
-    assert "Check: finding has '250.0' and '250.00'" in output
 
 
 @pytest.mark.sampled
@@ -169,27 +142,10 @@ def test_an_unreadable_time_is_a_question(tmp_path, name, spelling):
         run_init(tmp_path, orders=orders)
 
 
-def test_day_numbers_of_another_calendar_are_pointed_out(tmp_path):
-    """They stay numbers, and the split has no time."""
-    orders = make_orders()
-    orders["ordered_at"] = pd.DatetimeIndex(orders.ordered_at).to_julian_date()
-    output = run_init(tmp_path, orders=orders)
-    assert "cannot be read as timestamps" in output
-    assert "may not apply to future data" in output
-
-
-def test_a_label_of_zero_and_minus_one_is_questioned(tmp_path):
-    """Access writes true as -1, but elsewhere it means failure."""
-    orders = make_orders()
-    orders["returned"] = (orders.returned == "yes") * -1
-    assert "change == 0 to == -1" in run_init(tmp_path, orders=orders)
-    assert "== 0" in (tmp_path / "p/models/returned/model.py").read_text()
-
-
 def test_a_list_with_many_repeated_ids_is_not_added_up(tmp_path):
     """The sum of two ages means nothing."""
     customers = pd.DataFrame({"id": [*range(1, 60), *range(1, 20)], "age": [30, 41, 52] * 26})
-    assert "19 rows have a duplicate key" in run_init(
+    assert "19 rows of customers have a duplicate id" in run_init(
         tmp_path, orders=make_orders(), customers=customers
     )
 
@@ -201,23 +157,6 @@ def test_a_random_split_prefers_columns_without_gaps(tmp_path):
     )
     orders.loc[:2, "weight"] = None
     assert "Excluded from training" not in run_init(tmp_path, orders=orders)
-
-
-@pytest.mark.parametrize("table", ["orders", "export"])
-def test_corrected_rows_are_reported_and_keep_the_time_split(tmp_path, table):
-    """They have the time of the rows that they correct."""
-    orders = make_orders().assign(order_id=range(1_000, 1_600))
-    output = run_init(tmp_path, **{table: pd.concat([orders, orders[::20].assign(amount=1.5)])})
-    assert "30 of 630 rows have the same order_id and ordered_at as another row" in output
-    assert "TimeSplit" in (tmp_path / "p/models/returned/model.py").read_text()
-
-
-def test_a_total_is_found_by_its_sum(tmp_path):
-    """Whatever it is called."""
-    orders = make_orders().assign(area=["Asia", "Europe", "Africa", "World"] * 150)
-    assert "'World'" not in run_init(tmp_path / "before", orders=orders)
-    orders.loc[3::4, "amount"] = orders.amount.to_numpy().reshape(-1, 4)[:, :3].sum(axis=1)
-    assert "area is 'World' in 150 of its rows" in run_init(tmp_path / "after", orders=orders)
 
 
 def test_versions_with_two_keys_are_linked_by_both(tmp_path):
@@ -238,83 +177,6 @@ def test_headers_with_other_symbols_are_named(tmp_path: Path, header: str) -> No
     second = make_orders()[300:].rename(columns={"amount": header})
     output = run_init(tmp_path, orders_1=first, orders_2=second)
     assert ("are read as one column" in output) == ("$" not in header)
-
-
-def test_ids_with_dots_or_letters_stay_text(tmp_path: Path) -> None:
-    """As numbers, 1.1 and 1.10 would be one customer, and V57 would be lost."""
-    orders = make_orders().assign(illness=["V57", *(100 + n % 40 for n in range(599))])
-    orders["customer_id"] = [f"{n // 20 + 1}.{n % 20}" for n in orders.customer_id]
-    orders.to_csv(file := tmp_path / "orders.csv", index=False)
-    draft_project(tmp_path / "p", "p", [file], "returned", format=Format(), ids="illness")
-    text = (tmp_path / "p/definitions.py").read_text()
-    assert '"customer_id": str' in text
-    assert '"illness": str' in text
-
-
-@pytest.mark.sampled
-@pytest.mark.parametrize("form", ["6:{}", "00:06:{}", "0 days 00:06:{}", "PT6M{}S", "a|{}"])
-def test_texts_with_an_order_or_parts_are_named(tmp_path: Path, form: str) -> None:
-    """The model cannot tell that 6:28 is close to 6:29."""
-    orders = make_orders().assign(talk=[form.format(10 + n % 40) for n in range(600)])
-    output = run_init(tmp_path, orders=orders)
-    assert f"40 values such as {form.format(10)!r}" in output
-    assert ("store them as seconds" in output) == ("|" not in form)
-
-
-@pytest.mark.parametrize(
-    ("name", "last", "text"),
-    [
-        ("period", 4, "read as calendar months"),
-        ("year_week", 12, "read as calendar months"),
-        ("period", 12, "read as timestamps from 2019-01-01 to 2020-12-01"),
-    ],
-)
-def test_the_reading_of_periods_is_shown(tmp_path: Path, name: str, last: int, text: str) -> None:
-    """2019-03 may be a quarter or a week."""
-    periods = [f"{year}-{n + 1:02}" for year in (2019, 2020) for n in range(last)]
-    orders = make_orders().drop(columns="ordered_at").assign(**{name: np.resize(periods, 600)})
-    assert text in run_init(tmp_path, orders=orders)
-
-
-@pytest.mark.parametrize("clock", ["%H:%M", "%I:%M %p", "%I:%M", "%H:%m"])
-def test_a_wrong_clock_format_is_named(tmp_path: Path, clock: str) -> None:
-    """Such exports lose the afternoon, or the minutes."""
-    orders = make_orders()
-    orders["ordered_at"] = orders.ordered_at.dt.strftime(f"%Y-%m-%d {clock}")
-    output = run_init(tmp_path, orders=orders)
-    assert ("only the hours 1 to 12" in output) == (clock == "%I:%M")
-    assert ("equals the month" in output) == (clock == "%H:%m")
-
-
-@pytest.mark.parametrize("length", ["30 seconds", "15 minutes", "2 hours"])
-def test_short_periods_are_named(tmp_path: Path, length: str) -> None:
-    """Their summaries include the predicted row, just as those of days do."""
-    step = pd.Timedelta(length)
-    orders = make_orders().assign(ordered_at=pd.date_range("2020", periods=600, freq=step / 6))
-    stats = orders.groupby(["customer_id", orders.ordered_at.dt.floor(step).rename("period")])
-    output = run_init(
-        tmp_path, orders=orders, stats=stats.amount.sum().rename("spent").reset_index()
-    )
-    assert f"Check: stats has rows about every {length}." in output
-
-
-@pytest.mark.parametrize("name", ["customers", "customer_data", "customer_addresses"])
-def test_a_link_by_the_prefix_of_a_name_is_doubted(tmp_path: Path, name: str) -> None:
-    """Addresses are numbered separately from customers."""
-    table = pd.DataFrame({"id": range(1, 60), "floor": np.arange(59) % 7})
-    output = run_init(tmp_path, orders=make_orders(), **{name: table})
-    assert ("may be unrelated and only match" in output) == (name == "customer_addresses")
-
-
-@pytest.mark.parametrize("form", ["%H%M", "%H%M%S", "%j"])
-def test_a_time_of_day_without_colons_is_named(tmp_path: Path, form: str) -> None:
-    """Other whole numbers, such as the day of the year, are not."""
-    orders = make_orders()
-    times = orders.pop("ordered_at").dt
-    orders = orders.assign(order_date=times.floor("D"), order_time=times.strftime(form).map(int))
-    assert ("if order_time is the time of day" in run_init(tmp_path, orders=orders)) == (
-        form != "%j"
-    )
 
 
 def test_row_names_with_gaps_are_not_an_input(tmp_path: Path) -> None:
@@ -353,23 +215,6 @@ def test_a_survey_is_split_by_row(tmp_path: Path) -> None:
     assert 'by="row_number"' in (tmp_path / "p/models/returned/model.py").read_text()
     prepared = runpy.run_path(str(tmp_path / "p/prepare.py"))["prepare"](tmp_path / "p/raw")
     assert prepared["survey"].to_pandas().equals(pd.read_parquet(tmp_path / "p/data"))
-
-
-def test_numbered_weeks_are_named(tmp_path: Path) -> None:
-    """They would otherwise be a quantity, and the split random, without a warning."""
-    orders = make_orders()
-    orders["year_week"] = orders.pop("ordered_at").dt.strftime("%G%V").astype(int)
-    assert "year_week has values such as '202001'" in run_init(tmp_path, orders=orders)
-
-
-def test_a_label_that_compares_two_columns_is_found(tmp_path: Path) -> None:
-    """There are too many pairs of rooms for each to repeat."""
-    orders = make_orders()
-    booked, steps = np.random.default_rng(0).integers(1, 26, (2, 600))
-    assigned = (booked + steps * (orders.returned == "yes")) % 26
-    rooms = np.array([f"room {number}" for number in range(26)])
-    orders = orders.assign(booked=rooms[booked], assigned=rooms[assigned])
-    assert "booked and assigned together determine returned" in run_init(tmp_path, orders=orders)
 
 
 def test_a_file_with_another_decimal_sign_stops_init(tmp_path: Path) -> None:

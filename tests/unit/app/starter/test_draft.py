@@ -87,11 +87,8 @@ def test_related_tables_become_features(tondo: Tondo, tmp_path: Path) -> None:
     orders(tmp_path)
     done = tondo("init", tmp_path / "shop", "--data", tmp_path, "--predict", "returned")
     assert done.code == 0, done.err
-    assert (
-        "Left out: refund, because whether refund is missing explains 100% of the outcome"
-        in done.err
-    )
-    assert "Requests supply amount." in done.err
+    assert "Leaks:   left out refund (--keep)" in done.err
+    assert "Requests supply amount." in (tmp_path / "shop" / "init-report.txt").read_text()
     text = (tmp_path / "shop" / "definitions.py").read_text()
     assert '"country": f.last(f.col("country"))' in text
     assert "customer_orders = f.FeatureView" in text
@@ -107,8 +104,8 @@ def test_a_forecast_reads_what_was_known_before(tondo: Tondo, tmp_path: Path) ->
     assert tondo("init", tmp_path / "plan", *options).code == 0
     text = (tmp_path / "plan" / "definitions.py").read_text()
     assert 'f.Entity("shop_item", key=("shop", "item"), type=(str, int))' in text
-    assert "lag=f.days(7)" in text
-    assert "request={}" in text
+    assert "lag=f.days(7) - f.hours(12)" in text
+    assert '"price": f.col("price")' not in text
     check(tondo, tmp_path / "plan")
 
 
@@ -166,7 +163,7 @@ def test_training_names_an_id_that_grows_with_the_outcome(tmp_path: Path) -> Non
     csv.write_csv(pa.table(rows), tmp_path / "cases.csv")
     project = tmp_path / "shop"
     decided = draft_project(project, "shop", [tmp_path / "cases.csv"], "lost", format=Format())
-    assert "number looks like a unique ID" in "".join(decided)
+    assert "Left out: number" in "".join(decided)
     file = project / "definitions.py"
     text = file.read_text().replace("request={", 'request={"number": int,')
     file.write_text(text.replace("features={", 'features={"number": f.col("number"),'))

@@ -87,11 +87,11 @@ def test_dates_need_a_horizon_of_whole_days(tmp_path: Path) -> None:
     assert refusal(tmp_path, "--predict event --next 36h", orders=orders).hint == "Use --next 2d."
 
 
-def test_several_event_tables_need_a_choice(tmp_path: Path, capsys: Capture) -> None:
+def test_several_event_tables_need_a_choice(tmp_path: Path) -> None:
     visits = purchases(1).select(["customer_id", "ordered_at"])
     assert "--predict orders.churn" in refusal(tmp_path, CHURN, orders=ORDERS, visits=visits).hint
-    run_init(tmp_path, "--predict orders.churn --next 30d")
-    assert "history of visits for the same customer_id" in capsys.readouterr().err
+    project = run_init(tmp_path, "--predict orders.churn --next 30d")
+    assert "customer_visits" in (project / "definitions.py").read_text()
 
 
 def test_a_basket_is_never_its_own_outcome(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from tondo.features.reading.format import Format
 
 
 @pytest.mark.parametrize(
-    ("future", "warning"), [(200, "(up to 2140) in all rows"), (50, "in 50 of 200 rows"), (0, "")]
+    ("future", "warning"), [(200, "move them into the past"), (50, "in 50 of 200 rows"), (0, "")]
 )
 def test_event_times_in_the_future_are_named(tmp_path: Path, future: int, warning: str) -> None:
     """Other times, such as the end of a contract, may be in the future."""
@@ -28,4 +28,4 @@ def test_event_times_in_the_future_are_named(tmp_path: Path, future: int, warnin
     )
     found = [line for line in said if "in the future" in line]
     assert len(found) == bool(warning)
-    assert all("visited_at in visits" in line and warning in line for line in found)
+    assert all("visits.visited_at" in line and warning in line for line in found)

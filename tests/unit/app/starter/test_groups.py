@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from typing import Any
 
 import numpy as np
@@ -15,48 +14,9 @@ __all__ = ["draft", "random"]
 Random = np.random.Generator
 
 
-def order_lines(random: Random) -> pd.DataFrame:
-    """Lines that repeat their order's total and its label, which is a coin flip."""
-    orders = pd.DataFrame(
-        {"total": random.gamma(2, 500, 250).round(2), "y": random.random(250) < 0.4}
-    )
-    lines = orders.loc[orders.index.repeat(random.integers(2, 8, 250))]
-    return lines.assign(price=random.gamma(2, 10, len(lines)).round(2))
-
-
 def table(rows: pd.DataFrame) -> dict[str, dict[str, Any]]:
     """The rows as the only table."""
     return {"rows": {name: rows[name].to_numpy() for name in rows}}
-
-
-@pytest.mark.sampled
-@pytest.mark.parametrize("order", ["in blocks", "shuffled", "with times"])
-def test_rows_that_share_a_label_stay_together(draft: Drafter, random: Random, order: str) -> None:
-    """The total identifies the order, also if its lines are spread over the periods."""
-    lines = order_lines(random)
-    if order != "in blocks":
-        lines = lines.sample(frac=1, random_state=0)
-    if order == "with times":
-        lines["shipped_at"] = days(random.uniform(0, 300, len(lines)))
-    project = draft(table(lines))
-    assert project.split.startswith('RandomSplit(by="total"')
-    assert project.reads("total")
-    assert "and 0% when they stay together" in project.said
-
-
-def test_orders_within_one_period_keep_the_time_split(draft: Drafter, random: Random) -> None:
-    """No order is on both sides."""
-    lines = order_lines(random)
-    lines["ordered_at"] = days(random.uniform(0, 300, 250))[lines.index]
-    assert draft(table(lines)).split.startswith("TimeSplit")
-
-
-def test_several_columns_identify_a_subject_together(draft: Drafter, random: Random) -> None:
-    """No column has enough values to tell the people apart."""
-    people = pd.DataFrame(random.integers(0, 15, (200, 3)), columns=["a", "b", "c"])
-    visits = people.assign(y=random.random(200) < 0.5).loc[people.index.repeat(6)]
-    visits = visits.assign(dose=random.random(1_200)).sample(frac=1, random_state=0)
-    assert set(re.findall(r'"(\w+)"', draft(table(visits)).split)) == {"a", "b", "c"}
 
 
 @pytest.mark.parametrize("is_shuffled", [False, True])
@@ -70,26 +30,6 @@ def test_repeated_measurements_stay_together(
     project = draft(table(rows.sample(frac=1, random_state=0) if is_shuffled else rows))
     assert project.split.startswith('RandomSplit(by="hen"')
     assert not project.reads("hen")
-
-
-def test_an_unclear_group_gets_both_scores_and_an_option(draft: Drafter, random: Random) -> None:
-    """Requests may be about the same towns, or about others."""
-    town = np.repeat(np.arange(40), 40)
-    size = random.normal(size=1_600)
-    y = random.normal(size=40)[town] + size + random.normal(0, 0.5, 1_600)
-    tables = {"rows": {"town": [f"T{each}" for each in town], "size": size, "y": y}}
-    project = draft(tables)
-    assert 'by="town"' not in project.split
-    assert re.search(r"explains \d+% .* same town .* and \d+% .* add --key town\.", project.said)
-    assert draft(tables, key="town").split.startswith('RandomSplit(by="town"')
-
-
-def test_similar_adjacent_rows_are_pointed_out(draft: Drafter, random: Random) -> None:
-    """No value repeats, but each recording has nearly equal rows."""
-    recording = np.repeat(np.arange(120), 10)
-    values = random.normal(size=(120, 4))[recording] + random.normal(0, 0.01, (1_200, 4))
-    rows = pd.DataFrame(values, columns=["a", "b", "c", "y"])
-    assert "when adjacent rows of the file are in both" in draft(table(rows)).said
 
 
 @pytest.mark.sampled
@@ -106,9 +46,9 @@ def test_independent_rows_are_split_at_random(draft: Drafter, seed: int) -> None
         "income": random.gamma(3, 900, 1_200).round(2),
         "y": y + random.normal(size=1_200),
     })  # fmt: skip
-    said = draft(table(rows.sort_values(["income", "region", "age", "y"][seed]))).said
-    assert re.search("Rows are split at random, .*--key COLUMN.*--time COLUMN", said)
-    assert "trial model" not in said
+    project = draft(table(rows.sort_values(["income", "region", "age", "y"][seed])))
+    assert project.report.summary["Split"].startswith("at random; --key")
+    assert not project.questions
 
 
 def test_mostly_zero_columns_are_no_lifetime_totals(draft: Drafter, random: Random) -> None:

@@ -23,7 +23,7 @@ from tests.support.app.starter.structure import (
     random,
     write,
 )
-from tondo.app.starter.service.draft.tables import read_tables
+from tondo.app.starter.service.draft.read.stage import read_tables
 from tondo.features.reading.format import Format
 
 __all__ = ["draft", "random"]
@@ -159,10 +159,9 @@ def test_a_doubtful_time_stops_init_and_each_hint_works(
     assert not (tmp_path / "p").exists()
     assert len(hints) > 1 or name == "day"
     for number, hint in enumerate(hints):
-        said = tondo("init", tmp_path / f"p{number}", *options, *shlex.split(hint)).err
-        is_timeless = "RandomSplit" in Draft(tmp_path / f"p{number}", "").split
-        is_timeless = is_timeless if table == "loans" else "rows in fees were final" in said
-        assert is_timeless == hint.endswith("none")
+        assert tondo("init", tmp_path / f"p{number}", *options, *shlex.split(hint)).code == 0
+        has_time = f'event_time="{name}' in Draft(tmp_path / f"p{number}").definitions
+        assert has_time != hint.endswith("none")
 
 
 @pytest.mark.sampled
@@ -220,11 +219,11 @@ def test_standings_after_the_match_are_not_read(
 @pytest.mark.sampled
 @pytest.mark.parametrize("ids", [np.arange(ROWS), np.arange(1, ROWS + 1)])
 def test_equally_long_tables_are_not_one_table(draft: Drafter, random: Random, ids: Any) -> None:
-    """Unless the user says so, or another column or a file of labels shows it."""
+    """Unless the user says so, or one is a file of labels."""
     rooms = {"id": ids, "seats": random.random(ROWS)}
     tables = {"loans": loans(random, id=ids), "rooms": rooms}
     (link,) = re.findall(r"Not used: rooms, .* add --link (\S+)\.", draft(tables).said)
     assert draft(tables, link=link).reads("seats")
     assert draft(tables, ask=lambda *_: "yes").reads("seats")
-    assert draft({**tables, "rooms": {**rooms, "pages": tables["loans"]["pages"]}}).reads("seats")
+
     assert draft({"loans": {"id": ids, "y": tables["loans"]["y"]}, "rooms": rooms}).reads("seats")

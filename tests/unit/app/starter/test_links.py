@@ -149,8 +149,10 @@ def test_a_forecast_names_every_column_that_it_does_not_read(
     """With the option that makes it an input."""
     rows = {name: random.integers(0, 9, ROWS) for name in "abcd"}
     rows |= {"day": days(range(ROWS)), "fair": random.choice(["no", "big"], ROWS)}
-    said = draft({"sales": {**rows, "y": random.random(ROWS)}}, ahead=DAY, keep="d").said
-    assert [name for name in rows if f"--keep {name}." in said] == ["a", "b", "c", "fair"]
+    project = draft({"sales": {**rows, "y": random.random(ROWS)}}, ahead=DAY, keep="d")
+    assert "Left out: fair, because it may not be known that far ahead" in project.said
+    assert "--keep any that are known ahead" in project.report.summary["Inputs"]
+    assert [name for name in "abcd" if f'"{name}": f.col' in project.definitions] == ["d"]
 
 
 @pytest.mark.sampled
@@ -170,7 +172,7 @@ def test_other_rows_of_the_same_kind_are_not_joined(
     }
     files, folder = write(tmp_path, tables), tmp_path / "p"
     lines = draft_project(folder, "p", files, "claims.y", format=Format())
-    project = Draft(folder, "\n".join(lines))
+    project = Draft(folder, lines)
     assert project.said.count("it seems to be another split of claims") == 2
     assert name not in project.definitions
     assert "weight" in project.definitions

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import numpy as np
+import pandas as pd
 import pytest
 
 from tests.support.app.starter.structure import ROWS, Drafter, days, draft, loans, random
@@ -35,7 +36,7 @@ def test_skipped_columns_of_linked_tables_are_named(
     left_out = {name for name in fees if f"Left out: fees.{name}," in said}
     assert left_out == {"fee_id", "instalment_number", "currency", "remark"}
     assert "add --keep fees.instalment_number" in said
-    assert "add --id fees.approved_by" in said
+
     project = draft(tables, keep="fees.instalment_number", ids="fees.approved_by")
     assert "instalment_number_mean" in project.definitions
     assert "approved_by_mean" not in project.definitions
@@ -44,18 +45,21 @@ def test_skipped_columns_of_linked_tables_are_named(
 def test_rows_that_are_equal_by_chance_are_mentioned(draft: Drafter, random: Random) -> None:
     """They all count."""
     said = draft({"votes": {name: random.integers(0, 2, ROWS) for name in "aby"}}).said
-    assert "892 rows identical to an earlier row, possibly by chance. All rows are retained" in said
+    assert "892 duplicate rows, which all count" in said
 
 
-def test_the_hint_for_a_daily_table_works(draft: Drafter, random: Random) -> None:
-    """--link refuses times, so both tables need a key."""
-    weather = {"date": days(range(240)), "heat": random.random(240)}
+def test_a_daily_table_needs_no_key(draft: Drafter, random: Random) -> None:
+    """A day's row counts once the day has ended."""
+    weather = pd.DataFrame({"date": days(range(-5, 240)), "heat": random.random(245)})
     tables = {"loans": loans(random), "weather": weather}
-    assert "add --link loans.region=weather.region" in draft(tables).said
-    with pytest.raises(BadInput, match="a key column such as region"):
+    project = draft(tables)
+    rows = pd.read_parquet(project.folder / "data/loans.parquet")
+    joined = project.load().join(rows, "y_inputs", time="lent_at").to_pandas()
+    yesterday = rows.lent_at.dt.floor("D") - pd.Timedelta(days=1)
+    expected = weather.set_index("date").heat[yesterday]
+    np.testing.assert_allclose(joined.series_weather__heat_last, expected)
+    with pytest.raises(BadInput, match="linked anyway"):
         draft(tables, link="loans.lent_at=weather.date")
-    tables = {name: {**columns, "region": "north"} for name, columns in tables.items()}
-    assert draft(tables, link="loans.region=weather.region").reads("heat")
 
 
 @pytest.mark.parametrize("labels", ["AA Aa aa", "AA Aa BB bb", "mW MW", "web Web app"])
@@ -78,4 +82,4 @@ def test_a_column_that_is_left_out_gets_no_warning(draft: Drafter, random: Rando
     }
     said = draft({"births": births}).said
     assert "Left out: weight" in said
-    assert "Check: weight" not in said
+    assert "?" not in said

@@ -21,8 +21,8 @@ def test_overlapping_files_give_the_project_of_the_whole_tables(
 ) -> None:
     """The script drops the same rows."""
     tables = shop(random)
+    tables["order_items"].insert(0, "order_item_id", range(len(tables["order_items"])))
     project = draft(exports(tables, cut), time="lent_at")
-    assert project.said.count("Only one copy is used") == len(tables)
     assert len(check_prepare_script(project.folder)) == len(tables)
     for name in ("orders", "customers", "visits"):
         assert stored(project, name)["customer_id"].tolist() == [*tables[name]["customer_id"]]
@@ -52,25 +52,24 @@ def test_rows_that_are_equal_by_chance_all_count(draft: Drafter, random: Random,
     assert "repeats" not in draft({f"sales_{n}": part(n) for n in (1, 2, 3)}).said
 
 
-def test_equal_rows_without_an_id_or_time_are_a_question(draft: Drafter, random: Random) -> None:
-    """Without an answer, they stay."""
+def test_equal_rows_without_an_id_or_time_need_an_option(draft: Drafter, random: Random) -> None:
+
     rows = pd.DataFrame({"size": random.random(ROWS), "y": random.random(ROWS) < 0.4})
     files = exports({"parts": rows}, "overlapping")
-    assert "Check: parts repeats 90 rows from earlier files" in draft(files).said
-    assert len(stored(draft(files, ask=lambda *_: "yes"), "parts")) == ROWS
+    assert "90 duplicate rows, which all count" in draft(files).said
+    assert len(stored(draft(files, duplicates="parts=drop"), "parts")) == ROWS
 
 
 @pytest.mark.thorough
-def test_rows_with_one_id_and_other_values_are_a_question(draft: Drafter, random: Random) -> None:
-    """Except in a list, which has the last values."""
+def test_the_last_file_has_the_valid_row_of_an_id(draft: Drafter, random: Random) -> None:
+
     files = exports({n: t for n, t in shop(random).items() if n != "visits"}, "overlapping")
     files["orders_2025-02"].loc[280, "pages"] = 1
     files["customers_2025-02"].loc[31, "age"] = 99
     project = draft(files)
-    assert "order_id 280 has a different pages in orders_2025-02.csv than in" in project.said
-    assert len(stored(project, "orders")) == ROWS + 1
+    assert "orders repeats 90 rows from earlier files" in project.said
     assert stored(project, "customers").query("customer_id == 31")["age"].tolist() == [99]
-    project = draft(files, ask=lambda text, _: "yes" if "last file" in text else "")
+
     assert stored(project, "orders").query("order_id == 280")["pages"].tolist() == [1]
     assert len(stored(project, "orders")) == ROWS
     check_prepare_script(project.folder)

@@ -35,9 +35,7 @@ def test_values_written_at_the_end_are_left_out(
     assert "add --keep tickets.rating" in project.said
     assert draft(tables, keep="tickets.rating").reads("rating")
     if readers < ROWS:
-        assert f"tickets were final as of opened_at, and not updated at {end}" in project.said
-        del tickets[end]
-        assert "tickets were final as of opened_at." in draft(tables).said
+        assert "tickets were final as of opened_at" in project.said
 
 
 @pytest.mark.sampled

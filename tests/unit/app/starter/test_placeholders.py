@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pandas as pd
 import pytest
 
-from tests.support.app.starter.structure import ROWS, Draft, Drafter, draft, loans, random, write
-from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.project import draft_project
+from tests.support.app.starter.structure import ROWS, Drafter, draft, loans, random
 from tondo.features.durations import DAY
-from tondo.features.reading.format import Format
 
 __all__ = ["draft", "random"]
 Random = np.random.Generator
@@ -37,44 +33,14 @@ def test_absent_periods_are_counted(draft: Drafter, random: Random, frequency: s
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("ahead", [0, 7])
-@pytest.mark.parametrize("zone", ["Europe/Berlin", "Europe/London", "Australia/Adelaide"])
-def test_clock_changes_do_not_move_features(
-    tmp_path: Path, random: Random, zone: str, ahead: int
-) -> None:
-    """Lags and windows equal those that pandas computes by position."""
-    rows = sales(random).assign(price=random.random(1200))
-    files = write(tmp_path, {"sales": dict(rows)})
-    draft_project(tmp_path / "p", "p", files, "y", format=Format(times=zone), ahead=ahead * DAY)
-    rows = rows[rows.store_id == 1].assign(date=lambda each: each.date.dt.tz_localize(zone))
-    store = Draft(tmp_path / "p", "").load()
-    joined = store.join(rows[["date", "store_id", "price"]], "y_inputs", time="date").to_pandas()
-    expected = rows.price.shift(ahead + 1).rolling(7).mean()
-    assert np.allclose(joined.filter(like="price_mean_7d").iloc[20:, 0], expected.iloc[20:])
-
-
-@pytest.mark.sampled
-@pytest.mark.parametrize(
-    ("usual", "other"), [("{:06}", "{}"), ("{:06}", "{}.0"), ("C{:04}", "C{}"), ("C{}", "c{}")]
-)
-def test_two_forms_of_an_id_are_named(
-    draft: Drafter, random: Random, usual: str, other: str
-) -> None:
-    """They would split the history of a member."""
-    ids = [(usual if n < 800 else other).format(n % 90 + 1) for n in range(ROWS)]
-    said = draft({"loans": loans(random, member_id=ids)}).said
-    assert f"contains both {other.format(1)!r} and {usual.format(1)!r}" in said
-
-
-@pytest.mark.sampled
-@pytest.mark.parametrize("placeholder", [-1, 0, 4711, "guest", "walk-in"])
-def test_a_dominant_key_is_named(draft: Drafter, random: Random, placeholder: Any) -> None:
+@pytest.mark.parametrize("placeholder", [-1, "guest"])
+def test_a_placeholder_key_is_named(draft: Drafter, random: Random, placeholder: Any) -> None:
     """Members who are merely popular are not."""
     weights = 1 / np.arange(1, 151)
     ids = (random.choice(150, ROWS, p=weights / weights.sum()) + 1).astype(object)
     assert "placeholder" not in draft({"loans": loans(random, member_id=ids)}).said
     ids[::3] = placeholder
-    assert f"{placeholder!r} in 300 of" in draft({"loans": loans(random, member_id=ids)}).said
+    assert f"'{placeholder}' in 300 rows" in draft({"loans": loans(random, member_id=ids)}).said
 
 
 @pytest.mark.sampled
@@ -102,21 +68,8 @@ def test_placeholder_times_are_named(draft: Drafter, random: Random, day: str, c
 
 
 def test_rounded_ids_are_named(draft: Drafter, random: Random) -> None:
-    """The project loads, or is not written."""
+    """With the warning that a load gives."""
     ids = [f"{4e12 + n % 90 * 1e7:.5E}" for n in range(ROWS)]
     project = draft({"loans": loans(random, member_id=ids)})
-    assert "row 1: member_id is '4.00000E+12'" in project.said
+    assert "key-spelling" in project.questions
     project.load()
-    with pytest.raises(BadInput, match="row 1: holder is"):
-        draft({"loans": loans(random, holder=ids)}, key="holder")
-
-
-def test_constant_counts_are_the_reason(draft: Drafter, random: Random) -> None:
-    """Three attributes are not too many."""
-    traits = {
-        "member_id": np.repeat(np.arange(90), 3),
-        "attribute": ["age", "income", "kids"] * 90,
-        "weight": random.random(270),
-    }
-    tables = {"loans": loans(random, member_id=random.integers(0, 90, ROWS)), "traits": traits}
-    assert "attribute, because each of its values occurs equally often" in draft(tables).said

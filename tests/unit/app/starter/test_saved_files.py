@@ -21,8 +21,8 @@ from tests.support.app.starter.saved_files import START, Row, bookings, draft, l
 from tests.support.features.workbooks import write_workbook
 from tondo import open as open_store
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.column_names import find_column
-from tondo.app.starter.service.draft.tables import read_tables
+from tondo.app.starter.service.draft.options.column_names import find_column
+from tondo.app.starter.service.draft.read.stage import read_tables
 from tondo.app.starter.service.templates import create_project
 from tondo.features.reading.format import Format
 
@@ -106,7 +106,7 @@ def test_a_dirty_cell_does_not_hide_times_in_digits(tmp_path: Path, form: str, t
         "time",
         239,
     )
-    assert f"row 8: booked_at is {text!r}" in table.notes[0]
+    assert f"row 8: booked_at is {text!r}" in table.findings[0]
 
 
 def test_infinity_is_a_number(tmp_path: Path) -> None:
@@ -156,7 +156,7 @@ def test_numbers_are_times_only_with_evidence(tmp_path: Path) -> None:
     path = write(tmp_path / "a.csv", rows)
     (table,) = read_tables([path], Format())
     assert table.schema() == {"start": "int", "spend_to_date": "int"}
-    assert "--time start" in table.notes[0]
+    assert "--time start" in table.unread_times[0].hint()
     (table,) = read_tables([path], Format(), time="Start")
     assert table.columns["start"].values[0].as_py() == datetime(2023, 3, 15, tzinfo=UTC)
 
@@ -311,7 +311,7 @@ def test_options_take_the_spelling_of_the_header(tmp_path: Path) -> None:
 def test_calendar_features_use_the_named_zone(tmp_path: Path) -> None:
     """Without a zone, the output says that they use UTC. Days have no hour, despite summer time."""
     path, zone = write(tmp_path / "bookings.csv", bookings()), "America/Denver"
-    assert "Calendar features (weekday, hour) use UTC" in draft(tmp_path / "utc", path)
+    assert "Calendar features use UTC" in draft(tmp_path / "utc", path)
     assert "UTC" not in draft(tmp_path / "local", path, times=zone)
     view = runpy.run_path(str(tmp_path / "local" / "definitions.py"))["this_cancelled"]
     request = {name: bookings()[0][name] for name in view.request}

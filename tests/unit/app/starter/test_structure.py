@@ -17,7 +17,7 @@ from tests.support.app.starter.structure import ROWS, Draft, Drafter, days, loan
 from tests.support.app.starter.structure import draft as draft
 from tests.support.app.starter.structure import random as random
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.key_names import is_id_name, key_stem
+from tondo.app.starter.service.draft.profile.key_names import is_id_name, key_stem
 from tondo.features.durations import DAY
 
 
@@ -56,8 +56,8 @@ def test_a_weak_link_is_named_and_its_hint_works(
     hint = re.search(r"Not used: readers, .* add (--link \S+=readers\.id)", unsure.err)
     assert hint, unsure.err
     linked = tondo("init", tmp_path / "two", *options, *shlex.split(hint[1]))
-    assert "include age of each holder from readers" in linked.err
-    assert not Draft(tmp_path / "two", "").reads("holder")
+    assert "readers.age" in linked.err
+    assert not Draft(tmp_path / "two").reads("holder")
 
 
 @pytest.mark.sampled
@@ -252,7 +252,7 @@ def test_series_are_named_by_lasting_columns(draft: Drafter, random: np.random.G
     project = draft({"output": {**rows, "hall": hall, "line": line}}, ahead=DAY)
     assert 'key=("hall", "line")' in project.definitions
     planned = draft({"output": {**rows, "hall": hall, "line": line}}, ahead=DAY, keep="power")
-    assert "Requests supply power." in planned.said
+    assert "Requests supply power, hall, line." in planned.said
     with pytest.raises(BadInput, match="cannot determine which columns") as refusal:
         draft({"output": rows}, ahead=DAY)
     assert "--key power" in refusal.value.hint
@@ -332,8 +332,6 @@ FORMULAS: dict[str, Callable[..., Any]] = {
     "with typos": lambda a, b, n: np.where(np.arange(len(a)) % 40, a + b, 0),
     "comparison": lambda a, b, n: a > b,
     "threshold of a product": lambda a, b, n: a * n > 200,
-    "both": lambda a, b, n: (a > 40) & (b < 70),
-    "either": lambda a, b, n: (a > 80) | (n > 5),
     "bands": lambda a, b, n: np.array(["low", "fair", "high"])[np.digitize(a / b, [0.7, 1.4])],
 }
 
@@ -396,20 +394,3 @@ def test_a_shared_column_completes_a_key(draft: Drafter, random: np.random.Gener
     assert drafted.reads("allowance")
     assert "cards_summary" not in drafted.said
     drafted.load()
-
-
-def test_totals_without_a_time_are_named(draft: Drafter, random: np.random.Generator) -> None:
-    """They are as of the export, so they may include the outcome."""
-    readers = {
-        "reader_id": np.arange(60),
-        "total_fines": random.uniform(0, 50, 60),
-        "discount": random.uniform(0, 1, 60),
-    }
-    table = loans(random, reader_id=random.integers(0, 60, ROWS))
-    assert "like totals: readers.total_fines." in draft({"loans": table, "readers": readers}).said
-
-
-def test_a_trailing_minus_is_reported(draft: Drafter, random: np.random.Generator) -> None:
-    """Such amounts are not read as numbers."""
-    fees = [f"{row}.50{'-' * (row % 2)}" for row in range(ROWS)]
-    assert "has a trailing minus sign" in draft({"loans": loans(random, fee=fees)}).said

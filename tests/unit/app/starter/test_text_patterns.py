@@ -6,9 +6,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pytest
 
-from tondo.app.starter.service.draft.text_patterns import match_texts
-from tondo.app.starter.service.draft.time_columns import _DATE_PATTERN
-from tondo.app.starter.service.draft.unread_times import _EMBEDDED_DATE_PATTERN
+from tondo.app.starter.service.draft.read.short_dates import _EMBEDDED_DATE_PATTERN
+from tondo.app.starter.service.draft.read.text_patterns import match_texts
+from tondo.app.starter.service.draft.read.time_columns import _DATE_PATTERN
 
 PARTS = ["2024", "3", "12", "-", "/", " ", "\n", "MÄRZ", "août", "Пт ", "年", "٣", "2024-03-12"]
 

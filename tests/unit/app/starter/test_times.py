@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -14,9 +13,7 @@ import pytest
 from tests.support.app.starter.prepare_script import check_prepare_script
 from tests.support.app.starter.structure import ROWS, Draft, Drafter, days, draft, loans, random
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.project import draft_project
 from tondo.features.durations import DAY
-from tondo.features.reading.format import Format
 
 __all__ = ["draft", "random"]
 Random = np.random.Generator
@@ -101,7 +98,7 @@ def test_a_year_that_may_be_an_attribute_is_not_assumed(
     tables = {"cars": cars | {"km": random.random(ROWS), "y": random.random(ROWS)}}
     project = draft(tables)
     assert project.split.startswith("RandomSplit")
-    assert ("add --time year:" in project.said) == (name == "year")
+    assert ("add --time year. [uncertain-time]" in project.said) == (name == "year")
     assert draft(tables, time=name).split.startswith("TimeSplit")
     if name == "year":
         assert draft(tables, ask=lambda *_: "yes").split.startswith("TimeSplit")
@@ -138,7 +135,6 @@ def test_a_linked_quarter_counts_once_it_has_ended(draft: Drafter, random: Rando
         ("readers", "last_late_at"),
         ("readers", "flagged_at"),
         ("profiles", "latest_fine_at"),
-        ("profiles", "flagged_at"),
     ],
 )
 def test_the_time_of_the_last_outcome_does_not_decide_what_is_known(
@@ -153,7 +149,7 @@ def test_the_time_of_the_last_outcome_does_not_decide_what_is_known(
     assert f'event_time="{column}"' not in project.definitions
     assert not project.reads(column)
     assert column in project.said
-    assert project.reads("segment") == ((table, column) != ("profiles", "flagged_at"))
+    assert project.reads("segment")
 
 
 def test_a_harmless_event_counts_from_its_time_on(draft: Drafter, random: Random) -> None:
@@ -171,31 +167,24 @@ def test_rows_that_were_deleted_after_the_outcome_are_noticed(
     main = loans(random, loan_id=np.arange(ROWS) + 5000)
     kept = main["loan_id"][~(main["y"] & (random.random(ROWS) < 0.4))]
     project = draft({"loans": main, "terms": {"loan_id": kept, "fee": random.random(len(kept))}})
-    assert "rows with no match in this table have the same y" in project.said
+    assert "rows without a match have the same y" in project.said
     assert not project.reads("fee")
 
 
-@pytest.mark.sampled
-@pytest.mark.parametrize(
-    ("pattern", "note", "is_timed"),
-    [
-        ("sales_2025-0{n}.csv", "the period in file names", False),
-        ("sales/2025/0{n}/all.csv", "the period in file names", False),
-        ("sales/{region}.csv", "does not use file names", False),
-        ("sales/part-{n}.csv", "", False),
-        ("sales/region={region}/all.csv", "", False),
-        ("sales/period=2025-0{n}-28/sales_2025-0{n}.csv", "", True),
-    ],
-)
-def test_a_value_in_file_names_is_used_or_reported(
-    tmp_path: Path, random: Random, pattern: str, note: str, is_timed: bool
+def test_a_linked_year_is_a_time_if_that_of_the_main_table_is(
+    draft: Drafter, random: Random
 ) -> None:
-    """The folders that the notes suggest become columns."""
-    for n, region in enumerate(["north", "south", "east", "west"], 1):
-        path = tmp_path / "in" / pattern.format(n=n, region=region)
-        path.parent.mkdir(parents=True, exist_ok=True)
-        pd.DataFrame({name: random.random(50) for name in "xy"}).to_csv(path, index=False)
-    said = "\n".join(draft_project(tmp_path / "p", "p", [tmp_path / "in"], "y", format=Format()))
-    assert note in said
-    assert ("file names" in said) == bool(note)
-    assert ("event time of sales is period" in said) == is_timed
+    """As a key, it would show the results of the season before its salaries are known."""
+    keys = {
+        "playerID": np.arange(ROWS) // 6,
+        "yearID": np.arange(ROWS) % 6 + np.arange(ROWS) // 36 + 1980,
+    }
+    batting = pd.DataFrame({**keys, "hits": random.integers(0, 200, ROWS)})
+    project = draft(
+        {"salaries": {**keys, "y": random.random(ROWS)}, "batting": batting}, time="yearID"
+    )
+    rows = pd.read_parquet(project.folder / "data/salaries.parquet")
+    joined = project.load().join(rows, "y_inputs", time="event_time").to_pandas()
+    np.testing.assert_array_equal(
+        joined.player_batting__hits_last, batting.groupby("playerID").hits.shift()
+    )

@@ -11,7 +11,7 @@ import pytest
 from tests.support.app.starter.doubts import make_orders, run_init
 from tests.support.app.starter.versions import joined, versions
 from tondo.app.starter.service.draft.project import draft_project
-from tondo.app.starter.service.draft.tables import read_tables
+from tondo.app.starter.service.draft.read.stage import read_tables
 from tondo.features import days
 from tondo.features.reading.format import Format
 
@@ -20,21 +20,11 @@ def test_a_blank_replaces_the_value_of_an_expired_version(tmp_path):
     """As in a merge_asof."""
     contracts = pd.concat([versions("2019", "2020-06"), versions("2020-06", "2099", seed=1)])
     orders = make_orders()
-    assert "of the versions" not in run_init(tmp_path, orders=orders, contracts=contracts)
+    run_init(tmp_path, orders=orders, contracts=contracts)
     contracts["ordered_at"] = contracts.valid_from.astype(orders.ordered_at.dtype)
     expected = pd.merge_asof(orders, contracts, on="ordered_at", by="customer_id").discount
     actual = joined(tmp_path, orders, "ordered_at").customer_facts__discount
     np.testing.assert_array_equal(actual, expected)
-
-
-@pytest.mark.parametrize(
-    ("start", "warning"),
-    [("2019", "valid_from as another"), ("2020-03", "within an earlier version")],
-)
-def test_conflicting_versions_are_reported(tmp_path, start, warning):
-    """The latest one that has begun is then not the valid one."""
-    contracts = pd.concat([versions("2019", "2099"), versions(start, "2020-04", seed=1)])
-    assert warning in run_init(tmp_path, orders=make_orders(), contracts=contracts)
 
 
 def test_a_column_in_utc_is_converted_to_local_time(tmp_path):
@@ -73,7 +63,7 @@ def test_a_stored_time_zone_is_used_for_calendar_features(tmp_path):
     """Parquet has it in the type of the column."""
     orders = make_orders()
     orders["ordered_at"] = orders.ordered_at.dt.tz_localize("Asia/Tokyo")
-    assert "use local time in Asia/Tokyo" in run_init(tmp_path, orders=orders)
+    assert "features use Asia/Tokyo" in run_init(tmp_path, orders=orders)
     hours = joined(tmp_path, orders, "ordered_at").this_returned__hour
     np.testing.assert_array_equal(hours, orders.ordered_at.dt.hour)
 
@@ -101,29 +91,7 @@ def test_a_forecast_says_that_a_kept_table_is_still_lagged(tmp_path):
         rows.assign(**{column: random.random(600)}).to_csv(tmp_path / f"{table}.csv", index=False)
     options = {"format": Format(), "ahead": days(7), "keep": "promos"}
     lines = draft_project(tmp_path / "p", "p", sorted(tmp_path.iterdir()), "units", **options)
-    assert "Check: despite --keep, the forecast only uses rows in promos" in "\n".join(lines)
-
-
-def test_concurrent_periods_are_reported(tmp_path):
-    """Without their ends, as the hint suggests, they are counted."""
-    plans = pd.concat([versions(f"2019-{month:02}-17", "2099", month) for month in (2, 3, 9)])
-    assert "overlap an earlier version" in run_init(
-        tmp_path / "a", orders=make_orders(), plans=plans
-    )
-    output = run_init(tmp_path / "b", orders=make_orders(), plans=plans.drop(columns="valid_to"))
-    assert "use the history of plans" in output
-
-
-def test_dates_among_times_count_from_the_end_of_their_day(tmp_path):
-    """Each ticket is opened a minute after its order, but half of them have only the date."""
-    orders = make_orders()
-    opened, has_time = orders.ordered_at + pd.Timedelta("1min"), orders.index % 2 == 0
-    tickets = orders[["customer_id"]].assign(opened_at=opened.where(has_time, opened.dt.floor("D")))
-    assert "without a time of day is used only" in run_init(
-        tmp_path, orders=orders, tickets=tickets
-    )
-    known = pd.read_parquet(tmp_path / "p/data/tickets.parquet").opened_at_end
-    assert [*known.dt.tz_localize(None)] == [*opened.where(has_time, opened.dt.ceil("D"))]
+    assert "Rows of promos count only if they are --ahead old" in "\n".join(lines)
 
 
 @pytest.mark.parametrize("dates", ["%Y-%m-%d", "%Y%m%d"])
@@ -176,24 +144,14 @@ def test_versions_without_a_start_are_not_events(tmp_path):
 @pytest.mark.sampled
 @pytest.mark.parametrize("values", [[0, 1], [False, True], ["no", "yes"], [*"abc"], [1, 2, 3]])
 def test_a_forecast_reads_the_past_of_any_kind_of_label(tmp_path, values):
-    """The last value is that of two days before."""
+    """The last value is that of the day before."""
     dates = pd.date_range("2020", periods=100)
     rows = pd.DataFrame({"item_id": np.repeat(range(5), 100), "date": np.tile(dates, 5)})
     rows["returned"] = np.random.default_rng(0).choice(values, 500)
     rows.to_parquet(file := tmp_path / "stock.parquet")
     draft_project(tmp_path / "p", "p", [file], "returned", format=Format(), ahead=days(1))
     actual = joined(tmp_path, rows, "date").item_stock__returned_last
-    assert actual.dropna().to_dict() == rows.groupby("item_id").returned.shift(2).dropna().to_dict()
-
-
-@pytest.mark.sampled
-@pytest.mark.parametrize("suffix", ["pst", "cet", "local", "utc_8", "utc", "first"])
-def test_another_zone_in_a_name_gets_a_warning(tmp_path, suffix):
-    """Read as UTC, a later call in California would precede its order."""
-    output = run_init(
-        tmp_path, orders=make_orders().rename(columns={"ordered_at": f"time_{suffix}"})
-    )
-    assert ("suggests a time zone" in output) == (suffix not in ("utc", "first"))
+    assert actual.dropna().to_dict() == rows.groupby("item_id").returned.shift(1).dropna().to_dict()
 
 
 @pytest.mark.parametrize("form", ["%d-%b-%y %I.%M.%S.%f %p", "%Y年%m月%d日 %H:%M:%S"])

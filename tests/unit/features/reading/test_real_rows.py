@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tondo.app.starter.service.draft.tables import read_tables
+from tondo.app.starter.service.draft.read.stage import read_tables
 from tondo.features.reading.files import data_file
 from tondo.features.reading.format import Format
 from tondo.features.reading.preview import preview

@@ -11,7 +11,7 @@ from zoneinfo import ZoneInfo
 import pyarrow as pa
 import pytest
 
-from tondo.app.starter.service.draft.tables import read_tables
+from tondo.app.starter.service.draft.read.stage import read_tables
 from tondo.features.errors import BadInput
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import ColumnContext

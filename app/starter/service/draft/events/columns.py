@@ -2,28 +2,33 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-import pyarrow.compute as pc
+import numpy as np
 
-from tondo.app.starter.service.draft.events.final_states import screen_final_states
-from tondo.app.starter.service.draft.events.joins import TRAINING_ROWS
 from tondo.app.starter.service.draft.events.label import EventLabel
 from tondo.app.starter.service.draft.events.roles import find_amount_factors
-from tondo.app.starter.service.draft.events.sample import LabeledSample
-from tondo.app.starter.service.draft.ids import is_category
-from tondo.app.starter.service.draft.lifetime_totals import LifetimeTotalDetector
-from tondo.app.starter.service.draft.measures import count_groups, is_numeric, key_codes, take_rows
-from tondo.app.starter.service.draft.preparing import category_values
-from tondo.app.starter.service.draft.routes import JoinPaths
-from tondo.app.starter.service.draft.screening import Screening
-from tondo.app.starter.service.draft.time_parts import is_calendar_part
-from tondo.app.starter.service.draft.views import LookupView
+from tondo.app.starter.service.draft.link.paths import JoinPaths
+from tondo.app.starter.service.draft.prepare.time_parts import is_calendar_part
+from tondo.app.starter.service.draft.profile.ids import is_category, value_columns
+from tondo.app.starter.service.draft.profile.measures import (
+    category_values,
+    combine_codes,
+    count_groups,
+    is_numeric,
+    key_codes,
+    matching_rows,
+    take_rows,
+)
+from tondo.app.starter.service.draft.screen.lifetime_totals import LifetimeTotalDetector
+from tondo.app.starter.service.draft.screen.screening import Screening
+from tondo.app.starter.service.draft.steps.running import JoinKeys
+from tondo.app.starter.service.draft.tables import DraftColumn, Ints, Table
+from tondo.app.starter.service.draft.target.main_table import MainTable
+from tondo.training.checks.leaks import explained_variance
 
 _MAX_NUMBERS, _MAX_CATEGORIES = 6, 4
-_FUTURE_NAME_PATTERN = re.compile(r"(^|_)(next|future|churn(ed)?|will|is_last|c?ltv|clv)(_|$)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,70 +53,97 @@ class EventColumns:
         return [*dict.fromkeys([*self.amount, *self.numbers, *self.categories, *self.attributes])]
 
 
+_MIN_ENTITIES = 30
+_MIN_EXCESS = 0.3
+"""How much better an attribute must explain the time of the last event than that of the first."""
+
+
 def select_event_columns(
-    label: EventLabel, sample: LabeledSample, routes: JoinPaths, screening: Screening
+    label: EventLabel, rows: MainTable, latest_events: Ints, paths: JoinPaths, screening: Screening
 ) -> tuple[EventColumns, LifetimeTotalDetector]:
-    """Returns the columns without likely leaks, and the detector of lifetime totals it used."""
-    table, evidence = label.table, screening.evidence
-    names = [name for name in routes.values(table.name) if name not in label.factors]
-    entity_count = count_groups(key_codes(table, label.key))
+    """Returns the columns without likely leaks, and the detector of lifetime totals it used.
+
+    ``latest_events`` has the index of the latest event for each of the training ``rows``.
+    """
+    table, entities = label.table, key_codes(label.table, label.key)
+    columns = [column for column in value_columns(table) if column.name not in label.factors]
     attributes = [
-        name
-        for name in names
-        if table.columns[name].non_null_count > entity_count
-        if count_groups(key_codes(table, [*label.key, name])) == _count_entities_with(label, name)
+        column.name
+        for column in columns
+        if column.non_null_count > count_groups(entities)
+        if count_groups(pairs := combine_codes(entities, column.codes))
+        == len(np.unique(entities[pairs >= 0]))
     ]
     # An attribute equals its own mean, so it must not be compared with itself.
     events = replace(table, columns={n: c for n, c in table.columns.items() if n not in attributes})
     totals = LifetimeTotalDetector(
-        routes.tables[TRAINING_ROWS],
-        label.time,
-        sample.outcome,
-        replace(routes, tables=routes.tables | {table.name: events}, joins=dict(routes.joins)),
+        rows, replace(paths, tables={**paths.tables, table.name: events})
+    )
+    screen_final_states(
+        label, JoinKeys(label.key, label.key), table, table.select(attributes), screening
     )
 
-    screen_final_states(label, LookupView(label.key, label.key, table, "", attributes), screening)
-
-    def is_usable(name: str) -> bool:
-        column = table.columns[name]
-        if screening.is_kept(table.name, name):
-            return True
-        if screening.label(table.name, name) in screening.suspects:
+    def is_usable(column: DraftColumn) -> bool:
+        if is_calendar_part(column.name) or (column.dtype == "str" and not is_category(column)):
             return False
-        if is_calendar_part(name):
-            screening.exclude(table.name, name, "it seems to be part of the event time")
-            return False
-        if column.dtype == "str" and not is_category(column):
-            return False
-        latest_values = take_rows(column, sample.events)
-        reason = totals.reason(label.key, latest_values) if name in attributes else ""
-        if _FUTURE_NAME_PATTERN.search(name):
-            reason = "its name suggests that it describes later events"
-        reason = reason or evidence.leak_reason(take_rows(latest_values, evidence.rows))
-        return not (reason and screening.exclude_unless_kept(table.name, name, reason))
+        latest = take_rows(column, latest_events)
+        reason = totals.reason(label.key, latest) if column.name in attributes else ""
+        return not (
+            screening.is_leak(column, reason)
+            or screening.reveals_label(take_rows(latest, screening.evidence.rows))
+        )
 
-    def limit(candidates: list[str], count: int, kind: str) -> list[str]:
-        surplus = [n for n in candidates[count:] if not screening.is_kept(table.name, n)]
-        for name in surplus:
-            hint = f"To use it too, add --keep {screening.label(table.name, name)}"
-            screening.exclude(table.name, name, f"init uses only {count} {kind} columns. {hint}")
-        return [name for name in candidates if name not in surplus]
+    def limit(candidates: list[DraftColumn], count: int, kind: str) -> list[DraftColumn]:
+        for column in (each for each in candidates[count:] if not each.is_kept):
+            hint = f"To use it too, add --keep {screening.name(column)}"
+            screening.exclude(column, f"init uses only {count} {kind} columns. {hint}")
+        return [*candidates[:count], *(column for column in candidates[count:] if column.is_kept)]
 
-    names = [*filter(is_usable, names)]
-    columns = [table.columns[name] for name in names if name not in attributes]
-    amount = label.factors or find_amount_factors([c.name for c in columns if is_numeric(c)])
-    numbers = [c.name for c in columns if c.dtype != "str" and c.name not in amount]
-    strings = limit([c.name for c in columns if c.dtype == "str"], _MAX_CATEGORIES, "string")
+    columns = [column for column in columns if column.is_kept or is_usable(column)]
+    varying = [column for column in columns if column.name not in attributes]
+    amount = label.factors or find_amount_factors([c.name for c in varying if is_numeric(c)])
+    numbers = limit(
+        [c for c in varying if c.dtype != "str" and c.name not in amount], _MAX_NUMBERS, "numeric"
+    )
+    strings = limit([c for c in varying if c.dtype == "str"], _MAX_CATEGORIES, "string")
     selection = EventColumns(
         amount,
-        limit(numbers, _MAX_NUMBERS, "numeric"),
-        {name: category_values(table.columns[name]) for name in strings},
-        [name for name in names if name in attributes],
+        [column.name for column in numbers],
+        {column.name: category_values(column) for column in strings},
+        [column.name for column in columns if column.name in attributes],
     )
     return selection, totals
 
 
-def _count_entities_with(label: EventLabel, name: str) -> int:
-    codes = key_codes(label.table, label.key)
-    has_value = label.table.columns[name].values.is_valid().to_numpy(zero_copy_only=False)
-    return len(pc.unique(codes[has_value & (codes >= 0)]))
+def screen_final_states(
+    label: EventLabel,
+    join: JoinKeys,
+    table: Table,
+    columns: Sequence[DraftColumn],
+    screening: Screening,
+) -> None:
+    """Excludes the columns, such as ``is_active``, that reveal when an entity had its last event.
+
+    A signup date or a customer's loyalty says as much about the first event as about the last.
+    """
+
+    events = label.table
+    codes, times = key_codes(events, join.columns), events.columns[label.time].floats
+    start, end = label.history
+    rows = np.flatnonzero((codes >= 0) & label.is_counted & (times >= start) & (times <= end))
+    rows = rows[np.lexsort((times[rows], codes[rows]))]
+    first_rows = rows[np.diff(codes[rows], prepend=-1) != 0]
+    last_rows = rows[np.diff(codes[rows], append=-1) != 0]
+    if len(last_rows) < _MIN_ENTITIES:
+        return
+    keys = [take_rows(key, last_rows) for key in events.select(join.columns)]
+    matches = matching_rows(keys, table.select(join.other_columns))
+    for column in columns:
+        values = take_rows(column, matches).floats
+        first, last = (
+            explained_variance(values, times[each, None] - start)
+            for each in (first_rows, last_rows)
+        )
+        if last - first > _MIN_EXCESS:
+            reason = f"it reveals when the last event in {events.name} happens"
+            screening.is_leak(column, reason)

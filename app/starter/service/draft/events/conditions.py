@@ -13,11 +13,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.column_names import find_column
-from tondo.app.starter.service.draft.measures import Mask, is_numeric, to_floats
-from tondo.app.starter.service.draft.preparing import category_values
+from tondo.app.starter.service.draft.options.column_names import find_column
+from tondo.app.starter.service.draft.profile.measures import category_values, is_numeric
 from tondo.app.starter.service.draft.source_text import render_column, to_literal
-from tondo.app.starter.service.draft.tables import DraftColumn, Table
+from tondo.app.starter.service.draft.tables import DraftColumn, Mask, Table
+from tondo.features.findings import Finding
 from tondo.features.values.naming import did_you_mean
 
 _CONDITION_PATTERN = re.compile(r"\s*(.+?)\s*(!=|>=|<=|==|=|>|<)\s*(\S.*?)\s*")
@@ -109,14 +109,14 @@ def _parse_values(column: DraftColumn, text: str) -> list[object]:
 def refund_condition(table: Table, amount_factors: Sequence[str], rows: Mask) -> Condition | None:
     """Returns a condition that excludes refunds, if a few of ``rows`` have a negative amount."""
     for name in amount_factors:
-        is_negative = to_floats(table.columns[name]) < 0
+        is_negative = table.columns[name].floats < 0
         if 0 < is_negative[rows].sum() <= _MAX_REFUND_FRACTION * rows.sum():
             code = f"{render_column(name)}.fill_null(0) >= 0"
             return Condition(name, f"{name} is not negative", code, ~is_negative)
     return None
 
 
-def event_kind_notes(table: Table, rows: Mask) -> Iterator[str]:
+def event_kind_findings(table: Table, rows: Mask) -> Iterator[Finding]:
     """Suggests --where if ``rows`` mix purchases with other events, such as cancellations."""
     for name, column in table.columns.items():
         if not category_values(column):
@@ -125,8 +125,8 @@ def event_kind_notes(table: Table, rows: Mask) -> Iterator[str]:
         for operator, pattern in (("=", _PURCHASE_PATTERN), ("!=", _VOID_PATTERN)):
             if 0 < len(matches := [*filter(pattern.fullmatch, values)]) < len(values):
                 option = shlex.quote(f"{name}{operator}{','.join(matches)}")
-                yield (
-                    f"Check: events count for the label whatever their {name} "
-                    f"({', '.join(values)}). To narrow that, add --where {option}."
+                message = f"Events count for the label whatever their {name} ({', '.join(values)})"
+                yield Finding(
+                    "uncertain-label", message, f"To narrow that, add --where {option}.", name
                 )
                 break

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 
-from tondo.app.starter.service.draft.guidance import ColumnName, InitOptions
-from tondo.app.starter.service.draft.links import Link, Links
-from tondo.app.starter.service.draft.measures import is_unique
-from tondo.app.starter.service.draft.routes import JoinPaths, find_join_paths, linked_event_time
+from tondo.app.starter.service.draft.link.links import Link, Links
+from tondo.app.starter.service.draft.link.merging import find_join_paths
+from tondo.app.starter.service.draft.link.paths import JoinPaths
+from tondo.app.starter.service.draft.profile.event_times import linked_event_time
+from tondo.app.starter.service.draft.profile.measures import is_unique
 from tondo.app.starter.service.draft.tables import Table
 
 TRAINING_ROWS = "the training set"
@@ -20,8 +21,6 @@ def find_entity_paths(
     events: Table,
     key: Sequence[str],
     links: Links,
-    ids: Collection[ColumnName],
-    guidance: InitOptions,
 ) -> JoinPaths:
     """Finds the join paths from an entity to all tables, including its table of events.
 
@@ -42,22 +41,20 @@ def find_entity_paths(
     entities = replace(
         events, name=TRAINING_ROWS, columns={n: events.columns[n] for n in key}, changes=()
     )
-    routes = find_join_paths(
+    paths = find_join_paths(
         [entities, *tables],
         TRAINING_ROWS,
-        replace(links, certain=[*links.certain, *entity_links], tenants=links.tenants | tenants),
-        ids,
-        guidance.keep,
+        replace(
+            links, certain=[*links.certain, *entity_links], tenants={**links.tenants, **tenants}
+        ),
     )
-    names = {TRAINING_ROWS: events.name}
-    routes.previous = {n: names.get(p, p) for n, p in routes.previous.items() if n != events.name}
-    routes.followed = [
-        ((names.get(table, table), column), other)
-        for (table, column), other in routes.followed
-        if other[0] != events.name
-    ]
-    routes.unfollowed = [link for link in routes.unfollowed if TRAINING_ROWS not in link.tables]
-    return routes
+    previous = {
+        n: events.name if p == TRAINING_ROWS else p
+        for n, p in paths.previous.items()
+        if n != events.name
+    }
+    tables_by_name = {n: table for n, table in paths.tables.items() if n != TRAINING_ROWS}
+    return replace(paths, tables=tables_by_name, links=links, previous=previous)
 
 
 def _describes_entities(

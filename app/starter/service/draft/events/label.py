@@ -9,29 +9,29 @@ from functools import cached_property
 import numpy as np
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.column_names import find_column
 from tondo.app.starter.service.draft.events.conditions import (
     Condition,
-    event_kind_notes,
     parse_condition,
     refund_condition,
 )
-from tondo.app.starter.service.draft.events.options import EventOptions
 from tondo.app.starter.service.draft.events.roles import (
     find_basket_column,
     find_refund_columns,
     quantity_columns,
 )
-from tondo.app.starter.service.draft.horizons import format_duration_words
-from tondo.app.starter.service.draft.measures import Mask, is_numeric, is_unique
-from tondo.app.starter.service.draft.snapshots import aligned_period
+from tondo.app.starter.service.draft.options.column_names import find_column
+from tondo.app.starter.service.draft.options.event_labels import EventOptions
+from tondo.app.starter.service.draft.profile.measures import is_numeric, is_unique
+from tondo.app.starter.service.draft.profile.periods import (
+    MEAN_MONTH,
+    aligned_period,
+    format_duration_words,
+)
 from tondo.app.starter.service.draft.source_text import to_feature_name
-from tondo.app.starter.service.draft.tables import Table
+from tondo.app.starter.service.draft.tables import Mask, Table
 from tondo.features.durations import DAY, duration
 from tondo.features.labels.timeline import Timeline
 from tondo.features.system.clock import SystemClock
-
-MEAN_MONTH = 1461 * int(DAY) // 48
 
 
 @dataclass(frozen=True)
@@ -152,7 +152,6 @@ class EventLabel:
                 f"{self.time} has no time of day. Events on a row's own date belong to its {side}. "
                 f"Load each {self.period}'s events only after the {self.period} has ended."
             )
-        yield from event_kind_notes(table, self.is_counted)
 
 
 def resolve_label(

@@ -7,9 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.event_times import find_event_time
 from tondo.app.starter.service.draft.events.label import resolve_label
-from tondo.app.starter.service.draft.events.options import EventOptions, format_options
 from tondo.app.starter.service.draft.events.roles import (
     entity_columns,
     event_tables,
@@ -18,6 +16,8 @@ from tondo.app.starter.service.draft.events.roles import (
     recurring_columns,
 )
 from tondo.app.starter.service.draft.events.sample import find_learnable_horizon
+from tondo.app.starter.service.draft.options.event_labels import EventOptions, format_options
+from tondo.app.starter.service.draft.profile.event_times import find_event_time
 from tondo.app.starter.service.draft.tables import Table
 from tondo.features.durations import DAY
 

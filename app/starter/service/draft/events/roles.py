@@ -9,21 +9,15 @@ from collections.abc import Sequence
 import numpy as np
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.column_names import find_column, find_table, has_column
-from tondo.app.starter.service.draft.event_times import find_event_time
-from tondo.app.starter.service.draft.events.options import EventOptions
-from tondo.app.starter.service.draft.guidance import InitOptions
-from tondo.app.starter.service.draft.ids import as_key, looks_like_id
-from tondo.app.starter.service.draft.key_names import is_person_name, key_stem
-from tondo.app.starter.service.draft.measures import (
-    Mask,
-    is_numeric,
-    is_unique,
-    key_codes,
-    to_floats,
-)
-from tondo.app.starter.service.draft.tables import Table
-from tondo.app.starter.service.draft.time_parts import is_calendar_part
+from tondo.app.starter.service.draft.options.arguments import InitOptions
+from tondo.app.starter.service.draft.options.column_names import find_column, find_table, has_column
+from tondo.app.starter.service.draft.options.event_labels import EventOptions
+from tondo.app.starter.service.draft.prepare.time_parts import is_calendar_part
+from tondo.app.starter.service.draft.profile.event_times import find_event_time
+from tondo.app.starter.service.draft.profile.ids import looks_like_id
+from tondo.app.starter.service.draft.profile.key_names import is_person_name, key_stem
+from tondo.app.starter.service.draft.profile.measures import is_numeric, is_unique, key_codes
+from tondo.app.starter.service.draft.tables import Mask, Table
 from tondo.features.durations import HOUR
 
 _BASKET_STEMS = frozenset(
@@ -97,7 +91,7 @@ def entity_columns(table: Table) -> list[str]:
     names = [
         name
         for name, column in table.columns.items()
-        if looks_like_id(as_key(column)) or (_is_person(name) and column.has_key_type)
+        if looks_like_id(column.as_key) or (_is_person(name) and column.has_key_type)
         if 1 < column.distinct_count < column.non_null_count
         if not _is_basket(name)
     ]
@@ -123,10 +117,10 @@ def _is_person(name: str) -> bool:
     return is_person_name(name) or key_stem(name) in _PERSON_STEMS
 
 
-def choose_entity_key(table: Table, guidance: InitOptions) -> tuple[str, ...]:
+def choose_entity_key(table: Table, options: InitOptions) -> tuple[str, ...]:
     """Returns --key, or else the only likely entity column. Raises BadInput if in doubt."""
-    if guidance.key:
-        return guidance.key
+    if options.key:
+        return options.key
     if len(names := entity_columns(table)) == 1:
         return (names[0],)
     names = names or recurring_columns(table)
@@ -135,7 +129,7 @@ def choose_entity_key(table: Table, guidance: InitOptions) -> tuple[str, ...]:
             f"no id occurs in several rows of {table.name}, so no row has later events",
             "Use a table with one row per event, and a column such as customer_id.",
         )
-    if (reply := guidance.ask("Whose events should be predicted?", names)) in names:
+    if (reply := options.ask("Whose events should be predicted?", names)) in names:
         return (reply,)
     raise BadInput(
         f"cannot tell which column of {table.name} identifies the entity, such as a customer",
@@ -145,7 +139,7 @@ def choose_entity_key(table: Table, guidance: InitOptions) -> tuple[str, ...]:
 
 def find_basket_column(table: Table, key: Sequence[str], time: str, is_counted: Mask) -> str:
     """Returns the id that groups counted rows into one event, like an order's lines, or ""."""
-    times = to_floats(table.columns[time])
+    times = table.columns[time].floats
     rows = np.flatnonzero(is_counted & (key_codes(table, key) >= 0) & ~np.isnan(times))
     for name, column in table.columns.items():
         if name in key or not (_is_basket(name) and column.has_key_type and len(rows)):
@@ -163,7 +157,7 @@ def quantity_columns(table: Table) -> list[str]:
     return [
         name
         for name, column in table.columns.items()
-        if is_numeric(column) and not (looks_like_id(as_key(column)) or is_calendar_part(name))
+        if is_numeric(column) and not (looks_like_id(column.as_key) or is_calendar_part(name))
     ]
 
 

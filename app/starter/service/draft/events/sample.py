@@ -11,13 +11,12 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.events.label import MEAN_MONTH, EventLabel
-from tondo.app.starter.service.draft.horizons import format_duration_words
-from tondo.app.starter.service.draft.measures import Ints, key_codes, take_rows, to_floats
-from tondo.app.starter.service.draft.outcomes import Outcome
-from tondo.app.starter.service.draft.preparing import select_columns
-from tondo.app.starter.service.draft.prior_events import PriorEvents
-from tondo.app.starter.service.draft.tables import DraftColumn
+from tondo.app.starter.service.draft.events.label import EventLabel
+from tondo.app.starter.service.draft.profile.measures import key_codes, take_rows
+from tondo.app.starter.service.draft.profile.periods import MEAN_MONTH, format_duration_words
+from tondo.app.starter.service.draft.profile.prior_events import PriorEvents
+from tondo.app.starter.service.draft.tables import DraftColumn, Ints
+from tondo.app.starter.service.draft.target.outcomes import Outcome
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND, Duration, duration
 from tondo.features.labels.schedule import Schedule
 from tondo.training.package.arrays import Floats
@@ -179,7 +178,7 @@ def _compute_labels(label: EventLabel, events: Ints, times: Ints) -> Floats:
     if label.basket and kind == "count":
         baskets = key_codes(table, [*label.key, label.basket])[rows]
         rows = rows[np.unique(baskets, return_index=True)[1]]
-    keys = select_columns(table, label.key)
+    keys = table.select(label.key)
     join = PriorEvents(
         [take_rows(key, events) for key in keys],
         (times + (0 if label.options.step else 1)).astype(np.float64),
@@ -187,8 +186,8 @@ def _compute_labels(label: EventLabel, events: Ints, times: Ints) -> Floats:
         take_rows(table.columns[label.time], rows),
     )
     if kind == "sum":
-        amounts = np.prod([to_floats(table.columns[name])[rows] for name in label.factors], axis=0)
-        return join.later_sum(amounts, window)
+        amounts = np.prod([table.columns[name].floats[rows] for name in label.factors], axis=0)
+        return join.sum(amounts, 0, window)
     counts = join.count(0, window)
     return np.asarray({"event": counts > 0, "churn": counts == 0}.get(kind, counts), np.float64)
 

@@ -1,0 +1,1 @@
+"""Checks of a finished draft. Each is a function that yields findings."""

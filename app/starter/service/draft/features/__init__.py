@@ -1,0 +1,1 @@
+"""Chooses the request's inputs and the features of each entity's history."""

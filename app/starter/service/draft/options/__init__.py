@@ -1,0 +1,1 @@
+"""The options of ``tondo init``, and how they name tables and columns."""

@@ -1,0 +1,1 @@
+"""Gives each table its event time and unambiguous ids, and removes repeated rows."""

@@ -1,0 +1,1 @@
+"""Describes columns and tables: their statistics, ids and times."""

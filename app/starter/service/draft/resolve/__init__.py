@@ -1,0 +1,1 @@
+"""Resolves the options to tables and columns."""

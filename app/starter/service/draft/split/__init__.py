@@ -1,0 +1,1 @@
+"""Divides the rows into training, validation and test sets."""

@@ -1,0 +1,1 @@
+"""The changes to tables that a project repeats in its prepare.py."""

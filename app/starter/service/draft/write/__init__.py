@@ -1,0 +1,1 @@
+"""Writes the project's files, and the report on them."""

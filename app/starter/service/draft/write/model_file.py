@@ -1,0 +1,206 @@
+"""Generates a drafted project's model.py."""
+
+from __future__ import annotations
+
+import json
+import re
+import textwrap
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict
+from datetime import UTC, datetime, timedelta
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.draft import Draft
+from tondo.app.starter.service.draft.events.stage import EventDraft
+from tondo.app.starter.service.draft.profile.periods import duration_parts
+from tondo.app.starter.service.draft.source_text import MAX_LINE_WIDTH, render_duration, to_literal
+from tondo.app.starter.service.draft.split.periods import (
+    find_split_boundaries,
+    without_immature_labels,
+)
+from tondo.app.starter.service.draft.split.random_keys import find_balanced_seed
+from tondo.app.starter.service.draft.tables import Table
+from tondo.app.starter.service.draft.target.outcomes import Outcome
+from tondo.app.starter.service.draft.write.learner import training_arguments
+from tondo.app.starter.service.draft.write.report import ASSUMPTIONS_HEADING
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_SMALL_TABLE_ROWS = 5_000
+
+_EVENT_PARAMETERS = {
+    "eta": 0.05,
+    "max_depth": 3,
+    "min_child_weight": 10,
+    "colsample_bytree": 0.6,
+}
+"""Shallow trees: an entity recurs with nearly the same label, which deep ones would memorize."""
+
+_IMPORTS = {
+    "datetime": ("datetime", "timedelta"),
+    "tondo.features": ("col", "days", "hours", "milliseconds", "minutes", "seconds"),
+    "tondo.training": (
+        "CanvasModel",
+        "Gates",
+        "NaiveRules",
+        "RandomSplit",
+        "RollingSplit",
+        "Spine",
+        "TimeSplit",
+    ),
+}
+
+
+def render_column_model(draft: Draft, project: str) -> str:
+    """Returns the model that predicts a label column."""
+    table, outcome, split, features = draft.main, draft.outcome, draft.split, draft.features
+    name = to_literal(outcome.column.name)
+    label = name if outcome.happened is None else f"col({name}) == {to_literal(outcome.happened)}"
+    spine = [
+        f'table="lake.{table.name}"',
+        *([f'time="{draft.time}"'] if draft.time else []),
+        f"label={label}",
+    ]
+    constants, split_source = "", _render_random_split(table, split.by) if split.by else ""
+    if not split.by:
+        mature = without_immature_labels(table.columns[draft.time], outcome, split.gap)
+        if split.gap or features.label_keys:
+            spine.append(f"label_delay={'GAP' if split.gap else 0}")
+        spine += [] if mature else ["complete_until=END + GAP"]
+        constants, gap = (
+            _render_split_constants(draft, mature or outcome),
+            " - GAP" if split.gap else "",
+        )
+        split_source = (
+            f"TimeSplit(train=(START, VALIDATE{gap}), validate=(VALIDATE, TEST{gap}), test=(TEST, "
+            "END))"
+        )
+    keys = ", ".join(map(_render_key, features.label_keys))
+    arguments = {
+        "spine": f"Spine({', '.join(spine)})",
+        "split": split_source,
+        "answer": "" if outcome.answer == "probability" else f'"{outcome.answer}"',
+        **training_arguments(draft),
+    }
+    return _render_model(draft, project, arguments, constants, keys and f"entities=[{keys}]")
+
+
+def render_event_model(events: EventDraft, project: str, source: str) -> str:
+    """Returns the model that predicts a label computed from the events in ``source``."""
+    label, sample, options = events.label, events.sample, events.label.options
+
+    def period(length: int) -> str:
+        return (
+            f'"{label.months(length)}mo"' if label.months(length) else render_duration(length, "")
+        )
+
+    rows = f"time={to_literal(label.time)}"
+    if options.step:
+        rows = f"every={period(options.step)}, active_within={period(options.active_within)}"
+    rows += ", where=is_counted" if label.filters_rows else ""
+    train, held_out = render_duration(sample.train, ""), render_duration(sample.held_out, "")
+    arguments = {
+        "spine": f"Spine({source}, {rows}, label={label.name})",
+        "split": f"RollingSplit(train={train}, validate={held_out}, test={held_out})",
+        "answer": '"value"' if options.answer == "value" else "",
+        "parameters": json.dumps(_EVENT_PARAMETERS),
+        "rounds": "1000",
+        "early_stopping": "50",
+        "refit": "True",
+    }
+    names = sorted([label.name, source, *(["is_counted"] if label.filters_rows else [])])
+    return _render_model(
+        events.draft, project, arguments, definitions=f"from definitions import {', '.join(names)}"
+    )
+
+
+def _render_model(
+    draft: Draft,
+    project: str,
+    arguments: Mapping[str, str],
+    constants: str = "",
+    rules: str = "",
+    definitions: str = "",
+) -> str:
+    has_rules = draft.outcome.answer != "classes"
+    body = {
+        "family": to_literal(f"{project}.{draft.name}"),
+        "service": f'"{draft.name}_inputs"',
+        **arguments,
+        "gates": f"Gates(significance=0.01{f', naive=NaiveRules({rules})' if has_rules else ''})",
+        "description": to_literal(draft.description),
+    }
+    comment = [f"# {ASSUMPTIONS_HEADING}"] if draft.assumptions else []
+    for text in draft.assumptions:
+        comment += textwrap.wrap(
+            text,
+            MAX_LINE_WIDTH,
+            initial_indent="# - ",
+            subsequent_indent="#   ",
+            break_on_hyphens=False,
+        )
+    model = (
+        "MODEL = "
+        f"CanvasModel(\n{''.join(_format_argument(n, text) for n, text in body.items() if text)})"
+    )
+    # Users' text, such as a column named days, is in quotes.
+    calls = set(re.findall(r"(\w+)[(.]", re.sub(r'"(?:[^"\\]|\\.)*"', "", constants + model)))
+    imports = [
+        f"from {module} import {', '.join(used)}"
+        if (used := [n for n in names if n in calls])
+        else ""
+        for module, names in _IMPORTS.items()
+    ]
+    docstring = textwrap.fill(to_literal(draft.description)[1:-1], MAX_LINE_WIDTH)
+    parts = [
+        f'"""{docstring}"""',
+        imports[0],
+        definitions,
+        "\n".join(filter(None, imports[1:])),
+        constants,
+        "\n".join([*comment, model]),
+    ]
+    return "\n\n".join(filter(None, parts)) + "\n"
+
+
+def _render_key(names: Sequence[str]) -> str:
+    return f"({', '.join(map(to_literal, names))})" if names[1:] else to_literal(names[0])
+
+
+def _render_random_split(table: Table, by: Sequence[str]) -> str:
+    is_small = table.rows < _SMALL_TABLE_ROWS
+    seed = find_balanced_seed(table, by, *((0.15, 0.2) if is_small else (0.1, 0.1)))
+    sizes = ", validate=0.15, test=0.2" if is_small else ""
+    return f"RandomSplit(by={_render_key(by)}{sizes}{f', seed={seed}' if seed else ''})"
+
+
+def _format_argument(name: str, value: str) -> str:
+    """Formats a keyword argument on one line, or on several if it is long."""
+    if len(name) + len(value) < MAX_LINE_WIDTH or not value.endswith(")"):
+        return f"    {name}={value},\n"
+    callee, _, argument_list = value[:-1].partition("(")
+    parts = re.split(r", (?=\w+=)", argument_list)
+    return f"    {name}={callee}(\n{''.join(f'        {part},{chr(10)}' for part in parts)}    ),\n"
+
+
+def _render_split_constants(draft: Draft, outcome: Outcome) -> str:
+    """Generates the code that defines the split's boundary and gap constants."""
+    periods = find_split_boundaries(draft.main.columns[draft.time], outcome, draft.split.gap)
+    try:
+        bounds = {
+            n: _EPOCH + timedelta(microseconds=timestamp)
+            for n, timestamp in asdict(periods).items()
+        }
+    except OverflowError:
+        raise BadInput(
+            f"cannot split table {draft.main.name} by time: column {draft.time} has "
+            "placeholders such as 0001-01-01 or 9999-12-31",
+            "Clear those cells, or choose another column with --time.",
+        ) from None
+    lines = [
+        f'{name.upper()} = datetime.fromisoformat("{timestamp.isoformat()}")'
+        for name, timestamp in bounds.items()
+    ]
+    if draft.split.gap:
+        count, unit = duration_parts(draft.split.gap)
+        lines.append(f"GAP = timedelta({unit}={count})  # how long it takes to know a label")
+    return "\n".join(lines)

@@ -1,0 +1,133 @@
+"""Writes the project: its code, its resources, its data and the report."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import pyarrow.parquet as pq
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.draft import Draft
+from tondo.app.starter.service.draft.events.features import SHARED_NAMES, render_label
+from tondo.app.starter.service.draft.events.stage import EventDraft
+from tondo.app.starter.service.draft.tables import Table
+from tondo.app.starter.service.draft.write.definitions_file import DefinitionsFile
+from tondo.app.starter.service.draft.write.first_test import render_column_test, render_event_test
+from tondo.app.starter.service.draft.write.model_file import render_column_model, render_event_model
+from tondo.app.starter.service.draft.write.prepare_file import RAW_FOLDER, PrepareFile
+from tondo.app.starter.service.draft.write.report import REPORT_FILE, DraftReport
+from tondo.app.starter.service.gitignore import write_gitignore
+from tondo.app.terminal.text import escape_control_chars
+from tondo.features.system.files import is_partition
+
+
+def column_files(draft: Draft, project: str) -> dict[str, str]:
+    """Returns the Python files of a project that predicts a label column, by path."""
+    definitions = DefinitionsFile(draft)
+    return {
+        "definitions.py": definitions.render(),
+        f"models/{draft.name}/model.py": render_column_model(draft, project),
+        "test_definitions.py": render_column_test(draft, definitions.view_names),
+    }
+
+
+def event_files(events: EventDraft, project: str) -> dict[str, str]:
+    """Returns the Python files of a project whose label is computed from events, by path."""
+    draft, label = events.draft, events.label
+    definitions = DefinitionsFile(draft, [label.name, *SHARED_NAMES])
+    names, entity = definitions.source_names, definitions.define_entity(draft.features.views[0])
+    has_lines = draft.main.name != label.table.name
+    return {
+        "definitions.py": definitions.render(
+            render_label(label, names[label.table.name], entity, has_lines=has_lines)
+        ),
+        f"models/{draft.name}/model.py": render_event_model(
+            events, project, names[draft.main.name]
+        ),
+        "test_definitions.py": render_event_test(label, definitions.view_names[0]),
+    }
+
+
+def write_project(
+    folder: Path,
+    project: str,
+    draft: Draft,
+    code: Mapping[str, str],
+    report: DraftReport,
+    read_tables: Sequence[Table],
+    distinct_tables: Sequence[Table],
+) -> None:
+    """Writes all files. Raises BadInput, before it writes any, for a table that cannot be used."""
+    tables = [table for table, _ in draft.sources().values()]
+    for table in tables:
+        _require_writable(table)
+    script = PrepareFile([table for table in tables if table.changes], read_tables, distinct_tables)
+    files = {
+        **code,
+        **(script.files if script.inputs else {}),
+        "deployment.yaml": _DEPLOYMENT_TEMPLATE.format(
+            name=draft.name, family=f"{project}.{draft.name}"
+        ),
+        "project.yaml": _PROJECT_TEMPLATE.format(
+            project=project, question=json.dumps(draft.description)
+        ),
+        REPORT_FILE: "".join(f"{escape_control_chars(line)}\n" for line in report),
+    }
+    for path, text in files.items():
+        (folder / path).parent.mkdir(parents=True, exist_ok=True)
+        (folder / path).write_text(text, "utf-8")
+    write_gitignore(folder, has_own_data=True)
+    (folder / "data").mkdir()
+    for table in tables:
+        if table.changes:
+            pq.write_table(table.to_arrow(), folder / "data" / f"{table.name}.parquet")
+        else:
+            _copy_files(table, folder / "data")
+    for table in script.inputs:
+        _copy_files(table, folder / RAW_FOLDER)
+
+
+def _require_writable(table: Table) -> None:
+    if not table.name.isascii():
+        raise BadInput(
+            f"{table.name} is not a valid source name: only ASCII is allowed",
+            f"Rename {table.path} using only the letters a to z, digits and underscores.",
+        )
+    if table.changes and not table.is_complete:
+        raise BadInput(
+            f"table {table.name} is too large to prepare automatically: the project needs a copy "
+            f"that {' and '.join(table.changes)}",
+            "Make that change in the file, or start with a subset of its rows.",
+        )
+
+
+def _copy_files(table: Table, folder: Path) -> None:
+    """Copies a table's files to where ``deploy`` and prepare.py find them."""
+    copies = [folder / table.name / path for path in table.relative_paths()]
+    if len(table.files) == 1 and not is_partition(table.files[0].absolute().parent):
+        copies = [folder / f"{table.name}{''.join(table.files[0].suffixes)}"]
+    for path, copy in zip(table.files, copies, strict=True):
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(path, copy)
+
+
+_DEPLOYMENT_TEMPLATE = """\
+apiVersion: tondo/v1
+kind: Deployment
+metadata:
+  name: {name}
+spec:
+  family: {family}
+  version: "@champion"
+  model: {name}
+"""
+_PROJECT_TEMPLATE = """\
+apiVersion: tondo/v1
+kind: Project
+metadata:
+  name: {project}
+  description: {question}
+"""
