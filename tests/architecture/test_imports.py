@@ -162,6 +162,7 @@ ONLY_HERE_MAY = {
     "examples/bench/arms/feast_on_demand": {"feast", "pandas"},
     "examples/bench/arms/feast_refresh": {"feast"},
     "examples/bench/console": {"playwright"},
+    "examples/bench/init/": {"lightgbm", "pandas"},
     "examples/bench/": {
         "duckdb",
         "onnxruntime",
