@@ -40,7 +40,7 @@ def compute_error(labels: Any, predictions: Any, is_binary: bool) -> float:
 
 
 def naive_error(examples: Examples, rule: str, is_binary: bool) -> float:
-    """Scores a single feature as the prediction, or the mean label if it is missing.
+    """Scores a single feature as the prediction, or the mean label if that is better.
 
     For two classes, the prediction is the rate in the feature's decile before the test.
     """
@@ -52,7 +52,8 @@ def naive_error(examples: Examples, rule: str, is_binary: bool) -> float:
         deciles = pd.Series(np.searchsorted(edges, values), labels.index).where(values.notna(), -1)
         groups = labels[~is_test].groupby(deciles)
         values = deciles.map((groups.sum() + 10 * mean) / (groups.count() + 10))
-    return compute_error(labels[is_test], values[is_test].fillna(mean), is_binary)
+    rules = (values[is_test].fillna(mean), mean)
+    return min(compute_error(labels[is_test], predictions, is_binary) for predictions in rules)
 
 
 def lightgbm_error(examples: Examples, rule: str, is_binary: bool, cache: Path) -> float:

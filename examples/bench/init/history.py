@@ -103,6 +103,7 @@ def lags(rows: Frame, by: Sequence[str], ahead: Any, seasons: Sequence[Any]) -> 
 
 
 def calendar(rows: Frame) -> Frame:
-    """Returns the parts of each row's time."""
-    times = rows[TIME].dt
-    return pd.DataFrame({"_hour": times.hour, "_weekday": times.weekday, "_day": times.dayofyear})
+    """Returns the parts of each row's time. The day of the year is omitted unless it recurs."""
+    times = rows[TIME]
+    parts = pd.DataFrame({"_hour": times.dt.hour, "_weekday": times.dt.weekday})
+    return parts.assign(_day=times.dt.dayofyear) if times.max() - times.min() > 365 * DAY else parts

@@ -35,7 +35,9 @@ def find_leaks(
     used = {leak for leak in leaks if leak in rows and _has_copy(inputs, rows[leak])}
     for view in _nodes(plan):
         if "features" in view:
-            has_times = (view.get("source") or {}).get("event_time") not in (None, "__arrived_at")
+            event_time = (view.get("source") or {}).get("event_time")
+            # A table without times gets an internal column, such as __held_since.
+            has_times = event_time is not None and not event_time.startswith("__")
             reads = (node["name"] for node in _nodes(view["features"]) if node.get("is") == "col")
             originals = {_original_name(name, names) for name in reads}
             used |= {name for name in originals if not (has_times and name in rows)}

@@ -65,6 +65,7 @@ def _load_flights(wheels: Wheels) -> Tables:
 
 
 def _join_flights(tables: Tables) -> Frame:
+    """Adds what is known at departure: the plane, the weather, and recent gains in the air."""
     planes = tables["planes"][["tailnum", "year", "seats"]].rename(columns={"year": "built"})
     rows = tables["flights"].merge(planes, how="left")
     measures = ["temp", "humid", "wind_dir", "wind_speed", "precip", "pressure", "visib"]
@@ -72,7 +73,11 @@ def _join_flights(tables: Tables) -> Frame:
         table[columns].assign(**{TIME: parse_times(table["time_hour"])})
         for table, columns in ((rows, []), (tables["weather"], measures))
     )
-    return rows.join(latest(flights, weather, []))
+    gains = flights.assign(dest=rows["dest"], gain=rows["dep_delay"] - rows["arr_delay"]).dropna()
+    gains = gains.sort_values(TIME, kind="stable")
+    gains["gain"] = gains.groupby("dest")["gain"].ewm(halflife=10).mean().droplevel(0)
+    landed = latest(flights.assign(dest=rows["dest"]), gains, ["dest"], 6 * _HOUR)
+    return rows.join(latest(flights, weather, [])).join(landed)
 
 
 def _load_ratings(wheels: Wheels) -> Tables:
@@ -336,8 +341,8 @@ _RELATED_TABLES = (
             positive="Yes",
             time="response_datetime",
             join=_join_all,
-            entities=["precinct", "force_type"],
-            unused=["incident_id"],
+            entities=["force_type"],
+            unused=["incident_id", "problem", "primary_offense", "neighborhood"],
         ),
     ),
     Problem(

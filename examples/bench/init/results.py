@@ -102,5 +102,5 @@ def summarize(results: Sequence[Result], reference_cpu_s: Mapping[str, float]) -
         rows["CPU seconds"] = f"{sum(attempt.cpu_s for attempt in created.values()):.1f}"
     if names := created.keys() & reference_cpu_s.keys():
         ratio = sum(created[n].cpu_s for n in names) / sum(reference_cpu_s[n] for n in names)
-        rows["CPU time ÷ the reference's"] = f"{ratio:.2f} ({len(names)} problems)"
+        rows["CPU time ÷ the reference's"] = f"{ratio:.2f} (problems: {len(names)})"
     return rows
