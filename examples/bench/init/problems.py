@@ -65,7 +65,7 @@ def _load_flights(wheels: Wheels) -> Tables:
 
 
 def _join_flights(tables: Tables) -> Frame:
-    """Adds what is known at departure: the plane, the weather, and recent gains in the air."""
+    """Adds what is known at departure: the plane, and the weather of the hour before."""
     planes = tables["planes"][["tailnum", "year", "seats"]].rename(columns={"year": "built"})
     rows = tables["flights"].merge(planes, how="left")
     measures = ["temp", "humid", "wind_dir", "wind_speed", "precip", "pressure", "visib"]
@@ -73,11 +73,7 @@ def _join_flights(tables: Tables) -> Frame:
         table[columns].assign(**{TIME: parse_times(table["time_hour"])})
         for table, columns in ((rows, []), (tables["weather"], measures))
     )
-    gains = flights.assign(dest=rows["dest"], gain=rows["dep_delay"] - rows["arr_delay"]).dropna()
-    gains = gains.sort_values(TIME, kind="stable")
-    gains["gain"] = gains.groupby("dest")["gain"].ewm(halflife=10).mean().droplevel(0)
-    landed = latest(flights.assign(dest=rows["dest"]), gains, ["dest"], 6 * _HOUR)
-    return rows.join(latest(flights, weather, [])).join(landed)
+    return rows.join(latest(flights, weather, []))
 
 
 def _load_ratings(wheels: Wheels) -> Tables:
