@@ -25,7 +25,11 @@ def inferred(lab):
 
 @case
 def not_read(lab):
-    return draft(lab, {"loans": rows(**{lab("", "shelf"): np.arange(ROWS) % 7})})
+    (folder := lab.folder / "export").mkdir()
+    write(folder, {"loans": rows()})
+    for name in lab(["notes.docx"], []):
+        (folder / name).write_text("about the loans")
+    return draft_project(lab.project, "p", [folder], "y", format=Format()).findings
 
 
 @case

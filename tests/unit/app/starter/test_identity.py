@@ -215,3 +215,15 @@ def test_bad_options_are_refused(draft: Drafter, random: Random, options: dict[s
     with pytest.raises(BadInput) as error:
         draft({"orders": shop(random)["orders"]}, **options)
     assert error.value.hint
+
+
+@pytest.mark.parametrize("is_one_person", [False, True])
+def test_habits_show_whether_an_id_is_one_person_in_all_stores(
+    draft: Drafter, random: Random, is_one_person: bool
+) -> None:
+    """There is no table of customers."""
+    tables = chain(random, "site")
+    people = tables["visits"].groupby(["customer_id"] if is_one_person else ["site", "customer_id"])
+    tables["visits"]["minutes"] += random.random(120)[people.ngroup()]
+    del tables["customers"]
+    assert ("only unique within its site" not in draft(tables).said) == is_one_person

@@ -80,3 +80,28 @@ def test_a_forecast_takes_its_delay_from_the_horizon(draft, random):
     sales = {"day": days(range(ROWS)), "y": random.random(ROWS)}
     with pytest.raises(BadInput, match="does not apply to a forecast"):
         draft({"sales": sales}, ahead=DAY, label_delay="3d")
+
+
+def test_a_few_rows_with_the_same_time_do_not_cost_the_last_label(draft, random):
+    rows = ratings(random)
+    rows = pd.concat([rows, rows.head(20).assign(pages=1)]).sort_values("lent_at")
+    assert '"y_last"' in draft({"loans": rows}).definitions
+
+
+def test_nothing_that_only_tells_the_date_is_a_feature(draft, random):
+    """A model would apply the level of its last training days to all later rows."""
+    rows = ratings(random)
+    rows = rows.assign(reader_id=rows.reader_id % 2, day=(rows.lent_at - rows.lent_at[0]).dt.days)
+    project = draft({"loans": rows.rename(columns={"day": "serial"})})
+    assert "Left out: serial, because it only repeats lent_at" in project.said
+    assert '"y_recent_mean"' in project.definitions
+    assert '"y_count"' not in project.definitions
+
+
+def test_naive_rules_use_earlier_labels_only_if_the_model_may(draft, random):
+    rows = ratings(random)
+    assert draft({"loans": rows}).model.gates.naive.entities == (("reader_id",),)
+    assert draft({"loans": rows}, label_delay="none").model.gates.naive is None
+    model = draft({"loans": rows.drop(columns="reader_id")}).model
+    assert model.gates.naive
+    assert model.spine.label_delay == 0  # or training would warn that it has no rule

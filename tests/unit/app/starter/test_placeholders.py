@@ -73,3 +73,17 @@ def test_rounded_ids_are_named(draft: Drafter, random: Random) -> None:
     project = draft({"loans": loans(random, member_id=ids)})
     assert "key-spelling" in project.questions
     project.load()
+
+
+def test_a_placeholder_date_does_not_decide_the_half_life(draft: Drafter, random: Random) -> None:
+    rows = pd.DataFrame(loans(random))
+    expected = np.ptp(rows.lent_at).days // 2 * DAY
+    rows.loc[100:110, "lent_at"] = pd.Timestamp("1900", tz="UTC")
+    assert draft({"loans": rows}).model.half_life == expected
+
+
+def test_recurring_ranges_among_numbers_are_categories(draft: Drafter, random: Random) -> None:
+    birds = random.choice(["0", "1", "2-10", "11-100"], ROWS, p=[0.05, 0.85, 0.08, 0.02])
+    project = draft({"loans": loans(random, birds=birds)})
+    assert '"birds": str' in project.definitions
+    assert not project.questions

@@ -188,3 +188,11 @@ def test_a_linked_year_is_a_time_if_that_of_the_main_table_is(
     np.testing.assert_array_equal(
         joined.player_batting__hits_last, batting.groupby("playerID").hits.shift()
     )
+
+
+def test_the_year_of_a_listed_item_is_no_question(draft, random):
+    books = {"book_id": range(100), "year": random.integers(1950, 2020, 100)}
+    main = loans(random, book_id=random.integers(0, 100, ROWS))
+    project = draft({"loans": main, "books": books}, label_delay="0")
+    assert project.reads("year")
+    assert not project.questions

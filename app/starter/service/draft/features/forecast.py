@@ -14,8 +14,8 @@ from tondo.app.starter.service.draft.features.views import (
 )
 from tondo.app.starter.service.draft.profile.measures import (
     count_groups,
+    has_last_row,
     is_numeric,
-    is_unique,
     key_codes,
 )
 from tondo.app.starter.service.draft.profile.periods import MEAN_MONTH, time_span
@@ -44,8 +44,8 @@ def forecast_view(
     sizes = sorted({3, min(_MAX_ROWS // 4, seasons[0] if seasons else 7)})
     windows = {f"_last_{size}": f".over(f.events({size}))" for size in [*sizes, 4 * sizes[-1]]}
     suffix, over = render_window(default_window(times, count_groups(key_codes(table, main.series))))
-    is_ordered = is_unique(table, [*main.series, main.time])
-    if not is_ordered:  # of rows with the same time, none is the last
+    is_ordered = has_last_row(table, main.series, main.time)
+    if not is_ordered:
         windows = {suffix: over}
     features = [(f"count{suffix}", f"f.count(){over}")]
     reads = [*([label] if reads_labels else []), *quantities[:_MAX_QUANTITIES]]

@@ -17,6 +17,7 @@ from tondo.app.starter.service.draft.profile.measures import (
     category_values,
     correlation,
     count_groups,
+    has_last_row,
     is_unique,
     key_codes,
     take_rows,
@@ -34,7 +35,7 @@ from tondo.features.values.windows import default_hop
 _MAX_KEYS, _MAX_QUANTITIES = 3, 3
 _MIN_ENTITIES, _MIN_LABEL_SCORE = 20, 0.05
 _MAX_WINDOW = 3_650 * DAY
-_RECENT_ROWS = 3
+_RECENT_ROWS, _MAX_TOTALED_ROWS = 3, 300
 
 
 def choose_history_keys(
@@ -114,8 +115,12 @@ def _label_features(
 
     # Only a window can end earlier.
     ever = over(min(_MAX_WINDOW, round_up_duration(time_span(times)))) if delay else ""
-    yield f"{label}_count", f"f.count({render_column(label)}){ever}"
-    if is_unique(table, [*key, main.time]):  # of rows with the same time, none is the last
+    codes = key_codes(table, key)
+    # The totals of an entity that is always there, such as a country, only tell the date.
+    has_totals = np.median(np.bincount(codes + 1)[codes[codes >= 0] + 1]) <= _MAX_TOTALED_ROWS
+    if has_totals:
+        yield f"{label}_count", f"f.count({render_column(label)}){ever}"
+    if has_last_row(table, key, main.time):
         yield f"{label}_last", f"f.last({render_column(label)}){ever}"
     events = PriorEvents(table.select(key), times.floats, table.select(key), times)
     gaps = times.floats - take_rows(times, events.latest()).floats
@@ -123,7 +128,8 @@ def _label_features(
         round_up_duration(_RECENT_ROWS * np.median(gaps[gaps > 0])) if (gaps > 0).any() else 0
     )
     for name, value in label_expressions(main.outcome).items():
-        yield f"{name}_mean", f"f.mean({value}){ever}"
+        if has_totals:
+            yield f"{name}_mean", f"f.mean({value}){ever}"
         yield f"{name}_mean{render_window(window)[0]}", f"f.mean({value}){over(window)}"
         if half_life and not delay:
             yield (

@@ -88,9 +88,8 @@ def choose_features(
         ]
     calendar = calendar_features(table, main.time) if main.time else {}
     request = [*request_features(table, main.time, inputs, calendar)]
-    return Features(
-        inputs, request, views, horizon, keys if reads_labels else (), findings=findings
-    )
+    label_keys = keys if reads_labels else ()
+    return Features(inputs, request, views, horizon, reads_labels, label_keys, findings=findings)
 
 
 def _is_input_id(column: DraftColumn, main: MainTable, split: Split, screened: Screened) -> bool:

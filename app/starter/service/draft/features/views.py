@@ -49,6 +49,7 @@ class Features:
         inputs: The columns that requests supply.
         request: The features computed from them, and from the request's time.
         horizon: How old rows must be for a forecast to see them.
+        reads_labels: Whether earlier labels may be used.
         label_keys: The keys for which earlier labels are features.
         shared: Python source that stands between the sources and the views.
     """
@@ -57,6 +58,7 @@ class Features:
     request: Sequence[FeatureEntry]
     views: Sequence[View]
     horizon: Horizon | None = None
+    reads_labels: bool = True
     label_keys: Sequence[tuple[str, ...]] = ()
     shared: Sequence[str] = ()
     findings: Sequence[Finding] = ()

@@ -7,12 +7,17 @@ from dataclasses import replace
 
 from tondo.app.starter.service.draft.link.links import Link, Links
 from tondo.app.starter.service.draft.options.arguments import FILE_SCOPE, InitOptions
-from tondo.app.starter.service.draft.profile.key_names import is_primary_key_name
-from tondo.app.starter.service.draft.profile.measures import is_unique
+from tondo.app.starter.service.draft.profile.key_names import is_entity_name, is_primary_key_name
+from tondo.app.starter.service.draft.profile.measures import (
+    group_agreement,
+    is_numeric,
+    is_unique,
+    key_codes,
+)
 from tondo.app.starter.service.draft.tables import ColumnName, Table
 from tondo.features.findings import Finding
 
-_MIN_REPEATS = 10
+_MIN_REPEATS, _MIN_AGREEMENT = 10, 0.3
 
 
 def with_tenants(
@@ -32,7 +37,7 @@ def with_tenants(
     for key in sorted(links.columns()):
         is_settled = scopes.keys() & set(links.equivalent_keys(key))
         if not is_settled and (tenant := _find_tenant(tables, links, key, options)):
-            scopes[key] = tenant, f"In {key[0]}, both are needed to identify a row"
+            scopes[key] = tenant, f"In {key[0]}, both are needed to tell entities apart"
     findings = []
     for (table, name), (tenant, reason) in scopes.items():
         if tenant not in ("", FILE_SCOPE):
@@ -51,16 +56,15 @@ def _is_listed(tables: Mapping[str, Table], links: Links, key: ColumnName) -> bo
 def _find_tenant(
     tables: Mapping[str, Table], links: Links, key: ColumnName, options: InitOptions
 ) -> str:
-    """Returns the column that completes a table's primary key, if a linked table has it too."""
+    """Returns the column that completes a key, if a linked table has it too."""
     table, column = tables[key[0]], tables[key[0]].columns[key[1]]
     repeats = column.non_null_count - column.distinct_count
-    if (
-        not is_primary_key_name(key[1], key[0])
-        or repeats < _MIN_REPEATS
-        or _is_listed(tables, links, key)
-    ):
+    is_primary = is_primary_key_name(key[1], key[0])
+    is_history = not is_primary and table.name != options.main and is_entity_name(key[1])
+    if not (is_primary or is_history) or repeats < _MIN_REPEATS or _is_listed(tables, links, key):
         return ""
     others = [tables[name] for name, _ in links.equivalent_keys(key) if name != table.name]
+    completes_key = _is_unique_within if is_primary else _agree_only_within
     candidates = (
         name
         for name, each in table.columns.items()
@@ -68,9 +72,24 @@ def _find_tenant(
         # An entity has a row for each year, and is still the same one.
         if name not in (key[1], options.label, *table.time_parts) and not each.has_years
         if any(_tenant_column(other, links, (table.name, name)) for other in others)
-        if is_unique(table, [name, key[1]])
+        if completes_key(table, key[1], name)
     )
     return next(candidates, "")
+
+
+def _is_unique_within(table: Table, name: str, tenant: str) -> bool:
+    return is_unique(table, [name, tenant])
+
+
+def _agree_only_within(table: Table, name: str, tenant: str) -> bool:
+    """Checks whether an id's rows have similar numbers in each tenant, but not across tenants."""
+    codes = [key_codes(table, key) + 1 for key in ([name, tenant], [name], [tenant])]
+    for column in table.columns.values():
+        if is_numeric(column) and column.name not in (name, tenant):
+            both, *alone = (group_agreement(each, column.floats) for each in codes)
+            if both > max(_MIN_AGREEMENT, 1.5 * sum(alone)):
+                return True
+    return False
 
 
 def _tenant_column(table: Table, links: Links, tenant: ColumnName) -> str:

@@ -18,6 +18,7 @@ from tondo.app.starter.service.draft.prepare.time_parts import (
     split_unit_and_topic,
     with_time_column,
 )
+from tondo.app.starter.service.draft.profile.key_names import is_id_name
 from tondo.app.starter.service.draft.profile.measures import count_groups, key_codes
 from tondo.app.starter.service.draft.steps.running import unused_name
 from tondo.app.starter.service.draft.tables import Table
@@ -89,6 +90,10 @@ def with_time_from_parts(table: Table, options: InitOptions) -> tuple[Table, str
             message = f"The event time of {table.name} is built from {parts}"
             return _add_event_time(table.with_findings(Finding("inferred", message, undo)), parts)
     if not candidates or (parts := candidates[0]).values.distinct_count < _MIN_DISTINCT_TIMES:
+        return table, ""
+    # With one row for each movie, its year is an attribute.
+    first_column = next(iter(table.columns.values()))
+    if not is_main and first_column.is_unique and is_id_name(first_column.name):
         return table, ""
     answer = options.ask_yes_no(f"Use {parts} as the event time of {table.name}?")
     if answer:

@@ -58,6 +58,12 @@ def is_unique(table: Table, names: Sequence[str]) -> bool:
     return count_groups(codes) == int((codes >= 0).sum())
 
 
+def has_last_row(table: Table, key: Sequence[str], time: str) -> bool:
+    """Checks whether an entity's last row means something, because few rows share their time."""
+    codes = key_codes(table, [*key, time])
+    return count_groups(codes) >= 0.9 * int((codes >= 0).sum())
+
+
 def shared_codes(left: Sequence[DraftColumn], right: Sequence[DraftColumn]) -> tuple[Ints, Ints]:
     """Encodes two tables' keys so that equal keys have equal group codes."""
     pairs = zip(left, right, strict=True)

@@ -82,7 +82,9 @@ def infer_numeric_type(
                 "separator is ambiguous",
                 "Specify it with --decimal , or --decimal .",
             )
-    if not has_few_errors or _are_ids_or_categories(raw_column, values, list(errors)):
+    if _are_ids_or_categories(raw_column, values, list(errors)):
+        return InferredType("str")
+    if not has_few_errors:
         return _fall_back_to_string(raw_column, next(iter(errors)), "is not a number")
     inferred_type = InferredType("float", unit=unit)
 

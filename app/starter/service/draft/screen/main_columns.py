@@ -13,7 +13,13 @@ from tondo.app.starter.service.draft.profile.event_times import (
     late_time_reason,
 )
 from tondo.app.starter.service.draft.profile.ids import is_row_id
-from tondo.app.starter.service.draft.profile.measures import is_unique, key_codes, take_rows
+from tondo.app.starter.service.draft.profile.measures import (
+    correlation,
+    is_numeric,
+    is_unique,
+    key_codes,
+    take_rows,
+)
 from tondo.app.starter.service.draft.screen.evidence import has_same_nulls
 from tondo.app.starter.service.draft.screen.lifetime_totals import LifetimeTotalDetector
 from tondo.app.starter.service.draft.screen.running_values import RunningValues
@@ -21,7 +27,7 @@ from tondo.app.starter.service.draft.screen.screening import Screening
 from tondo.app.starter.service.draft.tables import DraftColumn, Table
 from tondo.app.starter.service.draft.target.main_table import MainTable
 
-_MAX_GROUPINGS = 3
+_MAX_GROUPINGS, _MAX_TIME_CORRELATION = 3, 0.9999
 _MAX_LATE_FRACTION = 0.05
 """A time column is omitted if it follows the event time in more than this fraction of rows."""
 
@@ -86,6 +92,9 @@ def _omission_reason(table: Table, column: DraftColumn, time: str) -> str:
         if fraction_later(column, table.columns[time]) > _MAX_LATE_FRACTION:
             return late_time_reason(column.name, time)
 
+    times = table.columns[time].floats if time and is_numeric(column) else None
+    if times is not None and correlation(column.floats, times) > _MAX_TIME_CORRELATION:
+        return f"it only repeats {time}"
     if column.is_list:
         has_one_length = len(pc.list_value_length(column.values).unique()) == 1
         reason = "init only uses list lengths, and all its lists have the same length"

@@ -12,7 +12,9 @@ _SMALL_DATA_ROW_LIMIT = 5_000
 _MAX_ROWS_TO_REFIT = 200_000
 """Above this size, the validation rows add too little to justify refitting."""
 _SMALL_DATA_PARAMETERS = {"eta": 0.05, "max_depth": 3, "subsample": 0.7, "colsample_bytree": 0.4}
-_LARGE_DATA_PARAMETERS = {"eta": 0.1, "max_depth": 6, "subsample": 0.8, "colsample_bytree": 0.8}
+_LARGE_DATA_PARAMETERS = {"eta": 0.06, "max_depth": 6, "subsample": 0.8, "colsample_bytree": 0.6}
+_MIN_LEAF_ROWS = 20
+"""Smaller leaves learn single outliers, such as a holiday, and repeat them in later forecasts."""
 _MIN_INPUTS = 5
 """The minimum number of features sampled per tree, so that trees capture interactions."""
 
@@ -30,14 +32,14 @@ def training_arguments(draft: Draft) -> dict[str, str]:
 
 
 def _choose_hyperparameters(draft: Draft) -> dict[str, float]:
-    parameters = (
-        _SMALL_DATA_PARAMETERS
-        if draft.main.rows < _SMALL_DATA_ROW_LIMIT
-        else _LARGE_DATA_PARAMETERS
-    )
+    is_small = draft.main.rows < _SMALL_DATA_ROW_LIMIT
+    parameters = dict(_SMALL_DATA_PARAMETERS if is_small else _LARGE_DATA_PARAMETERS)
     feature_count = len(draft.features.request) + sum(len(v.features) for v in draft.features.views)
     min_fraction = round(_MIN_INPUTS / max(feature_count, _MIN_INPUTS), 1)
-    return parameters | {"colsample_bytree": max(parameters["colsample_bytree"], min_fraction)}
+    parameters["colsample_bytree"] = max(parameters["colsample_bytree"], min_fraction)
+    if draft.outcome.answer == "value":  # only then is a row's weight 1
+        parameters["min_child_weight"] = min(_MIN_LEAF_ROWS, max(1, draft.main.rows // 300))
+    return parameters
 
 
 def half_life_days(draft: Draft) -> int:

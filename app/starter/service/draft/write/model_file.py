@@ -35,6 +35,9 @@ _EVENT_PARAMETERS = {
 }
 """Shallow trees: an entity recurs with nearly the same label, which deep ones would memorize."""
 
+_COUNT_PARAMETERS = {**_EVENT_PARAMETERS, "objective": "count:poisson"}
+"""Busy entities vary more than quiet ones, and would dominate a squared error."""
+
 _IMPORTS = {
     "datetime": ("datetime", "timedelta"),
     "tondo.features": ("col", "days", "hours", "milliseconds", "minutes", "seconds"),
@@ -63,7 +66,7 @@ def render_column_model(draft: Draft, project: str) -> str:
     constants, split_source = "", _render_random_split(table, split.by) if split.by else ""
     if not split.by:
         mature = without_immature_labels(table.columns[draft.time], outcome, split.gap)
-        if split.gap or features.label_keys:
+        if split.gap or features.reads_labels:
             spine.append(f"label_delay={'GAP' if split.gap else 0}")
         spine += [] if mature else ["complete_until=END + GAP"]
         constants, gap = (
@@ -98,11 +101,12 @@ def render_event_model(events: EventDraft, project: str, source: str) -> str:
         rows = f"every={period(options.step)}, active_within={period(options.active_within)}"
     rows += ", where=is_counted" if label.filters_rows else ""
     train, held_out = render_duration(sample.train, ""), render_duration(sample.held_out, "")
+    parameters = _COUNT_PARAMETERS if options.kind == "count" else _EVENT_PARAMETERS
     arguments = {
         "spine": f"Spine({source}, {rows}, label={label.name})",
         "split": f"RollingSplit(train={train}, validate={held_out}, test={held_out})",
         "answer": '"value"' if options.answer == "value" else "",
-        "parameters": json.dumps(_EVENT_PARAMETERS),
+        "parameters": json.dumps(parameters),
         "rounds": "1000",
         "early_stopping": "50",
         "refit": "True",
@@ -121,7 +125,8 @@ def _render_model(
     rules: str = "",
     definitions: str = "",
 ) -> str:
-    has_rules = draft.outcome.answer != "classes"
+    may_read_labels = draft.features.reads_labels or not draft.time
+    has_rules = may_read_labels and draft.outcome.answer != "classes"
     body = {
         "family": to_literal(f"{project}.{draft.name}"),
         "service": f'"{draft.name}_inputs"',
@@ -175,11 +180,11 @@ def _render_random_split(table: Table, by: Sequence[str]) -> str:
 
 def _format_argument(name: str, value: str) -> str:
     """Formats a keyword argument on one line, or on several if it is long."""
-    if len(name) + len(value) < MAX_LINE_WIDTH or not value.endswith(")"):
+    if len(name) + len(value) < MAX_LINE_WIDTH or not value.endswith((")", "}")):
         return f"    {name}={value},\n"
-    callee, _, argument_list = value[:-1].partition("(")
-    parts = re.split(r", (?=\w+=)", argument_list)
-    return f"    {name}={callee}(\n{''.join(f'        {part},{chr(10)}' for part in parts)}    ),\n"
+    opening, bracket, items = value[:-1].partition("(" if value.endswith(")") else "{")
+    lines = "".join(f"        {item},\n" for item in re.split(r', (?=\w+=|"\w+":)', items))
+    return f"    {name}={opening}{bracket}\n{lines}    {value[-1]},\n"
 
 
 def _render_split_constants(draft: Draft, outcome: Outcome) -> str:
