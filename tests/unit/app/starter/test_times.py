@@ -196,3 +196,16 @@ def test_the_year_of_a_listed_item_is_no_question(draft, random):
     project = draft({"loans": main, "books": books}, label_delay="0")
     assert project.reads("year")
     assert not project.questions
+
+
+def test_the_year_of_a_later_event_is_left_out_with_its_details(draft, random):
+    has_left = random.random(100) < 0.3
+    readers = {
+        "reader_id": range(100),
+        "birth_year": pd.Series(random.integers(1950, 2000, 100)).mask(np.arange(100) < 5),
+        "exit_year": pd.Series(random.integers(2027, 2030, 100)).where(has_left),
+        "exit_reason": pd.Series(random.choice(["moved", "died"], 100)).where(has_left),
+    }
+    main = loans(random, reader_id=random.integers(0, 100, ROWS))
+    project = draft({"loans": main, "readers": readers})
+    assert [name for name in [*readers][1:] if project.reads(name)] == ["birth_year"]

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 import numpy as np
+import pyarrow as pa
 
 from tondo.app.starter.service.draft.link.merging import TOO_LARGE_REASON
 from tondo.app.starter.service.draft.profile.event_times import (
@@ -29,6 +30,7 @@ from tondo.app.starter.service.draft.profile.measures import (
     shared_codes,
     take_rows,
 )
+from tondo.app.starter.service.draft.profile.periods import MEAN_MONTH
 from tondo.app.starter.service.draft.screen.lifetime_totals import LifetimeTotalDetector
 from tondo.app.starter.service.draft.screen.results import Lookup
 from tondo.app.starter.service.draft.screen.sampled_join import (
@@ -58,9 +60,7 @@ def screen_single_rows(
     elif join.is_by_row and join.main.time and not time:
         for column, reason in join.running_values():
             screening.is_leak(column, reason)
-    late_times = [
-        c for c in table.columns.values() if c.dtype == "time" and join.is_often_later(c, rows)
-    ]
+    late_times = [c for c in _time_columns(table) if join.is_often_later(c, rows)]
     for column in (each for each in late_times if is_update_time(each.name)):
         screening.findings.append(
             Finding(
@@ -79,6 +79,16 @@ def screen_single_rows(
     rows = join.prior_events(join.table.columns[time]).latest()
     join.require_prior_rows(rows >= 0, time)
     return _lookup(join, time, rows, reasons, totals)
+
+
+def _time_columns(table: Table) -> Iterator[DraftColumn]:
+    """Yields the times, and the years of events that only some rows have had, such as a death."""
+    for column in table.columns.values():
+        if column.dtype == "time":
+            yield column
+        elif "year" in column.name and column.values.null_count and column.has_years:
+            # A year earlier, because next year's models are already sold.
+            yield replace(column, values=pa.array((column.floats - 1971) * 12 * MEAN_MONTH))
 
 
 def _creation_time(join: SampledJoin, time: str) -> str:
