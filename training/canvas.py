@@ -56,9 +56,10 @@ _LIST_SETTINGS = ("baselines", "without")
 _NOT_FOR_LANGUAGE = (
     *STEPS,
     *("columns", "segments", "baselines", "search", "step_resources", "without", "half_life"),
-    *("refit", "map_keys"),
+    *("refit", "map_keys", "offset"),
 )
-_FIT_SETTINGS = ("half_life", "refit", "map_keys", "item")
+_FIT_SETTINGS = ("half_life", "refit", "map_keys", "item", "offset")
+_ADDITIVE_OBJECTIVES = ("reg:squarederror", "reg:absoluteerror", "reg:pseudohubererror")
 
 
 def _parse_names(value: Any) -> tuple[str, ...]:
@@ -226,6 +227,8 @@ class CanvasModel:
         top_k: The k, or several, for precision and recall at k. Defaults to 10.
         item: The spine column of the ranked item, for the popularity baseline. Defaults to the
             entity key that tells a group's rows apart, if there is exactly one.
+        offset: An input, as ``"view:feature"``, whose difference from the label the trees learn.
+            With the last known value, a forecast can follow a trend. For XGBoost and one value.
     """
 
     family: str
@@ -261,6 +264,7 @@ class CanvasModel:
     map_keys: int = 0
     top_k: int | tuple[int, ...] = ()
     item: str = ""
+    offset: str = ""
 
     def __post_init__(self) -> None:
         if (duration := as_duration(self.expires_after)) is not self.expires_after:
@@ -306,6 +310,7 @@ class CanvasModel:
         self._check_language_settings()
         self._check_output_type()
         self._check_refit_settings()
+        self._check_offset()
         if not self.metric:
             object.__setattr__(self, "metric", self.kind.metrics[0])
         self._check_ranking_settings()
@@ -374,6 +379,19 @@ class CanvasModel:
             raise DefinitionError(
                 f"{self.family}: half_life needs xgboost or lightgbm, and does not support ranking",
                 "Remove half_life, and shorten the training period instead.",
+            )
+
+    def _check_offset(self) -> None:
+        """Refuses an offset that a tree cannot add to the prediction."""
+        if self.offset and not (
+            (self.framework, self.answer_kind) == ("xgboost", "value")
+            and self.objective in _ADDITIVE_OBJECTIVES
+            and self.parameters.get("booster", "gbtree") == "gbtree"
+        ):
+            raise DefinitionError(
+                f"{self.family}: offset needs XGBoost's gbtree, answer='value' and one of the "
+                f"objectives {', '.join(_ADDITIVE_OBJECTIVES)}",
+                "Remove offset, or add --set offset=none.",
             )
 
     def _check_output_type(self) -> None:
@@ -479,8 +497,8 @@ class CanvasModel:
         """Returns a copy of the model with overrides from ``tondo train --set``.
 
         ``train_until``, ``validate_until`` and ``test_until`` move the ends of the split.
-        ``baselines`` and ``without`` are comma-separated lists, or ``none``. Any other name is a
-        parameter of the framework.
+        ``baselines`` and ``without`` are comma-separated lists. They and ``offset`` can be
+        ``none``. Any other name is a parameter of the framework.
         """
         parameters, split_ends = dict(self.parameters), dict[str, Any]()
         changes: dict[str, Any] = {}
@@ -492,6 +510,8 @@ class CanvasModel:
             elif name == "top_k" and self.answer_kind in RANKED_KINDS:  # LightGBM has one too
                 cutoffs = value if isinstance(value, list | tuple) else str(value).split(",")
                 changes[name] = tuple(_parse_int(name, str(k)) for k in cutoffs)
+            elif name == "offset":
+                changes[name] = ",".join(_parse_names(value))
             elif name in _FIT_SETTINGS:
                 changes[name] = value
             elif name in SPLIT_END_SETTINGS:

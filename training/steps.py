@@ -47,6 +47,7 @@ from tondo.training.scoring.retrieval import (
 )
 from tondo.training.scoring.segments import segment_rows
 from tondo.training.trainers.named_outputs import select_output_columns
+from tondo.training.trainers.offsets import fit_offset
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
 
 SAMPLE_ROWS = 200
@@ -113,10 +114,13 @@ def fit(context: RunContext, dataset: Dataset) -> FittedModel:
     """Fits a model without ``train``'s label check or refit, so labels may be probabilities."""
     model, data = context.model, context.folder / "data"
     weights = recency_weights(model, dataset.train)
+    offset = fit_offset(model.offset, dataset) if model.offset else None
+    rows = [dataset.train, _validation_rows(model, dataset)]
+    train_rows, validation_rows = map(offset.subtract, rows) if offset else rows
     job = TrainingJob(
         name=f"{model.family}-{context.run_id}",
-        train=write_split(data / "train.parquet", dataset.train, weights),
-        validate=write_split(data / "validate.parquet", _validation_rows(model, dataset)),
+        train=write_split(data / "train.parquet", train_rows, weights),
+        validate=write_split(data / "validate.parquet", validation_rows),
         parameters={**model.parameters, "objective": model.objective},
         rounds=model.rounds,
         early_stopping=model.early_stopping,
@@ -131,7 +135,8 @@ def fit(context: RunContext, dataset: Dataset) -> FittedModel:
     )
     context.report(Progress("train", 0, model.rounds, rows=len(dataset.train.label)))
     release_freed_memory()
-    return context.trainer.fit(job, context.report)
+    fitted = context.trainer.fit(job, context.report)
+    return replace(fitted, model=offset.add_to(fitted.model)) if offset else fitted
 
 
 def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Package:

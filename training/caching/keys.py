@@ -36,6 +36,7 @@ _TRAINING_FIELDS = (
     "resources",
     "half_life",
     "refit",
+    "offset",
     "top_k",
 )
 _PREPARE_PARAMETERS = ("objective", "pretrained", "max_tokens", "items")
@@ -101,7 +102,7 @@ def serialize_definition(model: CanvasModel) -> dict[str, Any]:
     if not model.spine.has_delay:  # likewise
         spine = {k: v for k, v in data["spine"]["fields"].items() if k not in TIMING_OPTIONS}
         data["spine"] = {"is": "tondo.training.canvas:Spine", "fields": spine}
-    for name in ("map_keys", "top_k", "item"):  # likewise
+    for name in ("map_keys", "top_k", "item", "offset"):  # likewise
         if not getattr(model, name):
             del data[name]
     pretrained_model = str(model.parameters.get("pretrained", ""))

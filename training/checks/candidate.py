@@ -113,8 +113,8 @@ def _custom_train_remarks(model: CanvasModel, has_parents: bool) -> list[Finding
             f"{name} has no effect unless the model's train step calls steps.train.",
             subject=name,
         )
-        for name, is_set in (("half_life", model.half_life), ("refit", model.refit is True))
-        if is_set
+        for name in ("half_life", "offset", "refit")
+        if getattr(model, name) not in (0, "", "all")
     ]
 
 

@@ -31,7 +31,7 @@ _NEAR_PERFECT_SCORE = 0.995
 def evaluation_warnings(model: CanvasModel, dataset: Dataset, package: Package) -> list[Finding]:
     """Returns warnings about suspicious features, periods and labels."""
     return [
-        *_feature_warnings(dataset, package),
+        *_feature_warnings(dataset, package, model.offset.replace("__", ":", 1)),
         *_overlap_warnings(model, dataset),
         *_label_warnings(dataset),
     ]
@@ -59,13 +59,17 @@ def _reads_request(plan: ServicePlan, ref: str) -> bool:
     return any(request.view.name == role for request in plan.requests)
 
 
-def _feature_warnings(dataset: Dataset, package: Package) -> Iterator[Finding]:
+def _feature_warnings(dataset: Dataset, package: Package, offset: str) -> Iterator[Finding]:
     dataset = _with_package_columns(dataset, package)
     splits, train = dataset.splits(), dataset.train
     sample = slice(None, None, max(1, len(train.label) // _SAMPLE_ROWS))
     labels = train.label[sample].reshape(len(train.label[sample]), -1)
     if dataset.answer.kind == "classes":
         labels = (labels == np.arange(len(dataset.answer.names))).astype(np.float64)
+    spans = dict(zip(feature_names(package), column_slices(package), strict=True))
+    if offset in spans and not _reads_request(dataset.plan, offset):
+        # An earlier value is meant to explain the level. A leak would explain the change.
+        labels = np.nan_to_num(labels - train.matrix[sample, spans[offset]])
     columns = package.manifest.columns
     kinds = column_kinds(package.plan, columns)
     for name, span, column in zip(

@@ -66,7 +66,9 @@ def frame_for_service(
 def evaluate_baseline(context: RunContext, service: str, frame: TrainingFrame) -> Evaluation:
     """Trains the same model on another service and evaluates it, without registering it."""
     context.report(Progress(f"baseline {service}"))
-    model = replace(context.model, service=service, columns=None, segments=(), without=())
+    model = replace(
+        context.model, service=service, columns=None, segments=(), without=(), offset=""
+    )
     folder = context.folder / "baselines" / service
     folder.mkdir(parents=True, exist_ok=True)
     run_id = f"{context.run_id}-{service}"
