@@ -97,7 +97,7 @@ def test_public_tables_become_models(
         if not done["promoted"]:
             held[path] = done["why"]
     assert not held
-    assert "week, because week alone explains" in decided["lifelines/datasets/rossi.csv"]
+    assert "week, because it alone explains" in decided["lifelines/datasets/rossi.csv"]
 
 
 def _careful_baseline(learned: pd.DataFrame, test: pd.DataFrame, columns: list[str], kind: str):

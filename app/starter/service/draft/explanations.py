@@ -49,6 +49,7 @@ def explain_draft(
                 table.name == options.main
                 and column.name in draft.split.by
                 and column.origin not in origins
+                and name not in screened.suspects
             ):
                 left_out[name] = (
                     "it identifies the rows or subjects of the split"

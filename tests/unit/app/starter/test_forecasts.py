@@ -1,6 +1,7 @@
 """A forecast sees exactly the rows that are at least ``--ahead`` old."""
 
 import re
+import runpy
 
 import numpy as np
 import pandas as pd
@@ -48,9 +49,15 @@ def features(project, rows, zone="UTC"):
         ("YS", 365 * DAY, "UTC", 1, []),
     ],
 )
-def test_lags_equal_those_by_position(draft, random, frequency, ahead, zone, shift, seasons):
+@pytest.mark.parametrize("has_gaps", [False, True])
+def test_lags_equal_those_by_position(
+    draft, random, frequency, ahead, zone, shift, seasons, has_gaps
+):
+    """Gaps in another series make the lags follow the clock."""
     rows = series(random, frequency, 760 if frequency in ("D", "h", "15min") else 120)
+    rows = rows[(rows.index % 20 != 9) | (not has_gaps)]
     project = draft({"sales": rows}, ahead=ahead, format=Format(times=zone))
+    assert ("before_last" not in project.definitions) == has_gaps
     rows = rows[rows.store_id == 0]
     actual = features(project, rows, zone)
     np.testing.assert_allclose(actual.y_last, rows.y.shift(shift))
@@ -60,7 +67,7 @@ def test_lags_equal_those_by_position(draft, random, frequency, ahead, zone, shi
     assert min(lags) > shift
     for lag in lags:
         np.testing.assert_allclose(actual[f"y_lag_{lag}"], rows.y.shift(lag), err_msg=str(lag))
-    assert not project.questions
+    assert {*project.questions} <= ({"missing-labels"} if has_gaps else set())
 
 
 def test_a_missing_row_does_not_move_the_seasonal_lag(draft, random):
@@ -78,3 +85,48 @@ def test_irregular_rows_count_from_exactly_their_horizon(draft, random):
     known = rows.assign(date=rows.date + pd.Timedelta(hours=1))
     np.testing.assert_allclose(actual.y_last, pd.merge_asof(rows[["date"]], known, on="date").y)
     assert not re.search(r"y_lag_\d", " ".join(actual))
+
+
+@pytest.mark.thorough
+def test_a_growing_series_is_forecast_from_its_last_value(draft, random):
+    """All test rows are above the training rows."""
+    rows = series(random, "D", 400)
+    steps = 2 + 6 * (rows.date.dt.day_of_week == 5) + random.normal(size=len(rows))
+    rows["y"] = (1_000 * rows.store_id + steps.groupby(rows.store_id).cumsum()).round(2)
+    project = draft({"sales": rows}, ahead=DAY)
+    first = rows[rows.store_id == 0]
+    actual = features(project, first)
+    for lag in (2, 7, 8):
+        expected = first.y.shift(lag) - first.y.shift()
+        np.testing.assert_allclose(actual[f"y_lag_{lag}_minus_last"], expected)
+    np.testing.assert_allclose(actual.y_seasonal_change, first.y.diff().shift(7), atol=1e-9)
+    run = project.load().train(project.model.family, local=True)
+    assert run["metrics"]["rmse"] < 1.25  # the noise is 1
+    assert run["result"]["promotable"]
+    assert [each["code"] for each in run["findings"]] == ["few-test-rows"]
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize(
+    ("frequency", "ahead", "has_gaps", "delays"),
+    [
+        ("MS", 30 * DAY, False, ["1h", "31D", "900D"]),
+        ("h", DAY, False, ["1min", "48min", "5h"]),
+        ("D", 3 * DAY, True, ["1h", "23h"]),
+    ],
+)
+def test_a_request_gets_the_features_of_the_training_row(
+    draft, random, frequency, ahead, has_gaps, delays
+):
+    """Without the service's lag, a view is read as in serving, some time after its last row."""
+    rows = series(random, frequency, 400)
+    rows = rows[(rows.index % 20 != 9) | (not has_gaps)]
+    project = draft({"sales": rows}, ahead=ahead)
+    rows, steps = rows[rows.store_id == 0], {"MS": 1, "h": 24, "D": 3}[frequency]
+    expected = features(project, rows).iloc[-1].drop(["date", "store_id"])
+    assert "last_month" in expected or "last_weekday" in expected
+    view = runpy.run_path(str(project.folder / "definitions.py"))["store_sales"]
+    known = rows[:-steps].assign(date=rows.date.dt.tz_localize("UTC"))
+    for delay in delays:
+        served = view.test(known.to_dict("records"), at=known.date.max() + pd.Timedelta(delay))
+        assert served == pytest.approx(expected.to_dict())

@@ -36,6 +36,7 @@ def test_lines_get_the_time_and_the_customer_of_their_order(draft, random, optio
     assert project.split.startswith("TimeSplit")
     assert "earlier y by customer_id," in project.report.summary["History"]
     assert (project.reads("rush"), project.reads("joined_at")) == (True, True)
+    assert "Left out: orders.customer_id, because lines has the same values" in project.said
     assert "lines" in check_prepare_script(project.folder)
     joined = project.load().join(stored, "y_inputs", time="ordered_at").to_pandas()
     assert joined.order_facts__rush.tolist() == expected.rush.tolist()

@@ -29,6 +29,7 @@ _PLACEHOLDER_PATTERN = (
 )
 
 _MIN_UNCOVERED_FRACTION = 0.1
+_CALENDAR_CALLS = (".hour()", ".weekday()", ".month()")
 
 
 def _sentinels(draft: Draft) -> Iterator[Finding]:
@@ -171,7 +172,9 @@ def _incomplete_rows(draft: Draft) -> Iterator[Finding]:
 
 
 def _calendar_zone(draft: Draft) -> Iterator[Finding]:
-    if any("query_time()." in text for _, text in draft.features.request):
+    views = draft.features.views
+    features = [*draft.features.request, *(each for view in views for each in view.features)]
+    if any(text.endswith(_CALENDAR_CALLS) for _, text in features):
         zone = draft.main.local_zone
         hint = "For local time, add your time zone, as in --times Europe/Berlin."
         yield Finding(

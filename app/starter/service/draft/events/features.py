@@ -8,6 +8,7 @@ from tondo.app.starter.service.draft.events.columns import EventColumns
 from tondo.app.starter.service.draft.events.conditions import Condition
 from tondo.app.starter.service.draft.events.label import EventLabel
 from tondo.app.starter.service.draft.features.views import FeatureEntry, View, render_age
+from tondo.app.starter.service.draft.profile.measures import is_unique
 from tondo.app.starter.service.draft.source_text import (
     render_column,
     render_duration,
@@ -131,7 +132,7 @@ def _column_features(
                 f"{name}_distinct_{longest}",
                 f"f.distinct({render_column(name)}){over_longest}",
             )
-        elif not label.basket:
+        elif is_unique(label.table, [*label.key, label.time]):  # otherwise none is the last
             yield f"{name}_last", f"f.last({render_column(name)})"
     for name in columns.attributes:
         yield name, f"f.last({render_column(name)})"

@@ -22,8 +22,8 @@ _ARROW_PARTS = {
 }
 
 
-def calendar_features(table: Table, time: str) -> dict[str, str]:
-    """Returns the expressions for the parts of a time that vary and recur, by name."""
+def calendar_features(table: Table, time: str, moment: str = "f.query_time()") -> dict[str, str]:
+    """Returns the expressions for the parts of ``moment`` that vary and recur in ``time``."""
     zone, column = table.local_zone or table.zone, table.columns[time]
     hours = pc.hour(column.values.cast(pa.timestamp("us", zone))).drop_null().unique()
     period, years = aligned_period(column, zone), time_span(column) / (365 * DAY)
@@ -33,7 +33,7 @@ def calendar_features(table: Table, time: str) -> dict[str, str]:
         "month": years > 1 and period != "year",
         "day_of_year": years > 2 and period in ("", "day", "week"),
     }
-    now = "f.query_time()" if zone == "UTC" else f'f.query_time().in_zone("{zone}")'
+    now = moment if zone == "UTC" else f'{moment}.in_zone("{zone}")'
     return {part: f"{now}.{part}()" for part in is_useful if is_useful[part]}
 
 

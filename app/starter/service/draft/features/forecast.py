@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
+from tondo.app.starter.service.draft.features.calendar import calendar_features
 from tondo.app.starter.service.draft.features.horizons import Horizon
 from tondo.app.starter.service.draft.features.own_history import label_expressions
 from tondo.app.starter.service.draft.features.views import (
@@ -13,12 +14,16 @@ from tondo.app.starter.service.draft.features.views import (
     render_window,
 )
 from tondo.app.starter.service.draft.profile.measures import (
+    correlation,
     count_groups,
     has_last_row,
     is_numeric,
+    is_unique,
     key_codes,
+    take_rows,
 )
 from tondo.app.starter.service.draft.profile.periods import MEAN_MONTH, time_span
+from tondo.app.starter.service.draft.profile.prior_events import PriorEvents
 from tondo.app.starter.service.draft.source_text import (
     render_column,
     render_duration,
@@ -33,12 +38,39 @@ from tondo.features.values.windows import default_hop
 _MAX_QUANTITIES, _SEASONAL_LAGS = 6, 4
 _MAX_ROWS, _MAX_HOPS = 1_000, 120_000
 """The limits of ``events()`` and of ``ending=``."""
+_MIN_PERSISTENCE = 0.7
+_CHANGE_SUFFIX = "_minus_last"
+BEFORE_LAST = '''
+def before_last(value: f.Expr, rows: int) -> f.Expr:
+    """The value so many rows before a series' last known row."""
+    oldest = f.first(value).over(f.events(rows + 1))
+    return f.when(f.count() > rows).then(oldest).otherwise(None)
+'''
+
+
+def offset_feature(main: MainTable, horizon: Horizon) -> str:
+    """Returns the feature with the last known label, if a model should start from that."""
+    table, label, times = main.table, main.outcome.column, main.table.columns[main.time]
+    if main.outcome.answer != "value" or not has_last_row(table, main.series, main.time):
+        return ""
+    series = table.select(main.series)
+    rows = PriorEvents(series, times.floats - horizon.lag, series, times).latest()
+    is_close = correlation(take_rows(label, rows).floats, label.floats) > _MIN_PERSISTENCE
+    return to_feature_name(f"{label.name}_last") if is_close else ""
 
 
 def forecast_view(
-    main: MainTable, horizon: Horizon, quantities: Sequence[DraftColumn], *, reads_labels: bool
+    main: MainTable,
+    horizon: Horizon,
+    quantities: Sequence[DraftColumn],
+    offset: str,
+    *,
+    reads_labels: bool,
 ) -> View:
-    """Returns the view of a series' own past."""
+    """Returns the view of a series' own past.
+
+    With an ``offset``, earlier labels are differences from it, since a level may never recur.
+    """
     table, times, label = main.table, main.table.columns[main.time], main.outcome.column
     seasons = _seasons(horizon.step, time_span(times))
     sizes = sorted({3, min(_MAX_ROWS // 4, seasons[0] if seasons else 7)})
@@ -47,31 +79,40 @@ def forecast_view(
     is_ordered = has_last_row(table, main.series, main.time)
     if not is_ordered:
         windows = {suffix: over}
-    features = [(f"count{suffix}", f"f.count(){over}")]
-    reads = [*([label] if reads_labels else []), *quantities[:_MAX_QUANTITIES]]
-    for column in reads if is_ordered else ():
+    has_last = is_ordered and reads_labels and is_numeric(label)
+    # Without gaps, the count would be constant.
+    features = [] if has_last and horizon.counts_rows else [(f"count{suffix}", f"f.count(){over}")]
+    labels, quantities = [label] if reads_labels else [], quantities[:_MAX_QUANTITIES]
+    # The last values of several columns could come from different rows of the same time.
+    lasts = [*labels, *(quantities if is_unique(table, [*main.series, main.time]) else ())]
+    for column in lasts if is_ordered else ():
         features.append((f"{column.name}_last", f"f.last({render_column(column.name)})"))
-    first_suffix, first_over = next(iter(windows.items()))
-    for column in quantities[:_MAX_QUANTITIES]:
-        features.append(
-            (
-                f"{column.name}_mean{first_suffix}",
-                f"f.mean({render_column(column.name)}){first_over}",
-            )
-        )
-    for name, value in label_expressions(main.outcome).items() if reads_labels else ():
-        features += [
-            (f"{name}_mean{each}", f"f.mean({value}){window}") for each, window in windows.items()
+    suffix, over = next(iter(windows.items()))
+    features += [
+        (f"{c.name}_mean{suffix}", f"f.mean({render_column(c.name)}){over}") for c in quantities
+    ]
+    for text, value in label_expressions(main.outcome).items() if reads_labels else ():
+        name, lags = to_feature_name(text), _choose_lags(horizon, seasons)
+        levels = [(f"{name}_mean{n}", f"f.mean({value}){each}") for n, each in windows.items()]
+        references = {steps: f"{name}_lag_{steps}" for steps in lags}
+        if has_last:
+            references[horizon.steps] = f"{name}_last"
+        levels += [
+            (references[steps], _render_lag(value, horizon, steps))
+            for steps in lags
+            if steps != horizon.steps or not has_last
         ]
-        if horizon.step:
-            features += _lag_features(
-                to_feature_name(name),
-                value,
-                horizon,
-                seasons,
-                has_last=is_ordered and is_numeric(label),
-            )
-    return View(JoinKeys(main.series, main.series), table, main.time, features, reads)
+        if offset:
+            levels = [(n + _CHANGE_SUFFIX, f'{code} - f.ref("{offset}")') for n, code in levels]
+            references = {k: n + _CHANGE_SUFFIX for k, n in references.items() if n != offset}
+        features += levels
+        if seasons and _cycle(horizon.steps, seasons[0])[0] + horizon.steps in lags:
+            features += _seasonal_features(name, horizon.steps, seasons[0], references)
+    # query_time() would be the predicted time in training, but the request's time in serving.
+    calendar = calendar_features(table, main.time, f"f.last({render_column(main.time)})")
+    features += [(f"last_{part}", code) for part, code in calendar.items()]
+    keys = JoinKeys(main.series, main.series)
+    return View(keys, table, main.time, features, [*labels, *quantities])
 
 
 def _seasons(step: int, span: int) -> list[int]:
@@ -82,40 +123,42 @@ def _seasons(step: int, span: int) -> list[int]:
     return [round(season / step) for season in seasons if step and 2 * step <= season <= longest]
 
 
-def _lag_features(
-    name: str, value: str, horizon: Horizon, seasons: Sequence[int], *, has_last: bool
-) -> Iterator[FeatureEntry]:
-    """Yields the values at fixed numbers of steps before the predicted row."""
-    newest, step = horizon.steps, horizon.step
+def _cycle(newest: int, season: int) -> list[int]:
+    """Returns the ages, in steps, of the latest known rows at the same point of a season."""
+    return [(-(-newest // season) + number) * season for number in range(_SEASONAL_LAGS)]
+
+
+def _choose_lags(horizon: Horizon, seasons: Sequence[int]) -> list[int]:
+    newest = horizon.steps
+    lags = {newest, newest + 1, newest + 2, *(_cycle(newest, each)[0] for each in seasons)}
+    for cycle in (_cycle(newest, season) for season in seasons[:1]):
+        lags |= {*cycle, cycle[0] + newest}
+    fitting = (k for k in lags if k - newest < _MAX_ROWS or not horizon.counts_rows)
+    return sorted(fitting) if horizon.step else []
+
+
+def _render_lag(value: str, horizon: Horizon, steps: int) -> str:
+    """Returns the value in the row that is so many steps before the predicted one."""
+    if horizon.counts_rows:
+        return f"before_last({value}, {steps - horizon.steps})"
+    step = horizon.step
     width = round(step / DAY) * DAY if step > DAY else step
     hop = default_hop(width)
-    latest = [-(-newest // season) * season for season in seasons]
-    cycle = [latest[0] + number * seasons[0] for number in range(_SEASONAL_LAGS)] if seasons else []
+    # The window is centered on the row, so months of different lengths do not move it out.
+    ending = max(0, round((steps * step - step / 2 - horizon.lag) / hop) * hop)
+    window = render_duration(width) + (f", ending={render_duration(ending)}" if ending else "")
+    return f"f.mean({value}).over({window})"
 
-    def lagged(steps: int) -> str:
-        return (
-            f'f.ref("{name}_last")'
-            if steps == newest and has_last
-            else f'f.ref("{name}_lag_{steps}")'
-        )
 
-    for steps in sorted(
-        {newest + 1, newest + 2, *latest, *cycle, *(each + newest for each in cycle[:1])}
-        - ({newest} if has_last else set())
-    ):
-        # The window is centered on the row, so months of different lengths do not move it out.
-        ending = max(0, round((steps * step - step / 2 - horizon.lag) / hop) * hop)
-        window = ", ".join(
-            [render_duration(width), *([f"ending={render_duration(ending)}"] if ending else [])]
-        )
-        yield f"{name}_lag_{steps}", f"f.mean({value}).over({window})"
-    if has_last:
-        yield f"{name}_change", f"{lagged(newest)} - {lagged(newest + 1)}"
-    if cycle:
-        yield f"{name}_seasonal_sum", " + ".join(map(lagged, cycle))
-    if cycle and has_last:
-        # The latest value, plus the change over the same steps one season earlier.
-        yield (
-            f"{name}_seasonal_guess",
-            f"{lagged(newest)} + {lagged(cycle[0])} - {lagged(cycle[0] + newest)}",
-        )
+def _seasonal_features(
+    name: str, newest: int, season: int, lags: Mapping[int, str]
+) -> Iterator[FeatureEntry]:
+    """Combines the ``lags``, by their steps. With an offset, the newest is zero and not listed."""
+    references, cycle = {k: f'f.ref("{n}")' for k, n in lags.items()}, _cycle(newest, season)
+    if len(terms := [references[k] for k in cycle if k in references]) > 1:
+        yield f"{name}_seasonal_sum", " + ".join(terms)
+    if cycle[0] in references:
+        # The change over the same steps, one season earlier.
+        yield f"{name}_seasonal_change", f"{references[cycle[0]]} - {references[cycle[0] + newest]}"
+    if newest in references:
+        yield f"{name}_seasonal_guess", f'{references[newest]} + f.ref("{name}_seasonal_change")'

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from tondo.app.starter.service.draft.profile.measures import key_codes
 from tondo.app.starter.service.draft.profile.periods import (
     MEAN_MONTH,
     aligned_period,
@@ -17,9 +18,11 @@ from tondo.app.starter.service.draft.profile.periods import (
 )
 from tondo.app.starter.service.draft.source_text import render_duration
 from tondo.app.starter.service.draft.tables import DraftColumn
+from tondo.app.starter.service.draft.target.main_table import MainTable
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.features.findings import Finding
 
+_MAX_GAP_FRACTION = 0.01
 _MONTH_TOLERANCE = 0.1
 """The fraction of a step by which 31 days or 366 days exceed the mean month or year."""
 
@@ -33,12 +36,15 @@ class Horizon:
         steps: How many steps back the newest visible row is.
         age: The minimum age of a visible row.
         margin: A lag hides rows of exactly its age, so it is this much shorter than ``age``.
+        counts_rows: Whether features count rows back from a series' last one. They then have the
+            same values whenever a forecast is requested, but need series without gaps.
     """
 
     step: int
     steps: int
     age: int
     margin: int
+    counts_rows: bool
 
     @property
     def lag(self) -> int:
@@ -50,9 +56,10 @@ class Horizon:
         return " - ".join(render_duration(length, prefix) for length in (self.age, self.margin))
 
 
-def plan_horizon(times: DraftColumn, zone: str, ahead: int) -> Horizon:
-    """Returns the horizon for a series with these times."""
-    step, has_dates = regular_step(times), bool(aligned_period(times, zone))
+def plan_horizon(main: MainTable, ahead: int) -> Horizon:
+    """Returns the horizon for the main table's series."""
+    times = main.table.columns[main.time]
+    step, has_dates = regular_step(times), bool(aligned_period(times, main.table.zone))
     age = math.ceil(ahead / DAY) * DAY if has_dates else ahead
     steps = math.ceil(ahead / step) if step else 0
     if step and step % MEAN_MONTH == 0:  # so that February is as long ago as any other month
@@ -61,7 +68,17 @@ def plan_horizon(times: DraftColumn, zone: str, ahead: int) -> Horizon:
         shortest = (grid[steps:] - grid[:-steps]).min(initial=age)
         age = min(age, round(shortest / DAY) * DAY)
     # Half a day keeps dates apart even when the clocks change.
-    return Horizon(step, steps, int(age), int(min(age, 12 * HOUR if has_dates else SECOND)))
+    margin = min(age, 12 * HOUR if has_dates else SECOND)
+    return Horizon(step, steps, int(age), int(margin), bool(step) and _is_complete(main, step))
+
+
+def _is_complete(main: MainTable, step: int) -> bool:
+    """Checks whether nearly every labeled row is one step after the previous one of its series."""
+    times, series = main.table.columns[main.time].floats, key_codes(main.table, main.series)
+    rows = np.flatnonzero(~np.isnan(times + main.outcome.column.floats))
+    rows = rows[np.lexsort((times[rows], series[rows]))]
+    steps = np.rint(np.diff(times[rows]) / step)[np.diff(series[rows]) == 0]
+    return bool((steps != 1).sum() <= _MAX_GAP_FRACTION * len(steps))
 
 
 def horizon_findings(horizon: Horizon, times: DraftColumn, ahead: int) -> Iterator[Finding]:

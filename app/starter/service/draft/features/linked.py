@@ -15,7 +15,6 @@ from tondo.app.starter.service.draft.features.views import (
 from tondo.app.starter.service.draft.profile.measures import (
     category_values,
     count_groups,
-    has_last_row,
     is_numeric,
     is_unique,
     key_codes,
@@ -73,12 +72,12 @@ def history_view(history: History, main: MainTable) -> View:
     # For an entity with several rows, a count of all time would mostly show how late a row is.
     if not windows or is_unique(main.table, history.join.columns):
         features.append(("count", "f.count()"))
-    if windows:
+    if windows and not main.series:  # a forecast is requested earlier than its training rows' time
         features.append(
             (f"days_since_last_{times.name}", render_age(f"f.last({render_column(times.name)})"))
         )
     suffix, over = windows[0] if windows else ("", "")
-    is_ordered = has_last_row(table, keys, history.time)
+    is_ordered = is_unique(table, [*keys, history.time])
     for column in history.values:
         name, value = column.name, render_column(column.name)
         for text in category_values(column):
@@ -92,6 +91,6 @@ def history_view(history: History, main: MainTable) -> View:
             }.items()
         if is_numeric(column):
             features.append((f"{name}_sum{suffix}", f"f.sum({value}){over}"))
-        if is_ordered:
+        if is_ordered:  # of rows with the same time, none is the last
             features.append((f"{name}_last", f"f.last({value})"))
     return View(history.join, table, history.time, features, history.values)

@@ -5,7 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tondo.app.starter.service.draft.features.calendar import calendar_features, request_features
-from tondo.app.starter.service.draft.features.forecast import forecast_view
+from tondo.app.starter.service.draft.features.forecast import (
+    BEFORE_LAST,
+    forecast_view,
+    offset_feature,
+)
 from tondo.app.starter.service.draft.features.horizons import horizon_findings, plan_horizon
 from tondo.app.starter.service.draft.features.linked import history_view, lookup_view
 from tondo.app.starter.service.draft.features.own_history import (
@@ -46,17 +50,18 @@ def choose_features(
         *map(lookup_view, screened.lookups),
     ]
     findings: list[Finding] = []
-    horizon, keys = None, []
+    horizon, keys, offset = None, [], ""
     reads_labels = split.delay is not None and options.uses_earlier_labels
     if main.series:
-        horizon = plan_horizon(table.columns[main.time], table.zone, options.ahead)
+        horizon = plan_horizon(main, options.ahead)
         findings += horizon_findings(horizon, table.columns[main.time], options.ahead)
         reads_labels = horizon_from_name(table, main.time, label.name) <= options.ahead
         # Planned columns come first, since they are inputs too and their past puts them in scale.
         quantities.sort(
             key=lambda column: (not column.is_kept, -abs(correlation(column.floats, label.floats)))
         )
-        views.insert(0, forecast_view(main, horizon, quantities, reads_labels=reads_labels))
+        offset = offset_feature(main, horizon) if reads_labels else ""
+        views.insert(0, forecast_view(main, horizon, quantities, offset, reads_labels=reads_labels))
         findings += [
             Finding(
                 "inferred",
@@ -70,7 +75,8 @@ def choose_features(
         inputs = [
             c
             for c in columns
-            if (c.is_kept and not c.is_key) or (c.name in main.series and is_category(c))
+            if (c.is_kept and not c.is_key)
+            or (c.name in main.series and is_category(c) and c.distinct_count > 1)
         ]
     else:
         if main.time:
@@ -86,10 +92,13 @@ def choose_features(
             for column in columns
             if not column.is_key or _is_input_id(column, main, split, screened)
         ]
-    calendar = calendar_features(table, main.time) if main.time else {}
+    calendar = calendar_features(table, main.time) if main.time and not horizon else {}
     request = [*request_features(table, main.time, inputs, calendar)]
     label_keys = keys if reads_labels else ()
-    return Features(inputs, request, views, horizon, reads_labels, label_keys, findings=findings)
+    shared = [BEFORE_LAST] if horizon and horizon.counts_rows and reads_labels else []
+    return Features(
+        inputs, request, views, horizon, reads_labels, label_keys, offset, shared, findings
+    )
 
 
 def _is_input_id(column: DraftColumn, main: MainTable, split: Split, screened: Screened) -> bool:

@@ -51,6 +51,7 @@ class Features:
         horizon: How old rows must be for a forecast to see them.
         reads_labels: Whether earlier labels may be used.
         label_keys: The keys for which earlier labels are features.
+        offset: The feature of the first view from which the model learns the difference, or "".
         shared: Python source that stands between the sources and the views.
     """
 
@@ -60,6 +61,7 @@ class Features:
     horizon: Horizon | None = None
     reads_labels: bool = True
     label_keys: Sequence[tuple[str, ...]] = ()
+    offset: str = ""
     shared: Sequence[str] = ()
     findings: Sequence[Finding] = ()
 

@@ -215,7 +215,10 @@ def _lookup(
         sample = take_rows(column, rows)
         if name in (*keys.other_columns, time) or not sample.non_null_count:
             continue
-        if name in reasons and not column.is_kept:
+        own = None if column.is_kept else join.main.table.columns.get(name)
+        if own and take_rows(own, screening.evidence.rows).values.equals(sample.values):
+            screening.exclude(column, f"{join.main.table.name} has the same values")
+        elif name in reasons and not column.is_kept:
             screening.exclude(column, reasons[name])
         elif (column.is_kept or is_summary or _is_descriptive(join, column, sample)) and not (
             screening.reveals_label(sample, join.leak_threshold(is_earlier=not join.is_by_row))

@@ -92,4 +92,4 @@ def _missing_time_error(table: Table) -> BadInput:
                 "Add a timestamp to every row (unmerge any merged cells), or remove --ahead.",
             )
     message = f"{table.name} has no event time, so forecasting is not possible"
-    return BadInput(message, "Remove --ahead.")
+    return BadInput(message, "Name its column with --time, or remove --ahead.")

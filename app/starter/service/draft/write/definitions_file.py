@@ -17,7 +17,7 @@ from tondo.app.starter.service.draft.write.reading_options import render_format_
 from tondo.features.reading.preview import format_python_type
 
 _LABEL_COMMENT = "  # what the model predicts"
-_RESERVED_NAMES = ("f", "datetime", "str", "int", "float", "bool", "list", "dict")
+_RESERVED_NAMES = ("f", "before_last", "datetime", "str", "int", "float", "bool", "list", "dict")
 
 _LAG_COMMENT = (
     "# A lag hides the rows that are exactly that old, so it is a little shorter than --ahead.\n"
@@ -189,5 +189,7 @@ def _format_entry(name: str, expression: str) -> str:
     if len(f'"{name}": {expression},') <= MAX_LINE_WIDTH:
         return f'        "{name}": {expression},\n'
     if len(expression) > MAX_LINE_WIDTH - 4:
-        expression = expression.replace(") + f.", ")\n            + f.")
+        expression = expression.replace(") + f.", ")\n            + f.").replace(
+            ") - f.", ")\n            - f."
+        )
     return f'        "{name}": (\n            {expression}\n        ),\n'

@@ -9,7 +9,7 @@ import numpy as np
 from tondo.app.starter.service.draft.draft import Draft
 from tondo.app.starter.service.draft.events.label import EventLabel
 from tondo.app.starter.service.draft.profile.measures import key_codes
-from tondo.app.starter.service.draft.source_text import render_column, to_literal
+from tondo.app.starter.service.draft.source_text import render_column, to_feature_name, to_literal
 from tondo.app.starter.service.draft.tables import Table
 
 
@@ -18,9 +18,15 @@ def render_column_test(draft: Draft, view_names: Sequence[str]) -> str:
     for view, name in zip(draft.features.views, view_names, strict=True):
         if view.is_history:
             key = _example_fields(view.table, view.join.other_columns)
-            row = f"{{{key}, {to_literal(view.time)}: NOON}}"
+            feature, expression = view.features[0]
+            earlier = now = ""
+            if expression.startswith("f.last("):
+                earlier, now = (f", {to_literal(view.reads[0].name)}: {n}" for n in (1, 2))
             return _HISTORY_TEST_TEMPLATE.format(
-                view=name, row=row, time=view.time, count=view.features[0][0]
+                view=name,
+                row=f"{{{key}, {to_literal(view.time)}: NOON{now}}}",
+                earlier=f"{to_literal(view.time)}: NOON.replace(hour=11){earlier}",
+                feature=to_feature_name(feature),
             )
     if not (inputs := draft.features.inputs):
         return _EMPTY_TEST_FILE
@@ -73,8 +79,8 @@ NOON = datetime(2026, 1, 10, 12, tzinfo=UTC)
 def test_only_earlier_rows_count() -> None:
     """A row of the same moment is not known yet."""
     row = {row}
-    rows = [{{**row, "{time}": NOON.replace(minute=0, hour=11)}}, row]
-    assert {view}.test(rows, at=NOON)["{count}"] == 1
+    rows = [{{**row, {earlier}}}, row]
+    assert {view}.test(rows, at=NOON)["{feature}"] == 1
 '''
 _REQUEST_TEST_TEMPLATE = '''\
 """Tests of features on rows in memory. Run them with pytest."""

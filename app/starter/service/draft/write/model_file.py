@@ -6,7 +6,7 @@ import json
 import re
 import textwrap
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from datetime import UTC, datetime, timedelta
 
 from tondo.app.errors import BadInput
@@ -53,7 +53,7 @@ _IMPORTS = {
 }
 
 
-def render_column_model(draft: Draft, project: str) -> str:
+def render_column_model(draft: Draft, project: str, view_names: Sequence[str]) -> str:
     """Returns the model that predicts a label column."""
     table, outcome, split, features = draft.main, draft.outcome, draft.split, draft.features
     name = to_literal(outcome.column.name)
@@ -82,6 +82,7 @@ def render_column_model(draft: Draft, project: str) -> str:
         "spine": f"Spine({', '.join(spine)})",
         "split": split_source,
         "answer": "" if outcome.answer == "probability" else f'"{outcome.answer}"',
+        "offset": features.offset and f'"{view_names[0]}:{features.offset}"',
         **training_arguments(draft),
     }
     return _render_model(draft, project, arguments, constants, keys and f"entities=[{keys}]")
@@ -190,6 +191,10 @@ def _format_argument(name: str, value: str) -> str:
 def _render_split_constants(draft: Draft, outcome: Outcome) -> str:
     """Generates the code that defines the split's boundary and gap constants."""
     periods = find_split_boundaries(draft.main.columns[draft.time], outcome, draft.split.gap)
+    if draft.features.offset and (horizon := draft.features.horizon):
+        # Earlier rows have no last value to start from.
+        is_short = 2 * horizon.age < periods.validate - periods.start
+        periods = replace(periods, start=periods.start + horizon.age * is_short)
     try:
         bounds = {
             n: _EPOCH + timedelta(microseconds=timestamp)

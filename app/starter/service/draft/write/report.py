@@ -143,11 +143,14 @@ def _summarize(draft: Draft, options: InitOptions, rows: str) -> dict[str, str]:
     inputs = _list_names(sorted(names, key=lambda name: -draft.scores.get(name, 0)))
     keys = _list_names([" and ".join(key) for key in features.label_keys])
     delay = f"after {format_duration_words(draft.split.gap)}" if draft.split.gap else "at once"
+    served = ""
     history = f"earlier {label.name} by {keys}, known {delay} (--label-delay)"
     if features.horizon:
         count = count_groups(key_codes(draft.main, features.views[0].join.columns))
         series = f"{count:,} series by {keys} (--key)" if count > 1 else "one series"
         history = f"{series}, known until {format_duration_words(options.ahead)} before (--ahead)"
+        start = "the series' last row" if features.horizon.counts_rows else "the request"
+        served = f"the forecast for {format_duration_words(options.ahead)} after {start}"
     return {
         "Label": draft.description,
         "Rows": rows or f"{label.non_null_count:,} in {draft.main.name}",
@@ -155,6 +158,7 @@ def _summarize(draft: Draft, options: InitOptions, rows: str) -> dict[str, str]:
         "Split": draft.split.summary,
         "Inputs": inputs and f"{inputs} ({advice})",
         "History": keys and history,
+        "Serves": served,
         "Leaks": f"left out {_list_names(draft.suspects)} (--keep)" if draft.suspects else "",
         "Unused": _list_names([*draft.unused]),
     }

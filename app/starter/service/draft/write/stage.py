@@ -27,10 +27,11 @@ from tondo.features.system.files import is_partition
 def column_files(draft: Draft, project: str) -> dict[str, str]:
     """Returns the Python files of a project that predicts a label column, by path."""
     definitions = DefinitionsFile(draft)
+    views = definitions.view_names
     return {
         "definitions.py": definitions.render(),
-        f"models/{draft.name}/model.py": render_column_model(draft, project),
-        "test_definitions.py": render_column_test(draft, definitions.view_names),
+        f"models/{draft.name}/model.py": render_column_model(draft, project, views),
+        "test_definitions.py": render_column_test(draft, views),
     }
 
 
