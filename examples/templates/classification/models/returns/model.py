@@ -3,7 +3,7 @@
 from datetime import datetime
 
 from tondo.features import days
-from tondo.training import CanvasModel, Gates, NaiveRules, Spine, TimeSplit
+from tondo.training import CanvasModel, Gates, Spine, TimeSplit
 
 START = datetime.fromisoformat("$start")
 VALIDATE = datetime.fromisoformat("$validate")
@@ -18,6 +18,6 @@ MODEL = CanvasModel(
     framework="$framework",
     rounds=60,
     metric="auc",
-    gates=Gates(min_primary=0.6, significance=0.01, naive=NaiveRules()),
+    gates=Gates(min_primary=0.6, significance=0.01),
     description="The probability that an order is returned.",
 )

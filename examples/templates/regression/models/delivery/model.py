@@ -2,7 +2,7 @@
 
 from datetime import datetime
 
-from tondo.training import CanvasModel, Gates, NaiveRules, Spine, TimeSplit
+from tondo.training import CanvasModel, Gates, Spine, TimeSplit
 
 START = datetime.fromisoformat("$start")
 VALIDATE = datetime.fromisoformat("$validate")
@@ -20,6 +20,6 @@ MODEL = CanvasModel(
     parameters={"objective": "reg:squarederror"},
     rounds=60,
     metric="rmse",
-    gates=Gates(significance=0.01, naive=NaiveRules()),
+    gates=Gates(significance=0.01),
     description="Minutes from pick-up to delivery.",
 )
