@@ -41,7 +41,9 @@ def uncertain_key(lab):
 
 @case
 def uncertain_label(lab):
-    return draft(lab, {"loans": rows(reader_id=np.arange(ROWS) % 60)}, label_delay=lab("", "2d"))
+    readers = np.arange(ROWS) % 60
+    main = rows(reader_id=readers, y=np.random.default_rng(1).random(ROWS) < readers / 60)
+    return draft(lab, {"loans": main}, label_delay=lab("", "2d"))
 
 
 @case

@@ -40,7 +40,10 @@ def test_the_option_turns_earlier_labels_off(draft, random):
 
 
 def test_an_outcome_without_a_known_delay_is_a_question(draft, random):
-    tables = {"loans": loans(random, reader_id=random.integers(0, 60, ROWS))}
+    """Unless earlier outcomes say nothing about later ones."""
+    rows = ratings(random)
+    assert not draft({"loans": rows.assign(y=random.random(ROWS) < 0.4)}).questions
+    tables = {"loans": rows.assign(y=rows.y > 0)}
     assert draft(tables).questions == ["uncertain-label"]
     assert not draft(tables, label_delay="0").questions
 

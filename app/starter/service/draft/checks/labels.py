@@ -8,12 +8,19 @@ import numpy as np
 
 from tondo.app.starter.service.draft.draft import Draft
 from tondo.app.starter.service.draft.options.arguments import InitOptions
-from tondo.app.starter.service.draft.profile.measures import is_numeric, key_codes
+from tondo.app.starter.service.draft.profile.measures import (
+    correlation,
+    is_numeric,
+    key_codes,
+    take_rows,
+)
 from tondo.app.starter.service.draft.profile.periods import plausible_time_mask
+from tondo.app.starter.service.draft.profile.prior_events import PriorEvents
 from tondo.features.durations import DAY
 from tondo.features.findings import Finding
 
 LabelContext = tuple[Draft, InitOptions]
+_MIN_CORRELATION = 0.15
 _MAX_CODES = 30
 _MIN_EXPECTED_ROWS = 20
 _MIN_MISSING_FRACTION = 0.02
@@ -42,13 +49,23 @@ def _unknown_delay(context: LabelContext) -> Iterator[Finding]:
         and not (options.ahead or draft.split.delay)
         and options.label_delay is None
     )
-    if is_assumed and draft.outcome.answer == "probability":
+    if is_assumed and draft.outcome.answer == "probability" and _last_label_matters(draft):
         message = (
             f"Earlier values of {label} are features, as if each was known at its {draft.time}"
         )
         yield Finding(
             "uncertain-label", message, "If it takes longer, say so, as in --label-delay 7d.", label
         )
+
+
+def _last_label_matters(draft: Draft) -> bool:
+    """Checks whether a label that is used too early could change the score noticeably."""
+    times, labels = draft.main.columns[draft.time], draft.outcome.column
+    return any(
+        correlation(take_rows(labels, events.latest()).floats, labels.floats) > _MIN_CORRELATION
+        for key in map(draft.main.select, draft.features.label_keys)
+        for events in [PriorEvents(key, times.floats, key, times)]
+    )
 
 
 def _pending_labels(context: LabelContext) -> Iterator[Finding]:
