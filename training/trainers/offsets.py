@@ -7,7 +7,6 @@ runtime, export and explanation reads as it is.
 
 from __future__ import annotations
 
-import json
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -51,19 +50,9 @@ class Offset:
 
     def add_to(self, model: bytes) -> bytes:
         """Returns an XGBoost model whose predictions are higher by the input."""
-        import xgboost
+        from tondo.training.package.runtimes.xgboost import append_tree
 
-        data = json.loads(xgboost.Booster(model_file=bytearray(model)).save_raw("json"))
-        forest = data["learner"]["gradient_booster"]["model"]
-        trees = forest["trees"]
-        sizes = {"num_nodes": str(2 * len(self.levels) - 1), "num_deleted": "0"}
-        sizes = trees[0]["tree_param"] | sizes
-        trees.append({**self._nodes(), "id": len(trees), "tree_param": sizes})
-        forest["tree_info"].append(0)
-        forest["iteration_indptr"].append(len(trees))
-        forest["gbtree_model_param"]["num_trees"] = str(len(trees))
-        booster = xgboost.Booster(model_file=bytearray(json.dumps(data).encode()))
-        return bytes(booster.save_raw("ubj"))
+        return append_tree(model, self._nodes())
 
     def _nodes(self) -> dict[str, Any]:
         """Returns a full binary tree in breadth-first order, in XGBoost's format."""

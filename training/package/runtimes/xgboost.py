@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import numpy as np
@@ -66,6 +66,18 @@ def convert_booster(
             select_classes(data["learner"], classes)
         booster = xgboost.Booster(model_file=bytearray(json.dumps(data).encode()))
     target.write_bytes(booster.save_raw("ubj"))
+
+
+def append_tree(model: bytes, nodes: Mapping[str, Sequence[float]]) -> bytes:
+    """Returns a model with one output and one more tree, whose arrays are ``nodes``."""
+    data = json.loads(xgboost.Booster(model_file=bytearray(model)).save_raw("json"))
+    forest = tree_section(data["learner"])
+    trees, sizes = forest["trees"], {"num_nodes": str(len(nodes["parents"])), "num_deleted": "0"}
+    trees.append({**nodes, "id": len(trees), "tree_param": trees[0]["tree_param"] | sizes})
+    forest["tree_info"].append(0)
+    forest["iteration_indptr"].append(len(trees))
+    forest["gbtree_model_param"]["num_trees"] = str(len(trees))
+    return bytes(xgboost.Booster(model_file=bytearray(json.dumps(data).encode())).save_raw("ubj"))
 
 
 def read_transform(path: Path) -> str:
