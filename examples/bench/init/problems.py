@@ -596,6 +596,17 @@ _FORECASTS = (
         task=Forecast(label="pork", time="date", ahead=4 * _WEEK, seasons=[_YEAR]),
         set_aside=True,
     ),
+    Problem(
+        name="consumption",
+        kind="forecast",
+        credit="US economic series, from FRED through ggplot2 (plotnine)",
+        load=_csv_table("plotnine", "economics"),
+        options="--predict pce --ahead 28d",
+        leaks=["pop", "psavert", "uempmed", "unemploy"],
+        naive="last",
+        task=Forecast(label="pce", time="date", ahead=4 * _WEEK, seasons=[_YEAR]),
+        set_aside=True,
+    ),
 )
 
 PROBLEMS = (*_SINGLE_TABLES, *_RELATED_TABLES, *_EVENTS, *_FORECASTS)

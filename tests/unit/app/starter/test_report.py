@@ -14,8 +14,9 @@ def test_many_findings_fit_one_screen_and_none_is_lost(tondo, tmp_path, random):
         f"reading_of_meter_{n}": np.where(np.arange(ROWS) % 50, random.random(ROWS), -9999)
         for n in range(30)
     }
+    readers = np.arange(ROWS) % 60
     tables = {
-        "loans": loans(random, reader_id=np.arange(ROWS) % 60, **columns),
+        "loans": loans(random, reader_id=readers, y=random.random(ROWS) < readers / 60, **columns),
         **{f"list_{name}": {name: ["p", "q"]} for name in "abcdefghij"},
     }
     done = tondo("init", tmp_path / "p", "--data", *write(tmp_path, tables), "--predict", "y")

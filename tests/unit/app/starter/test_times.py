@@ -209,10 +209,3 @@ def test_the_year_of_a_later_event_is_left_out_with_its_details(draft, random):
     main = loans(random, reader_id=random.integers(0, 100, ROWS))
     project = draft({"loans": main, "readers": readers})
     assert [name for name in [*readers][1:] if project.reads(name)] == ["birth_year"]
-
-
-def test_the_latest_year_is_offered_as_the_event_time(draft, random):
-    crashes = loans(random, yearveh=random.integers(1960, 1998, ROWS))
-    crashes |= {"yearacc": random.integers(1997, 2003, ROWS)}
-    del crashes["lent_at"]
-    assert "add --time yearacc" in draft({"crashes": crashes}).said

@@ -82,7 +82,7 @@ def test_a_doubtful_row_is_kept_and_named(tmp_path: Path, line: str, looks: str)
     assert len(found) == 31
     assert remark in remarks
     assert remark in preview(data_file(path), Format()).form
-    assert remark in " ".join(read_tables([path], Format())[0].notes)
+    assert remark in " ".join(read_tables([path], Format())[0].findings)
 
 
 def test_a_complete_last_row_named_total_is_kept_and_named(tmp_path: Path) -> None:

@@ -119,8 +119,7 @@ def _find_candidate_parts(table: Table, label: str) -> list[TimeParts]:
         for parts in find_time_parts(table, [name for name in table.columns if name != label])
         if parts.values.distinct_count > 1 and not _ATTRIBUTE_NAME_PATTERN.search(parts.topic)
     ]
-    # An event comes after the years of its attributes, as a crash after the car was built.
-    return sorted(candidates, key=lambda each: (-len(each.columns), -np.median(each.values.times)))
+    return sorted(candidates, key=lambda parts: (-len(parts.columns), -parts.values.distinct_count))
 
 
 def _is_clearly_event_time(table: Table, parts: TimeParts) -> bool:
