@@ -144,7 +144,7 @@ def test_the_summary_skips_refusals_and_counts_only_clear_promotable_losses() ->
 def test_a_third_of_the_problems_runs_only_on_request() -> None:
     development, set_aside = (select_problems([], flag) for flag in (False, True))
     assert (len(development), len(set_aside)) == (21, 10)
-    assert sorted(Counter(problem.kind for problem in set_aside).values()) == [2, 2, 2, 3]
+    assert sorted(Counter(problem.kind for problem in set_aside).values()) == [2, 2, 2, 4]
     with pytest.raises(typer.BadParameter):
         select_problems([set_aside[0].name], set_aside=False)
 
