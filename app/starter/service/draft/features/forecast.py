@@ -93,12 +93,13 @@ def forecast_view(
     ]
     for text, value in label_expressions(main.outcome).items() if reads_labels else ():
         name, lags = to_feature_name(text), _choose_lags(horizon, seasons)
+        number = value if is_numeric(label) else f"({value}).cast(int)"
         levels = [(f"{name}_mean{n}", f"f.mean({value}){each}") for n, each in windows.items()]
         references = {steps: f"{name}_lag_{steps}" for steps in lags}
         if has_last:
             references[horizon.steps] = f"{name}_last"
         levels += [
-            (references[steps], _render_lag(value, horizon, steps))
+            (references[steps], _render_lag(number, horizon, steps))
             for steps in lags
             if steps != horizon.steps or not has_last
         ]
