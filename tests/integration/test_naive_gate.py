@@ -207,3 +207,12 @@ def test_a_backtest_has_the_best_rule_as_its_baseline(river: River) -> None:
     scored = pd.read_parquet(path).merge(rows, on=["site", "at"])
     assert len(scored) == result["summary"]["rows"]
     assert scored["baseline"].to_numpy() == pytest.approx(scored["expected"].to_numpy())
+
+
+def test_a_large_loss_is_held_however_few_rows_show_it(river: River) -> None:
+    """No difference in two days of rows is significant at this level."""
+    gate = 'answer="value", gates=Gates(significance=1e-12, naive=NaiveRules(lag=0))'
+    split = "RollingSplit(f.days(120), f.days(30), f.days(2))"
+    run = river.train(_walks(noise=1.5), gate, split=split)
+    assert run["metrics"]["rmse"] > 1.1 * run["naive"]["value"]
+    assert "is clearly worse than" in run["message"]

@@ -29,6 +29,8 @@ from tondo.training.scoring.paired import compute_lead, is_significant, jackknif
 _DEFAULT_LEVEL = 0.01
 _RELATIVE_TOLERANCE = 0.01
 """With enough rows, any difference is significant. One below this share is still a tie."""
+_LARGE_LOSS = 0.1
+"""With few rows, no difference is significant. The gate still holds a loss above this share."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,8 +76,10 @@ def check_against_rules(
         return check
     value, groups = naive.metric(metric) or 0.0, jackknife_groups(model, test.table)
     check = NaiveCheck({"rule": rule.describe(), "value": value})
-    if compute_lead(metric, naive, candidate) > _RELATIVE_TOLERANCE * value and is_significant(
-        metric, naive, candidate, groups, model.gates.significance or _DEFAULT_LEVEL
+    lead, level = compute_lead(metric, naive, candidate), model.gates.significance or _DEFAULT_LEVEL
+    if (model.gates.naive and lead > _LARGE_LOSS * value) or (
+        lead > _RELATIVE_TOLERANCE * value
+        and is_significant(metric, naive, candidate, groups, level)
     ):
         return replace(
             check,
