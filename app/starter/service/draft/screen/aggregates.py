@@ -171,7 +171,12 @@ def count_informative(values: Floats) -> int:
 
 def _matches_aggregate(values: Floats, aggregate: _Aggregate) -> bool:
     """Checks whether ``values`` track the all-time aggregate rather than only earlier rows."""
-
+    if _MATCH_TOLERANCE < 1 - correlation(values, aggregate.overall) ** 2 < 0.2:
+        # A few entities have lost rows, for example to a misspelled key.
+        rows = np.flatnonzero(~np.isnan(values + aggregate.overall))
+        errors = np.abs(_residuals(values[rows], [aggregate.overall[rows]]))
+        values = values.copy()
+        values[rows[errors > np.quantile(errors, 0.95)]] = np.nan
     fit_error = 1 - correlation(values, aggregate.overall) ** 2
     is_valid = ~(np.isnan(values) | np.isnan(aggregate.earlier))
     if fit_error > _MATCH_TOLERANCE or is_valid.sum() < MIN_ENTITIES:

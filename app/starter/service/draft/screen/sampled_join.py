@@ -24,6 +24,7 @@ from tondo.training.checks.leaks import LEAK_THRESHOLD
 from tondo.training.package.arrays import Floats
 
 NEGLIGIBLE_FRACTION, NEAR_PERFECT_FIT = 0.02, 0.999
+_MIN_ENTITY_COUNT = 20
 _MAX_ENTITIES = 4
 
 
@@ -119,7 +120,14 @@ class SampledJoin:
         times = take_rows(main.table.columns[main.time], parents).floats
         labels = replace(main.outcome, column=take_rows(main.outcome.column, parents)).numbers()
         ids = [*filter(is_identifier, table.columns.values())]
-        ids += [take_rows(column, parents) for column in main.table.select(main.ids)]
+        names = [
+            c.name
+            for c in main.other_columns
+            if c.has_key_type and c.distinct_count >= _MIN_ENTITY_COUNT
+        ]
+        ids += [
+            take_rows(main.table.columns[n], parents) for n in dict.fromkeys([*main.ids, *names])
+        ]
         # A match has a row for each team, and its label is about one of them.
         is_first = np.zeros((table.rows, 1), np.bool_)
         is_first[np.unique(parents, return_index=True)[1]] = True
