@@ -58,7 +58,7 @@ _NOT_FOR_LANGUAGE = (
     *("columns", "segments", "baselines", "search", "step_resources", "without", "half_life"),
     *("refit", "map_keys", "offset"),
 )
-_FIT_SETTINGS = ("half_life", "refit", "map_keys", "item", "offset")
+_FIT_SETTINGS = ("half_life", "refit", "map_keys", "item")
 _ADDITIVE_OBJECTIVES = ("reg:squarederror", "reg:absoluteerror", "reg:pseudohubererror")
 
 
@@ -493,6 +493,11 @@ class CanvasModel:
         """The XGBoost name of the objective."""
         return str(self.parameters.get("objective", self.kind.objective))
 
+    @property
+    def _has_offset_setting(self) -> bool:
+        """False if ``offset`` may be a parameter of a custom step."""
+        return bool(self.offset) or not any(getattr(self, step) for step in STEPS)
+
     def with_settings(self, settings: Mapping[str, Any]) -> CanvasModel:
         """Returns a copy of the model with overrides from ``tondo train --set``.
 
@@ -510,7 +515,7 @@ class CanvasModel:
             elif name == "top_k" and self.answer_kind in RANKED_KINDS:  # LightGBM has one too
                 cutoffs = value if isinstance(value, list | tuple) else str(value).split(",")
                 changes[name] = tuple(_parse_int(name, str(k)) for k in cutoffs)
-            elif name == "offset":
+            elif name == "offset" and self._has_offset_setting:
                 changes[name] = ",".join(_parse_names(value))
             elif name in _FIT_SETTINGS:
                 changes[name] = value
@@ -531,6 +536,8 @@ class CanvasModel:
         """Returns all settings that affect the trained model, for its lineage."""
         settings = {name: getattr(self, name) for name in JOB_SETTINGS}
         settings |= {name: value for name in _FIT_SETTINGS if (value := getattr(self, name))}
+        if self.offset:
+            settings["offset"] = self.offset
         if self._cutoffs:
             settings["top_k"] = ",".join(map(str, self._cutoffs))
         if self.without:

@@ -19,8 +19,7 @@ _SYNTAX_HINT = "Use a range like 2..8 or 0.01..0.3:log, or values like hist,appr
 JOB_SETTINGS = ("rounds", "early_stopping", "report_every", "seed")
 """Training settings that are not framework parameters."""
 _UNSEARCHABLE_SETTINGS = frozenset(
-    {"baselines", "item", "map_keys", "offset", "top_k"}
-    | {"train_until", "validate_until", "test_until"}
+    {"baselines", "item", "map_keys", "top_k", "train_until", "validate_until", "test_until"}
 )
 
 

@@ -13,7 +13,7 @@ from tondo.features.durations import SECOND, Duration, duration
 from tondo.features.values.checks import duration_hint, is_round_in_another_unit
 from tondo.features.values.yaml_text import parse_unquoted, read_yaml_text, unquoted_to_strings
 
-_STRING_SETTINGS = ("baselines", "offset", "without")
+_STRING_SETTINGS = ("baselines", "without")
 """Settings whose values are always parsed as strings, even if they look like numbers."""
 _TEXT_SETTINGS = ("prompt", "system")
 """A language model's templates, whose braces, colons and quotes must not be read as YAML."""

@@ -7,6 +7,7 @@ import pyarrow as pa
 import pytest
 import xgboost
 
+from tondo.app.projects.service.training_settings import parse_training_settings
 from tondo.features import ref
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.training import CanvasModel, RandomSplit, Spine
@@ -118,3 +119,12 @@ def test_a_setting_removes_it_and_restores_the_digest():
     with_offset = model(answer="value", offset="v:last")
     assert with_offset.settings()["offset"] == serialize_definition(with_offset)["offset"]
     assert "offset" not in serialize_definition(with_offset.with_settings({"offset": "none"}))
+
+
+def test_a_custom_step_keeps_its_own_parameter_of_that_name():
+    custom = model(answer="value", train=lambda context, dataset: None)
+    changed = custom.with_settings(parse_training_settings({"offset": "3"}))
+    assert (changed.offset, changed.parameters) == ("", {"offset": 3})
+    for text, expected in (("v:last", "v:last"), ("none", "")):
+        settings = parse_training_settings({"offset": text})
+        assert model(answer="value", offset="v:a").with_settings(settings).offset == expected
