@@ -130,3 +130,11 @@ def test_a_request_gets_the_features_of_the_training_row(
     for delay in delays:
         served = view.test(known.to_dict("records"), at=known.date.max() + pd.Timedelta(delay))
         assert served == pytest.approx(expected.to_dict())
+
+
+def test_no_feature_depends_on_when_the_forecast_is_requested(draft, random):
+    opened = pd.to_datetime(["2001-02-03", "2005-06-07", "2003-01-09"])
+    stores = {"store_id": range(3), "opened_at": opened, "area": [80, 300, 120]}
+    project = draft({"sales": series(random, "D", 99, stores=3), "stores": stores}, ahead=DAY)
+    assert project.reads("area")
+    assert "query_time" not in project.definitions
