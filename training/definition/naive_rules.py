@@ -15,7 +15,7 @@ NAIVE_KINDS = ("probability", "value")
 
 @dataclass(frozen=True, slots=True)
 class NaiveRules:
-    """What rules such as "the same as yesterday" may know, for ``Gates(naive=…)``.
+    """Configures the naive baselines of ``Gates(naive=…)``, such as "the same as yesterday".
 
     For example: ``NaiveRules(entities=["user_id", ("store", "item")], lag=days(1))``.
 

@@ -98,7 +98,8 @@ def _join_salaries(tables: Tables) -> Frame:
     """Adds the player, his previous season, and the leaks from the season that is being paid."""
     people = tables["people"][["playerID", "birthYear", "weight", "height", "debut"]]
     seasons = tables["batting"].groupby(["playerID", "yearID"])[[*_BATTING]].sum()
-    previous = seasons.add_prefix("previous_").reset_index().eval("yearID = yearID + 1")
+    previous = seasons.add_prefix("previous_").reset_index()
+    previous["yearID"] += 1
     rows = _join_all({"salaries": tables["salaries"], "people": people, "previous": previous}).join(
         seasons, on=["playerID", "yearID"]
     )

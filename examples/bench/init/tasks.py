@@ -1,4 +1,4 @@
-"""What a problem asks, and the features with which the baseline answers it."""
+"""Defines the prediction tasks and their baseline features."""
 
 from __future__ import annotations
 

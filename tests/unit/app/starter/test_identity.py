@@ -221,7 +221,7 @@ def test_bad_options_are_refused(draft: Drafter, random: Random, options: dict[s
 def test_habits_show_whether_an_id_is_one_person_in_all_stores(
     draft: Drafter, random: Random, is_one_person: bool
 ) -> None:
-    """There is no table of customers."""
+    """Without a customers table, only the visits can show this."""
     tables = chain(random, "site")
     people = tables["visits"].groupby(["customer_id"] if is_one_person else ["site", "customer_id"])
     tables["visits"]["minutes"] += random.random(120)[people.ngroup()]

@@ -1,4 +1,4 @@
-"""What a model may read: the result of the screening."""
+"""The columns and tables that passed the leakage checks."""
 
 from __future__ import annotations
 

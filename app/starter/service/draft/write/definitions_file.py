@@ -65,7 +65,7 @@ class DefinitionsFile:
             if re.search(r": \S*datetime\b", "\n".join(parts))
             else ""
         )
-        title = f'"""What is known when {name} is predicted."""'
+        title = f'"""Features for predicting {name}."""'
         return "\n\n".join([title, f"{imports}import tondo.features as f", *parts]) + "\n"
 
     def _reserve_name(self, *candidates: str) -> str:

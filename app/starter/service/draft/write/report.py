@@ -37,7 +37,7 @@ _QUESTION_ORDER = (
 
 @dataclass(frozen=True, slots=True)
 class DraftReport:
-    """What init has decided and found. Iteration yields the lines of the full report.
+    """The decisions and findings of init. Iteration yields the lines of the full report.
 
     Attributes:
         summary: The main decisions, by heading.
