@@ -1,7 +1,7 @@
 """A tier 1 deployment under faults: ``tondo slo`` agrees with the client, and alerts come once.
 
 ``DRILL_MINUTES=30 pytest -s`` spreads the faults over that time, and prints the figures for
-docs/benchmarks.md. By default each fault follows as soon as the platform has recovered.
+docs/reference/benchmarks.md. By default each fault follows as soon as the platform has recovered.
 """
 
 from __future__ import annotations
