@@ -35,7 +35,7 @@ BODY = {"entities": {"customer_id": "c7"}, "request": {"amount": 120.0, "items":
 
 def runbook(heading):
     """Returns the blocks of commands under one of the manual's headings."""
-    page = (ROOT / "docs" / "edge.md").read_text()
+    page = (ROOT / "docs" / "operate" / "regions.md").read_text()
     section = re.search(rf"^#+ {heading}\n(.*?)^#+ ", page, re.M | re.S)[1]
     return re.findall(r"^```console\n(.*?)^```", section, re.M | re.S)
 
@@ -87,7 +87,7 @@ def traffic(client):
 def test_the_second_region_takes_over_and_the_first_cannot_write(record_property):
     with two_regions() as (east, west), BucketReplication(east, west) as replication:
         assert "no region is the primary" in east.shell("tondo up", fails=True)
-        east.shell(runbook("A second region")[0])
+        east.shell(runbook("Set up the standby")[0])
         assert "east is the primary" in west.shell("tondo up", fails=True)
         east.shell(SHOP)
         key, signing_key = east.shell(
@@ -123,7 +123,7 @@ def test_the_second_region_takes_over_and_the_first_cannot_write(record_property
             wait_until(lambda: "may not write" in east.shell("tondo alerts list"), 60, "the alert")
             east.machine.cut_power()
 
-            takeover, repair = runbook("If the first region is lost")
+            takeover, repair = runbook("Fail over")
             start = time.monotonic()
             west.shell(takeover)
             west.shell("tondo models promote shop.returns:2 --force --reason 'the drill'")
@@ -139,7 +139,7 @@ def test_the_second_region_takes_over_and_the_first_cannot_write(record_property
             assert "west does not respond" in east.shell("tondo up", fails=True)
             east.route_to(west, is_open=True)
             west.route_to(east, is_open=True)
-            inspect, rejoin = runbook("When it returns")
+            inspect, rejoin = runbook("Bring the lost region back")
             wait_until(lambda: "primary: west" in east.shell(inspect), PATIENCE, "the link is back")
             for command in (
                 "up",

@@ -29,7 +29,7 @@ def platform(tmp_path_factory):
     folder = tmp_path_factory.mktemp("edge")
     with installed(folder, TONDO_HTTP_API="on", TONDO_ONLINE_CACHE_S="0") as platform:
         reader, ports = Reader(platform, folder / "shell"), (free_port(), free_port())
-        for block in blocks("edge"):
+        for block in blocks("guides/edge"):
             text = block.text.replace("8100", str(ports[0])).replace("8200", str(ports[1]))
             text = text.replace("tondo serve", "TONDO_SERVING_GRPC_PORT=0 tondo serve")
             printed = reader.follow(
