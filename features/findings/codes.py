@@ -115,7 +115,7 @@ WARNINGS = {
     "New projects": {
         "uncertain-key": "`init` cannot tell how a table is linked, or what an id refers to.",
         "uncertain-label": "`init` cannot tell when a label is known, or which events it counts.",
-        "uncertain-time": "A table may have an event time that `init` does not use.",
+        "uncertain-time": "`init` ignores a possible event time, or a forecast reads the clock.",
     },
     "Earlier releases": {"uncategorized": "A warning from a release that had no codes."},
 }

@@ -138,3 +138,11 @@ def test_no_feature_depends_on_when_the_forecast_is_requested(draft, random):
     project = draft({"sales": series(random, "D", 99, stores=3), "stores": stores}, ahead=DAY)
     assert project.reads("area")
     assert "query_time" not in project.definitions
+    assert "uncertain-time" not in project.said
+
+
+def test_the_age_of_a_kept_date_is_reported(draft, random):
+    sales = series(random, "D", 99, stores=3)
+    sales["promoted_at"] = sales.date - pd.to_timedelta(random.integers(1, 30, len(sales)), "D")
+    project = draft({"sales": sales}, ahead=DAY, time="date", keep="promoted_at")
+    assert "? days_since_promoted_at would be computed for the forecast's date" in project.said

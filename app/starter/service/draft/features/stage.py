@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from tondo.app.starter.service.draft.features.calendar import calendar_features, request_features
@@ -16,7 +17,7 @@ from tondo.app.starter.service.draft.features.own_history import (
     choose_history_keys,
     own_history_view,
 )
-from tondo.app.starter.service.draft.features.views import Features
+from tondo.app.starter.service.draft.features.views import FeatureEntry, Features
 from tondo.app.starter.service.draft.link.links import Links
 from tondo.app.starter.service.draft.options.arguments import InitOptions
 from tondo.app.starter.service.draft.prepare.time_parts import is_calendar_part
@@ -94,11 +95,24 @@ def choose_features(
         ]
     calendar = calendar_features(table, main.time) if main.time and not horizon else {}
     request = [*request_features(table, main.time, inputs, calendar)]
+    if horizon:
+        findings += _clock_findings([*request, *(each for v in views for each in v.features)])
     label_keys = keys if reads_labels else ()
     shared = [BEFORE_LAST] if horizon and horizon.counts_rows and reads_labels else []
     return Features(
         inputs, request, views, horizon, reads_labels, label_keys, offset, shared, findings
     )
+
+
+def _clock_findings(features: Iterable[FeatureEntry]) -> Iterator[Finding]:
+    """Warns about a forecast's features that read the clock, such as the age of a kept date."""
+    if names := [name for name, code in features if "f.query_time()" in code]:
+        yield Finding(
+            "uncertain-time",
+            f"{', '.join(names[:3])} would be computed for the forecast's date in training, but "
+            "for the request's time in serving",
+            "Omit the columns with --drop, or put the values for each date into the main table.",
+        )
 
 
 def _is_input_id(column: DraftColumn, main: MainTable, split: Split, screened: Screened) -> bool:
