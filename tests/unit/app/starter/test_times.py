@@ -209,3 +209,11 @@ def test_the_year_of_a_later_event_is_left_out_with_its_details(draft, random):
     main = loans(random, reader_id=random.integers(0, 100, ROWS))
     project = draft({"loans": main, "readers": readers})
     assert [name for name in [*readers][1:] if project.reads(name)] == ["birth_year"]
+
+
+def test_a_lone_year_of_a_thing_is_no_question(draft: Drafter, random: Random) -> None:
+    """As in a table of crashes, with the year of each vehicle."""
+    rows = {"yearVeh": random.integers(1990, 2003, ROWS), "speed": random.random(ROWS)}
+    project = draft({"crashes": rows | {"y": random.random(ROWS)}})
+    assert "add --time yearveh" in project.said
+    assert "[uncertain-time]" not in project.said
