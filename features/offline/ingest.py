@@ -21,7 +21,6 @@ from tondo.features.definitions.sources import (
     Source,
     future_event_reason,
 )
-from tondo.features.durations import DAY
 from tondo.features.errors import BadInput, Conflict
 from tondo.features.findings import Finding
 from tondo.features.offline.checks.load_review import format_row_count
@@ -66,9 +65,8 @@ from tondo.features.system.clock import Clock, SystemClock
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.frozen import FrozenMap
 from tondo.features.values.naming import did_you_mean
+from tondo.features.values.timestamps import FUTURE_TOLERANCE
 
-FUTURE_TOLERANCE = DAY
-"""The maximum time that ``available_at`` may be in the future, in µs."""
 Mask = npt.NDArray[np.bool_]
 REASON_COLUMN, FILE_COLUMN = "__reason", "__file"
 """The columns that a dead letter has in addition to those of its source."""

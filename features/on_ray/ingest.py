@@ -15,7 +15,6 @@ from tondo.features.definitions.sources import Source
 from tondo.features.errors import Conflict
 from tondo.features.offline.iceberg import IcebergLake, StagedFiles
 from tondo.features.offline.ingest import (
-    FUTURE_TOLERANCE,
     IngestReport,
     RowValidator,
     dead_letter_spec,
@@ -35,6 +34,7 @@ from tondo.features.reading.format import Format
 from tondo.features.reading.table import TypedRows
 from tondo.features.system.clock import Clock, SystemClock
 from tondo.features.system.progress import ProgressCallback
+from tondo.features.values.timestamps import FUTURE_TOLERANCE
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,10 +8,11 @@ does not depend on which columns are read.
 
 from __future__ import annotations
 
+import itertools
 import math
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
@@ -316,18 +317,22 @@ class _RowClassifier:
         return [self._profile_column(column.take(sample).to_pylist()) for column in self._columns]
 
     def _profile_column(self, cells: Sequence[bytes | None]) -> _ColumnProfile:
-        strings = [text for text in map(_decode_cell, cells) if not _is_blank(text)]
-        numbers = [
-            abs(number) for number in map(self._parse_number, strings) if not math.isnan(number)
-        ]
-        threshold = max(1.0, _MIN_MATCH_FRACTION * len(strings))
+        decoded = ((_decode_cell(cell), count) for cell, count in Counter(cells).items())
+        strings = [(text, count) for text, count in decoded if not _is_blank(text)]
+        filled_count = sum(count for _, count in strings)
+        numbers = {text: abs(self._parse_number(text)) for text, _ in strings}
+        threshold = max(1.0, _MIN_MATCH_FRACTION * filled_count)
+
+        def is_usual(matches: Callable[[str], object]) -> bool:
+            return sum(count for text, count in strings if matches(text)) >= threshold
+
         return _ColumnProfile(
-            is_filled=len(strings) >= _MIN_MATCH_FRACTION * len(cells),
-            is_number=len(numbers) >= threshold,
-            is_date=sum(_DATE_PATTERN.fullmatch(text) is not None for text in strings) >= threshold,
-            has_digits=sum(map(_has_digits, strings)) >= threshold,
-            is_one_word=sum(" " not in text for text in strings) >= threshold,
-            largest=max(numbers, default=0.0),
+            is_filled=filled_count >= _MIN_MATCH_FRACTION * len(cells),
+            is_number=is_usual(lambda text: not math.isnan(numbers[text])),
+            is_date=is_usual(_DATE_PATTERN.fullmatch),
+            has_digits=is_usual(_has_digits),
+            is_one_word=is_usual(lambda text: " " not in text),
+            largest=max(itertools.filterfalse(math.isnan, numbers.values()), default=0.0),
         )
 
     def _blank_columns(self, cells: Sequence[str]) -> list[_ColumnProfile]:
@@ -585,6 +590,8 @@ class _RowClassifier:
 
     def _parse_number(self, text: str) -> float:
         """Parses a cell as a number. Returns NaN if it is not numeric."""
+        if text.isdecimal():
+            return float(text)
         if _NUMBER_PATTERN.fullmatch(text):
             decimal_mark = "," if self._decimal == "," else "."
             with suppress(ValueError):

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import lru_cache
 
 import numpy as np
 import pyarrow as pa
@@ -127,19 +128,13 @@ def detect_layout(
     The header is the row that matches the most declared columns, falling back to the first
     full-width row.
     """
-    sep_line, declared_names = (
-        _SEPARATOR_LINE.match(text),
-        {normalize_name(name) for name in columns},
-    )
-    separators = sep_line[1] if sep_line else _SEPARATORS
-    rows = {
-        delimiter: _pad_header([*_parse_rows(text, delimiter, bool(sep_line))])
-        for delimiter in separators
+    rows, declared_names = _rows_by_separator(text), {normalize_name(name) for name in columns}
+    scores = {
+        (separator, index): score
+        for separator, sample in rows.items()
+        for index, score in enumerate(_score_headers(sample[:_MAX_HEADER_ROWS], declared_names))
     }
-    separator, header_index = max(
-        ((s, i) for s, sample in rows.items() for i in range(min(len(sample), _MAX_HEADER_ROWS))),
-        key=lambda candidate: _score_header(rows[candidate[0]], candidate[1], declared_names),
-    )
+    separator, header_index = max(scores, key=scores.__getitem__)
     (header_lines, names), data_rows = (
         rows[separator][header_index],
         rows[separator][header_index + 1 :],
@@ -173,11 +168,26 @@ def detect_decimal(
     types = {normalize_name(name): dtype for name, dtype in columns.items()}
     dtypes = [types.get(normalize_name(name)) for name in names]
     relevant_types = ("float",) if "float" in dtypes else (None,)
-    numbers = [c for row in rows for c, k in zip(row, dtypes, strict=False) if k in relevant_types]
-    integers = [c for row in rows for c, k in zip(row, dtypes, strict=False) if k == "int"]
+    numbers: list[str] = []
+    integers: list[str] = []
+    for dtype, cells in zip(dtypes, itertools.zip_longest(*rows, fillvalue=""), strict=False):
+        if dtype == "int":
+            integers += cells
+        elif dtype in relevant_types:
+            numbers += cells
     return infer_decimal_separator([*numbers, *integers], integers) or (
         None if separator == "," else AMBIGUOUS_MARKER
     )
+
+
+@lru_cache(maxsize=1)  # a file is opened again once its columns' types are known
+def _rows_by_separator(text: str) -> Mapping[str, Sequence[NumberedRow]]:
+    """Parses a sample with each separator that it may have."""
+    sep_line = _SEPARATOR_LINE.match(text)
+    # All separators that do not occur give the same single column, so one stands for them.
+    absent = [separator for separator in _SEPARATORS if separator not in text]
+    separators = sep_line[1] if sep_line else [s for s in _SEPARATORS if s not in absent[1:]]
+    return {s: _pad_header([*_parse_rows(text, s, bool(sep_line))]) for s in separators}
 
 
 def _parse_rows(text: str, separator: str, has_sep_line: bool) -> Iterator[NumberedRow]:
@@ -196,12 +206,12 @@ def _pad_header(rows: Sequence[NumberedRow]) -> Sequence[NumberedRow]:
     return [(n, [*cells, ""] if len(cells) == width - 1 else cells) for n, cells in rows]
 
 
-def _score_header(rows: Sequence[NumberedRow], index: int, columns: Set[str]) -> tuple[int, ...]:
-    """Scores a header candidate by declared columns, rows of equal width, and non-empty names."""
-    cells = rows[index][1]
-    match_count = len(columns & {normalize_name(cell) for cell in cells})
-    same_width_count = sum(len(other) == len(cells) for _, other in rows[:_MAX_HEADER_ROWS]) * (
-        len(cells) > 1
-    )
-    names = sum(bool(cell.strip()) for cell in cells[1:])  # pandas and R do not name row numbers
-    return match_count, same_width_count, names, -index
+def _score_headers(rows: Sequence[NumberedRow], columns: Set[str]) -> Iterator[tuple[int, ...]]:
+    """Scores each row as a header: by declared columns, rows of equal width, and names."""
+    widths = Counter(len(cells) for _, cells in rows)
+    for index, (_, cells) in enumerate(rows):
+        match_count = len(columns & {normalize_name(cell) for cell in cells}) if columns else 0
+        same_width_count = widths[len(cells)] if len(cells) > 1 else 0
+        # pandas and R do not name the column of row numbers.
+        names = sum(bool(cell.strip()) for cell in cells[1:])
+        yield match_count, same_width_count, names, -index

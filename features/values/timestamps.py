@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 
+from tondo.features.durations import DAY
 from tondo.features.errors import BadInput
 
+FUTURE_TOLERANCE = DAY
+"""How far in the future (µs) a loaded row's ``available_at`` may be by default."""
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 

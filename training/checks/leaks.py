@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import numpy as np
 
-from tondo.training.package.arrays import Floats, Matrix
+if TYPE_CHECKING:  # tondo init uses this module, and needs no model package
+    from tondo.training.package.arrays import Floats, Matrix
 
 LEAK_THRESHOLD = 0.95
 """The fraction of explained variance above which a single column is suspicious."""

@@ -19,10 +19,10 @@ from tondo.features.findings import Finding
 from tondo.features.reading.format import Format
 from tondo.features.system.files import is_partition
 from tondo.features.values.dtypes import DType
-from tondo.training.package.arrays import Floats
 
 ColumnName = tuple[str, str]
 """A table name and a column name."""
+Floats = npt.NDArray[np.float64]
 Ints = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]
 MAX_ROWS, MAX_BYTES = 500_000, 1 << 30

@@ -14,8 +14,8 @@ from tondo.app.starter.service.draft.profile.periods import drop_placeholder_tim
 from tondo.app.starter.service.draft.tables import FLOAT32_MAX
 from tondo.features.durations import DAY
 from tondo.features.findings import Finding
-from tondo.features.offline.ingest import FUTURE_TOLERANCE
 from tondo.features.system.clock import SystemClock
+from tondo.features.values.timestamps import FUTURE_TOLERANCE
 
 _REPEATED_NINES = [
     10**digits - 1 + end for digits in range(3, 11) for end in (0, 0.9, 0.99, -1, -2)

@@ -15,11 +15,10 @@ from tondo.app.starter.service.draft.events.label import EventLabel
 from tondo.app.starter.service.draft.profile.measures import key_codes, take_rows
 from tondo.app.starter.service.draft.profile.periods import MEAN_MONTH, format_duration_words
 from tondo.app.starter.service.draft.profile.prior_events import PriorEvents
-from tondo.app.starter.service.draft.tables import DraftColumn, Ints
+from tondo.app.starter.service.draft.tables import DraftColumn, Floats, Ints
 from tondo.app.starter.service.draft.target.outcomes import Outcome
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND, Duration, duration
 from tondo.features.labels.schedule import Schedule
-from tondo.training.package.arrays import Floats
 
 _MAX_SAMPLE_ROWS = 100_000
 _HELD_OUT_FRACTIONS = (0.15, 0.25, 0.35)

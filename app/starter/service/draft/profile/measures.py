@@ -9,8 +9,7 @@ from functools import reduce
 import numpy as np
 import pyarrow as pa
 
-from tondo.app.starter.service.draft.tables import DraftColumn, Ints, Table
-from tondo.training.package.arrays import Floats
+from tondo.app.starter.service.draft.tables import DraftColumn, Floats, Ints, Table
 
 
 def is_numeric(column: DraftColumn) -> bool:

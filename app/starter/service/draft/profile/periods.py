@@ -8,10 +8,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.starter.service.draft.tables import DraftColumn, Ints, Mask
+from tondo.app.starter.service.draft.tables import DraftColumn, Floats, Ints, Mask
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND
 from tondo.features.system.clock import SystemClock
-from tondo.training.package.arrays import Floats
 
 MEAN_MONTH = 1461 * int(DAY) // 48
 _MIN_WEEKS = 3

@@ -7,8 +7,7 @@ from collections.abc import Sequence
 import numpy as np
 
 from tondo.app.starter.service.draft.profile.measures import shared_codes
-from tondo.app.starter.service.draft.tables import DraftColumn, Ints
-from tondo.training.package.arrays import Floats
+from tondo.app.starter.service.draft.tables import DraftColumn, Floats, Ints
 
 
 class PriorEvents:

@@ -2,24 +2,20 @@
 
 from __future__ import annotations
 
-from functools import lru_cache
-
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.language.patterns import Pattern
-
-_MAX_TEXTS_IN_PYTHON = 5_000
-_compile = lru_cache(maxsize=64)(Pattern)
+_ASCII_CLASSES = {r"[\pL": "[A-Za-z", r"\pL": "[A-Za-z]", r"\PL": "[^A-Za-z]"}
 
 
 def match_texts(texts: pa.Array, pattern: str) -> pa.Array:
     r"""Returns whether the RE2 pattern occurs in each string, like ``match_substring_regex``.
 
     Arrow compiles the pattern on every call. With ``\pL``, the class of all letters, that takes as
-    long as matching thousands of strings in Python.
+    long as matching thousands of strings, so ASCII strings get a smaller class. Within brackets,
+    ``\pL`` must come first.
     """
-    if r"\pL" not in pattern or len(texts) > _MAX_TEXTS_IN_PYTHON:
-        return pc.match_substring_regex(texts, pattern)
-    matches = _compile(pattern).matches
-    return pa.array([None if t is None else matches(t) for t in texts.to_pylist()], pa.bool_())
+    if not pc.string_is_ascii(texts).false_count:
+        for letters, ascii_letters in _ASCII_CLASSES.items():
+            pattern = pattern.replace(letters, ascii_letters)
+    return pc.match_substring_regex(texts, pattern)

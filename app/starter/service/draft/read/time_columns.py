@@ -18,7 +18,7 @@ from tondo.app.starter.service.draft.read.inferred_types import (
 )
 from tondo.app.starter.service.draft.read.raw_columns import RawColumn
 from tondo.app.starter.service.draft.read.text_patterns import match_texts
-from tondo.app.starter.service.draft.tables import UnparsedTime
+from tondo.app.starter.service.draft.tables import Floats, UnparsedTime
 from tondo.features.durations import DAY
 from tondo.features.findings import Finding
 from tondo.features.reading.casts import cast_column
@@ -26,7 +26,6 @@ from tondo.features.reading.column import AmbiguousValue, BadColumn, ColumnConte
 from tondo.features.reading.compact_times import compact_time_mask
 from tondo.features.reading.format import DATE_ORDERS, SERIAL_DATES, TICKS_PER_SECOND
 from tondo.features.reading.names import is_named_like_an_id
-from tondo.training.package.arrays import Floats
 
 _AMBIGUOUS_DATE_PATTERN = (
     r"^\s*(?:\pL{3,10}[.,]* )?\d{1,2}[-/.]\d{1,2}[-/.](?:\d{4}|\d\d)(?:$|[ ,T])"

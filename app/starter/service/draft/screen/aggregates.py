@@ -14,8 +14,7 @@ import numpy as np
 import pyarrow.compute as pc
 
 from tondo.app.starter.service.draft.profile.measures import category_values, correlation
-from tondo.app.starter.service.draft.tables import DraftColumn, Ints, Mask, Table
-from tondo.training.package.arrays import Floats
+from tondo.app.starter.service.draft.tables import DraftColumn, Floats, Ints, Mask, Table
 
 MIN_ENTITIES, _MAX_COLUMNS = 15, 30
 NUM_SEGMENTS = 8

@@ -8,10 +8,9 @@ from functools import cached_property
 import numpy as np
 
 from tondo.app.starter.service.draft.profile.measures import group_agreement, is_numeric, take_rows
-from tondo.app.starter.service.draft.tables import DraftColumn, Ints, Mask
+from tondo.app.starter.service.draft.tables import DraftColumn, Floats, Ints, Mask
 from tondo.app.starter.service.draft.target.outcomes import Outcome
 from tondo.training.checks.leaks import LEAK_THRESHOLD, explained_variance
-from tondo.training.package.arrays import Floats
 
 _SAMPLE_SIZE = 20_000
 _RANK_DISCOUNT = 0.03

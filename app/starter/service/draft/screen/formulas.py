@@ -9,8 +9,7 @@ import numpy as np
 
 from tondo.app.starter.service.draft.profile.measures import correlation, is_numeric
 from tondo.app.starter.service.draft.screen.evidence import LeakageSample
-from tondo.app.starter.service.draft.tables import DraftColumn
-from tondo.training.package.arrays import Floats
+from tondo.app.starter.service.draft.tables import DraftColumn, Floats
 
 Columns = Mapping[str, Floats]
 Terms = Mapping[tuple[str, ...], Floats]

@@ -19,9 +19,8 @@ from tondo.app.starter.service.draft.profile.measures import category_values, co
 from tondo.app.starter.service.draft.screen.results import History
 from tondo.app.starter.service.draft.screen.sampled_join import SampledJoin
 from tondo.app.starter.service.draft.steps.running import JoinKeys
-from tondo.app.starter.service.draft.tables import DraftColumn
+from tondo.app.starter.service.draft.tables import DraftColumn, Floats
 from tondo.features.durations import DAY
-from tondo.training.package.arrays import Floats
 
 _MAX_COLUMNS = 12
 _PLANNED_TIME_PATTERN = re.compile(

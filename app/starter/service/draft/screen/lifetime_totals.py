@@ -28,10 +28,9 @@ from tondo.app.starter.service.draft.screen.aggregates import (
     count_informative,
 )
 from tondo.app.starter.service.draft.steps.running import JoinKeys
-from tondo.app.starter.service.draft.tables import DraftColumn, Ints, Table
+from tondo.app.starter.service.draft.tables import DraftColumn, Floats, Ints, Table
 from tondo.app.starter.service.draft.target.main_table import MainTable
 from tondo.training.checks.leaks import LEAK_THRESHOLD, explained_variance
-from tondo.training.package.arrays import Floats
 
 _MAX_ENTITIES, _RARE_FRACTION = 5_000, 0.02
 _MIN_INFORMATIVE_ENTITIES = 8

@@ -5,8 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from tondo.app.starter.service.draft.profile.measures import correlation, is_numeric
-from tondo.app.starter.service.draft.tables import DraftColumn, Ints
-from tondo.training.package.arrays import Floats
+from tondo.app.starter.service.draft.tables import DraftColumn, Floats, Ints
 
 _MIN_SCORE, _MIN_PAIRS, _MAX_CLASSES = 0.25, 100, 3
 

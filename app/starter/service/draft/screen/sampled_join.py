@@ -17,11 +17,10 @@ from tondo.app.starter.service.draft.screen.running_values import RunningValues
 from tondo.app.starter.service.draft.screen.screening import Screening, UnusableTable
 from tondo.app.starter.service.draft.steps import functions
 from tondo.app.starter.service.draft.steps.running import JoinKeys, run_step, unused_name
-from tondo.app.starter.service.draft.tables import DraftColumn, Ints, Mask, Table
+from tondo.app.starter.service.draft.tables import DraftColumn, Floats, Ints, Mask, Table
 from tondo.app.starter.service.draft.target.main_table import MainTable
 from tondo.features.durations import DAY
 from tondo.training.checks.leaks import LEAK_THRESHOLD
-from tondo.training.package.arrays import Floats
 
 NEGLIGIBLE_FRACTION, NEAR_PERFECT_FIT = 0.02, 0.999
 _MIN_ENTITY_COUNT = 20

@@ -17,10 +17,9 @@ from tondo.app.starter.service.draft.profile.periods import (
     round_up_duration,
 )
 from tondo.app.starter.service.draft.split.periods import has_room_for_gap, labeled_times
-from tondo.app.starter.service.draft.tables import Ints, Table
+from tondo.app.starter.service.draft.tables import Floats, Ints, Table
 from tondo.app.starter.service.draft.target.main_table import MainTable
 from tondo.features.durations import DAY, HOUR, MINUTE
-from tondo.training.package.arrays import Floats
 
 _UNITS_BY_PATTERN = {
     "min|mins|minutes?": MINUTE,

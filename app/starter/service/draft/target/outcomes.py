@@ -10,8 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.tables import DraftColumn
-from tondo.training.package.arrays import Floats
+from tondo.app.starter.service.draft.tables import DraftColumn, Floats
 
 _MAX_CLASSES, _MAX_GRADES = 100, 10
 _POSITIVE_LABELS = frozenset(

@@ -17,9 +17,8 @@ from tondo.app.starter.service.draft.profile.measures import (
     group_means,
     key_codes,
 )
-from tondo.app.starter.service.draft.tables import DraftColumn, Ints, Table
+from tondo.app.starter.service.draft.tables import DraftColumn, Floats, Ints, Table
 from tondo.app.starter.service.draft.target.outcomes import Outcome
-from tondo.training.package.arrays import Floats
 
 _SAMPLE_SIZE = 50_000
 _MIN_GROUPS, _MIN_PEOPLE = 20, 6
