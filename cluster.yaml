@@ -1,5 +1,5 @@
-# Tondo on AWS: `ray up cluster.yaml` in a clone of the repository. docs/production.md says what the
-# account and the servers need. For your own machines, see configs/on-premises.yaml
+# Tondo on AWS: `ray up cluster.yaml` in a clone of the repository. docs/operate/cluster.md says what
+# the account and the servers need. For your own machines, see configs/on-premises.yaml
 cluster_name: tondo
 max_workers: 44
 idle_timeout_minutes: 10

@@ -1,5 +1,5 @@
 # Tondo on your own machines, over SSH: `ray up configs/on-premises.yaml` in a clone of the
-# repository. See docs/production.md for machine and server requirements.
+# repository. See docs/operate/cluster.md for machine and server requirements.
 cluster_name: tondo
 
 provider:

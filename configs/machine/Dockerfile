@@ -1,4 +1,4 @@
-# Tondo on one machine. Build it with the folder of the wheel: docs/production.md has the commands.
+# Tondo on one machine. Build it with the folder of the wheel: see docs/operate/one-machine.md.
 FROM debian:bookworm-slim
 RUN apt-get update -qq \
     && apt-get install -y -qq --no-install-recommends ca-certificates libgomp1 python3-venv \

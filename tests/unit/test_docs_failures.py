@@ -1,4 +1,4 @@
-"""Each failure on the troubleshooting page has tests that cause it."""
+"""Each failure in docs/reference/failures.md has tests that cause it."""
 
 from __future__ import annotations
 
@@ -6,12 +6,13 @@ import re
 from pathlib import Path
 
 TESTS = Path(__file__).parents[1]
+PAGE = TESTS.parent / "docs" / "reference" / "failures.md"
 FAULTS = {
-    "a replica ends or hangs": [
+    "a replica crashes or hangs": [
         "scenarios/test_app_recovery::test_a_killed_replica_fails_no_request",
         "scenarios/test_app_outages::test_a_killed_replica_is_told",
     ],
-    "the HTTP port does not answer": [
+    "the HTTP port does not respond": [
         "unit/app/alerts/test_outages::test_a_front_door_that_has_closed_is_an_outage"
     ],
     "replicas are overloaded": [
@@ -22,7 +23,7 @@ FAULTS = {
         "unit/app/alerts/test_alert_causes::test_what_is_wrong_is_found_in_the_state",
         "scenarios/test_own_code::test_failing_code_harms_no_other_model",
     ],
-    "answers are late": [
+    "predictions are slow": [
         "unit/app/alerts/test_alert_causes::test_what_is_wrong_is_found_in_the_state"
     ],
     "a new version does worse": [
@@ -42,7 +43,7 @@ FAULTS = {
     "a training's validation times out": [
         "unit/training/test_timeouts::test_a_training_retries_a_validation_that_times_out"
     ],
-    "the online store does not answer": [
+    "the online store does not respond": [
         "integration/test_serving_degradation::test_predictions_come_whatever_fails",
         "scenarios/test_app_caches::test_a_silent_store_is_told",
     ],
@@ -50,18 +51,18 @@ FAULTS = {
         "scenarios/test_repair_on_platform::test_a_running_platform_loads_a_lost_store_again",
         "unit/app/test_data_rules::test_the_control_loop_reports_and_repairs_a_view_after_an_undo",
     ],
-    "a Cassandra node ends": [
+    "a Cassandra node crashes": [
         "integration/test_features_online_cassandra_cluster::test_a_killed_node_is_not_noticed_and_loses_nothing"
     ],
-    "a cache ends": [
+    "a cache crashes": [
         "integration/test_features_online_caches::test_a_killed_cache_actor_is_missed_by_nobody",
         "integration/test_features_online_caches::test_servers_fail_and_come_back",
     ],
-    "a stream worker ends or hangs": [
+    "a stream worker crashes or hangs": [
         "scenarios/test_app_recovery::test_a_killed_stream_worker_counts_every_event_once",
         "scenarios/test_app_outages::test_a_stopped_stream_is_told",
     ],
-    "the event log does not answer": [
+    "the event log does not respond": [
         "integration/test_app_stream_servers::test_pushed_events_stand_or_are_refused",
         "integration/test_actors_stream::test_a_worker_waits_for_what_it_needs",
     ],
@@ -78,7 +79,7 @@ FAULTS = {
         "unit/app/monitoring/test_regular_checks::test_served_features_are_checked_every_day"
     ],
     "data drifts": ["scenarios/test_app_predictions::test_drift_is_reported"],
-    "a training worker ends": [
+    "a training worker crashes": [
         "integration/test_training_on_ray::test_kills_change_nothing_but_the_time",
         "drills/test_machines::test_a_training_machine_and_the_head_may_die",
     ],
@@ -101,10 +102,10 @@ FAULTS = {
     "a schedule's time is missed": [
         "unit/app/automation/test_schedules::test_missed_times_are_made_up_for_once_or_skipped"
     ],
-    "the control plane ends": [
+    "the control plane crashes": [
         "scenarios/test_app_recovery::test_a_killed_control_loop_comes_back_and_goes_on"
     ],
-    "a machine ends": ["drills/test_machines::test_each_machine_may_die"],
+    "a machine is lost": ["drills/test_machines::test_each_machine_may_die"],
     "all machines lose power": [
         "unit/app/cluster/test_lifecycle::test_down_clears_what_a_dead_cluster_left",
         "unit/features/stream/test_embedded_log::test_a_killed_appender_loses_nothing_it_acknowledged",
@@ -117,21 +118,21 @@ FAULTS = {
         "unit/genai_gateway/test_records::test_no_record_is_lost_while_the_disk_is_full",
         "unit/app/audit/test_audit::test_every_change_is_on_record_before_it_is_made",
     ],
-    "PostgreSQL does not answer": [
+    "PostgreSQL does not respond": [
         "contracts/test_database_outage::test_changes_are_refused_until_the_database_is_back"
     ],
-    "the object storage does not answer": [
+    "the object storage does not respond": [
         "unit/training/test_stored::test_another_node_gets_it_by_name_and_then_needs_no_storage",
         "unit/serving/test_spool::test_a_table_that_fails_holds_no_other_up",
     ],
-    "your Iceberg catalog does not answer": [
+    "your Iceberg catalog does not respond": [
         "unit/app/data/test_published_tables::test_tables_are_published"
     ],
     "a certificate has expired": [
         "integration/test_gateway_upstream_manners::test_only_a_server_that_proves_its_name_is_asked"
     ],
     "an API key has expired": ["unit/app/keys/test_keys::test_an_expired_key_is_gone"],
-    "an alert receiver does not answer": [
+    "an alert receiver does not respond": [
         "unit/app/alerts/test_alerts::test_an_alert_is_delivered_once_it_can_be"
     ],
     "the audit log is altered": [
@@ -146,7 +147,7 @@ FAULTS = {
     "a language model fails": [
         "integration/test_gateway_upstream_failures::test_another_target_answers"
     ],
-    "a gateway replica ends": [
+    "a gateway replica crashes": [
         "integration/test_gateway_on_ray::test_a_replica_killed_mid_stream_ends_the_stream_and_settles"
     ],
 }
@@ -155,7 +156,7 @@ FAULTS = {
 
 def test_each_failure_on_the_page_is_caused() -> None:
     """By tests that exist, which `make test-all` runs."""
-    page = (TESTS.parent / "docs" / "troubleshooting.md").read_text()
+    page = PAGE.read_text()
     table = page.split("## What can fail")[1].split("\n## ")[0]
     rows = re.findall(r"^\| ([^|*-][^|]*) \|", table, re.MULTILINE)
     assert rows == ["failure", *FAULTS]
@@ -166,7 +167,7 @@ def test_each_failure_on_the_page_is_caused() -> None:
 
 def test_each_quoted_message_is_in_the_source() -> None:
     """Its words, between the parts that vary."""
-    page = (TESTS.parent / "docs" / "troubleshooting.md").read_text().partition("## Error")[2]
+    page = PAGE.read_text().partition("## Error")[2]
     messages = re.findall(r"^\| `([^`]+)` \|", page, re.MULTILINE)
     rooms = ("app", "features", "genai_gateway", "serving", "training")
     source = "".join(p.read_text() for room in rooms for p in (TESTS.parent / room).rglob("*.py"))
