@@ -127,7 +127,8 @@ def test_features_that_are_not_online_are_named(with_view: Stored) -> None:
 
 def test_the_documented_checks_are_made(with_view: Stored, tmp_path: Path) -> None:
     """Each row of the table is a check that fails as it says."""
-    _, _, rest = (ROOT / "docs/registry.md").read_text().partition("### What a version must pass")
+    page = (ROOT / "docs/reference/registry.md").read_text()
+    _, _, rest = page.partition("## What a version must pass")
     lines = [line for line in rest.partition("\n\n`--promote`")[0].splitlines() if "|" in line]
     cells = [[cell.strip(" `") for cell in line.strip("|").split("|")] for line in lines[2:]]
     documented = {check: outcome for check, _, outcome in cells}
