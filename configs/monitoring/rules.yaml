@@ -148,4 +148,4 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "More than 10% of the requests to {{ $labels.model }} fail"
-          runbook: docs/gateway.md
+          runbook: docs/reference/gateway.md#failover-and-errors

@@ -3,7 +3,7 @@
 Routes with ``cache_by: wording`` ignore superficial differences such as greetings and extra
 whitespace. Everything else must match exactly. Embedding similarity is not a safe alternative: it
 rates "did the buyer sue the seller" and "did the seller sue the buyer" as more similar than most
-paraphrases (docs/gateway.md).
+paraphrases (docs/reference/gateway.md).
 """
 
 from __future__ import annotations

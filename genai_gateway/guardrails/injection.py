@@ -1,6 +1,6 @@
 """Rule-based prompt injection scoring that undoes common obfuscation first.
 
-The rules detect only known attack patterns. See docs/guardrails.md for their measured accuracy.
+The rules detect only known attack patterns. docs/reference/guardrails.md gives their accuracy.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Classifies text by topic, using all-MiniLM-L6-v2 similarity to example sentences.
 
 Embeddings separate topics like medicine and law well. They cannot separate a question from its
-opposite (docs/gateway.md), but that is not needed here.
+opposite (docs/reference/gateway.md), but that is not needed here.
 """
 
 from __future__ import annotations

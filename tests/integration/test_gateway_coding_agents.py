@@ -81,8 +81,8 @@ def ask(agent: str, *arguments: str, folder: Path, **settings: str) -> str:
 
 def manual(kind: str, gateway: str) -> str:
     """The settings of this kind in the section about agents, for this gateway."""
-    page = (ROOT / "docs" / "gateway.md").read_text()
-    section = page.partition("### Coding agents")[2].partition("\n## ")[0]
+    page = (ROOT / "docs" / "reference" / "gateway.md").read_text()
+    section = page.partition("## Coding agents")[2].partition("\n## ")[0]
     (block,) = re.findall(rf"```{kind}\n(.*?)```", section, re.DOTALL)
     return str(block).replace("http://127.0.0.1:8000/llm", gateway)
 

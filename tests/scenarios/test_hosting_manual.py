@@ -1,4 +1,4 @@
-"""The manual's page works as printed, and its routes survive a promotion and a kill."""
+"""The hosting and fine-tuning guides work, and their routes survive a promotion and a kill."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from tests.servers import llama
-from tests.support.app.hosted_models import CHAT_PATH, servers, state
+from tests.support.app.hosted_models import ANTHROPIC_STREAM, CHAT_PATH, servers, state
 from tests.support.app.installation import assert_eventually, installed, wait_until
 from tests.support.app.manual import Reader, blocks, is_shown
 
@@ -29,7 +29,7 @@ def platform(tmp_path_factory):
     variables["HF_HOME"] = os.environ.get("HF_HOME", os.path.expanduser("~/.cache/huggingface"))
     with installed(folder, **variables) as platform:
         reader = Reader(platform, folder / "shell")
-        for block in blocks("language-models"):
+        for block in (*blocks("guides/hosting"), ANTHROPIC_STREAM, *blocks("guides/fine-tuning")):
             printed = reader.follow(block)
             assert block.output is None or is_shown(printed, block.output), printed
         yield replace(platform, folder=folder)

@@ -12,6 +12,7 @@ from itertools import islice
 import pytest
 
 from tests.servers import llama
+from tests.support.app.hosted_models import ANTHROPIC_STREAM
 from tests.support.app.installation import REPLICA, installed
 from tests.support.app.manual import Reader, blocks, is_shown
 from tests.support.app.readme import follow_readme, type_line
@@ -67,10 +68,11 @@ def test_the_first_examples_work_with_the_newest_libraries(source, wheel, tmp_pa
         assert "compiled module" not in platform.tondo("doctor")
         reader, (commands, program) = (
             Reader(platform, tmp_path / "shell"),
-            islice(blocks("language-models"), 2),
+            islice(blocks("guides/hosting"), 2),
         )
         reader.follow(commands)
         assert is_shown(reader.follow(program), program.output)
+        reader.follow(ANTHROPIC_STREAM)
 
 
 @pytest.mark.newest_versions
@@ -83,7 +85,7 @@ def test_an_upgrade_by_the_manual_fails_no_prediction(
     python = create_environment(tmp_path / "env", f"{LOCKED} {tmp_path}/old")
     shop = shutil.copytree(shop_project, tmp_path / "shop")
     (tmp_path / "dist").symlink_to(dist)
-    (commands,) = (each.text for each in blocks("operations") if "--upgrade" in each.text)
+    (commands,) = (each.text for each in blocks("operate/upgrade") if "--upgrade" in each.text)
     build, *steps = commands.splitlines()
     assert build == "make dist"
     monkeypatch.setenv("RAY_AUTH_TOKEN_PATH", str(tmp_path / "token"))

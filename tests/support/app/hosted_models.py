@@ -6,7 +6,21 @@ from contextlib import suppress
 
 import psutil
 
+from tests.support.app.manual import Block
+
 CHAT_PATH = "/llm/v1/chat/completions"
+_ANTHROPIC_PROGRAM = """\
+import os
+
+from anthropic import Anthropic
+
+client = Anthropic(base_url="http://127.0.0.1:8000/llm", api_key=os.environ["KEY"])
+messages = [{"role": "user", "content": "What is the capital of France?"}]
+with client.messages.stream(model="smol", max_tokens=50, messages=messages) as stream:
+    assert "".join(stream.text_stream)
+"""
+ANTHROPIC_STREAM = Block("python", None, _ANTHROPIC_PROGRAM, None)
+"""The request of the guide to hosting, with Anthropic's client."""
 
 
 def state(platform, address):

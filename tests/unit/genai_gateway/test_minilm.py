@@ -161,7 +161,7 @@ def test_other_files_are_refused(folder: Path, tmp_path: Path) -> None:
 
 def test_the_manual_tells_the_same_command() -> None:
     """The page about the gateway downloads the revision that it reads."""
-    assert embedder.DOWNLOAD_COMMAND in (ROOT / "docs" / "gateway.md").read_text()
+    assert embedder.DOWNLOAD_COMMAND in (ROOT / "docs/reference/gateway.md").read_text()
 
 
 def test_without_a_network_the_hint_has_the_way_out(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""The table of detectors in the guide for authors of policies is what the command prints."""
+"""The table of detectors in the reference for guardrails is what the command prints."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ import pytest
 from tests.support.paths import ROOT
 from tondo.app.cli import run
 
-GUIDE = ROOT / "docs/guardrails.md"
+PAGE = ROOT / "docs/reference/guardrails.md"
 
 
 @pytest.mark.thorough
-def test_the_guide_says_what_is_measured(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_reference_says_what_is_measured(capsys: pytest.CaptureFixture[str]) -> None:
     """Line by line: a detector that becomes better or worse changes the page, or fails here."""
     assert run(["llm", "detectors"]) == 0
     printed = capsys.readouterr().out
     assert "injection" in printed
-    assert printed in GUIDE.read_text()
+    assert printed in PAGE.read_text()
