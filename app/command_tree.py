@@ -2,104 +2,149 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from functools import cache
 from importlib import import_module
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
+from typer.core import TyperGroup
 
 from tondo.app.version import current_version
 
-_COMMANDS = {
-    "init": "app.starter.commands.init",
-    "deploy": "app.starter.commands.deploy",
-    "demo": "examples.demo.command",
-    "up": "app.cluster.commands.lifecycle",
-    "restart": "app.cluster.commands.lifecycle",
-    "down": "app.cluster.commands.lifecycle",
-    "status": "app.diagnostics.commands.status",
-    "doctor": "app.diagnostics.commands.status",
-    "env": "app.cluster.commands.lifecycle",
-    "backup": "app.backup.commands",
-    "restore": "app.backup.commands",
-    "transfer": "app.backup.commands",
-    "console": "app.api.console.commands",
-    "plan": "app.projects.commands",
-    "diff": "app.projects.commands",
-    "apply": "app.projects.commands",
-    "undo": "app.projects.commands",
-    "findings": "app.terminal.findings",
-    "get": "app.resources.commands",
-    "describe": "app.resources.commands",
-    "delete": "app.resources.commands",
-    "wait": "app.resources.commands",
-    "why": "app.resources.commands",
-    "train": "app.runs.commands.training",
-    "tune": "app.runs.commands.tuning",
-    "backtest": "app.backtests.commands",
-    "predict": "app.deployments.commands.predictions",
-    "explain": "app.deployments.commands.predictions",
-    "replay": "app.replay.commands",
-    "serve": "app.edge.commands",
-    "slo": "app.diagnostics.commands.slo",
-    "top": "app.diagnostics.commands.top",
-    "logs": "app.diagnostics.commands.logs",
-    "bench": "examples.bench.command",
-    "capacity": "app.capacity.commands.plan",
-    "kubernetes": "app.cluster.commands.kubernetes",
-    "login": "app.access.commands",
-    "logout": "app.access.commands",
-    "mcp": "app.api.agents.commands",
-    "watch": "app.audit.commands.watch",
+SECTIONS = {
+    "Get started": {
+        "init": "app.starter.commands.init",
+        "deploy": "app.starter.commands.deploy",
+        "demo": "examples.demo.command",
+        "console": "app.api.console.commands",
+    },
+    "Apply a project": {
+        "plan": "app.projects.commands",
+        "diff": "app.projects.commands",
+        "apply": "app.projects.commands",
+        "undo": "app.projects.commands",
+        "findings": "app.terminal.findings",
+    },
+    "Inspect resources": {
+        "get": "app.resources.commands",
+        "describe": "app.resources.commands",
+        "why": "app.resources.commands",
+        "wait": "app.resources.commands",
+        "delete": "app.resources.commands",
+    },
+    "Work with data": {
+        "features": "app.data.commands.features:app",
+        "sets": "app.data.commands.retrieval:sets_app",
+        "lake": "app.data.commands.lake:app",
+    },
+    "Train and register models": {
+        "train": "app.runs.commands.training",
+        "tune": "app.runs.commands.tuning",
+        "backtest": "app.backtests.commands",
+        "runs": "app.runs.commands.runs:app",
+        "models": "app.models.commands:app",
+        "mlflow": "app.api.tracking.commands:app",
+    },
+    "Serve models": {
+        "predict": "app.deployments.commands.predictions",
+        "explain": "app.deployments.commands.predictions",
+        "replay": "app.replay.commands",
+        "rollout": "app.deployments.commands.rollouts:app",
+        "experiment": "app.experiments.commands:app",
+        "serve": "app.edge.commands",
+        "followers": "app.followers.commands:app",
+        "llm": "app.llm.commands.gateway:app",
+    },
+    "Monitor": {
+        "status": "app.diagnostics.commands.status",
+        "top": "app.diagnostics.commands.top",
+        "slo": "app.diagnostics.commands.slo",
+        "monitor": "app.monitoring.commands:app",
+        "alerts": "app.alerts.commands:app",
+        "metrics": "app.diagnostics.commands.metrics:app",
+        "logs": "app.diagnostics.commands.logs",
+    },
+    "Control access": {
+        "login": "app.access.commands",
+        "logout": "app.access.commands",
+        "keys": "app.keys.commands:app",
+        "mcp": "app.api.agents.commands",
+        "audit": "app.audit.commands.audit:app",
+        "watch": "app.audit.commands.watch",
+    },
+    "Run the platform": {
+        "up": "app.cluster.commands.lifecycle",
+        "down": "app.cluster.commands.lifecycle",
+        "restart": "app.cluster.commands.lifecycle",
+        "doctor": "app.diagnostics.commands.status",
+        "backup": "app.backup.commands",
+        "restore": "app.backup.commands",
+        "transfer": "app.backup.commands",
+    },
+    "Set up a cluster": {
+        "env": "app.cluster.commands.lifecycle",
+        "kubernetes": "app.cluster.commands.kubernetes",
+        "region": "app.regions.commands:app",
+        "capacity": "app.capacity.commands.plan",
+        "bench": "examples.bench.command",
+    },
 }
-"""The module of each command, whose function has the command's name, in the order of the help."""
-_GROUPS = {
-    "features": "app.data.commands.features:app",
-    "lake": "app.data.commands.lake:app",
-    "sets": "app.data.commands.retrieval:sets_app",
-    "models": "app.models.commands:app",
-    "runs": "app.runs.commands.runs:app",
-    "rollout": "app.deployments.commands.rollouts:app",
-    "followers": "app.followers.commands:app",
-    "region": "app.regions.commands:app",
-    "monitor": "app.monitoring.commands:app",
-    "alerts": "app.alerts.commands:app",
-    "metrics": "app.diagnostics.commands.metrics:app",
-    "experiment": "app.experiments.commands:app",
-    "audit": "app.audit.commands.audit:app",
-    "keys": "app.keys.commands:app",
-    "llm": "app.llm.commands.gateway:app",
-    "mlflow": "app.api.tracking.commands:app",
-}
-COMMAND_NAMES = (*_COMMANDS, *_GROUPS)
+"""The commands by task, in the order of the help.
+
+A command is the function of its name in the module. A group of commands is ``module:variable``.
+"""
+_LOCATIONS = {name: location for each in SECTIONS.values() for name, location in each.items()}
+COMMAND_NAMES = tuple(_LOCATIONS)
+
+
+class _Group(TyperGroup):
+    """Lists commands with their whole summaries, which Typer would cut off."""
+
+    def format_commands(self, ctx: Any, formatter: Any) -> None:
+        """Writes a section for each task, or for a subgroup a single one."""
+        sections: Mapping[str, Iterable[str]] = {"Commands": self.commands}
+        if ctx.parent is None:
+            sections = SECTIONS
+        width = max(map(len, self.commands), default=0)
+        for title, names in sections.items():
+            commands = [self.commands[name] for name in names if name in self.commands]
+            with formatter.section(title):
+                formatter.write_dl(
+                    (f"{each.name:{width}}", " ".join((each.help or "").split("\n\n")[0].split()))
+                    for each in commands
+                    if not each.hidden
+                )
 
 
 def build_app(*names: str) -> typer.Typer:
     """Builds the ``tondo`` application with the given commands and groups."""
     app = typer.Typer(
         name="tondo",
-        help="Feature store, training, registry, prediction service and control plane on one Ray "
-        "cluster.",
+        cls=_Group,
+        help="A machine-learning platform on Ray, from features to predictions.",
         no_args_is_help=True,
         add_completion=False,
         pretty_exceptions_enable=False,
         rich_markup_mode=None,
         context_settings={"help_option_names": ["-h", "--help"]},
-        epilog="Add --debug to any command to see the traceback of an error.",
+        epilog="Add --help to a command for its options, or --debug for a traceback.",
     )
     app.callback()(_options)
     for name in names:
-        if name in _COMMANDS:
-            app.command()(getattr(import_module(f"tondo.{_COMMANDS[name]}"), name))
+        if ":" in _LOCATIONS[name]:
+            app.add_typer(_load_group(name), name=name, cls=_Group)
         else:
-            app.add_typer(_load_group(name), name=name)
+            app.command()(getattr(import_module(f"tondo.{_LOCATIONS[name]}"), name))
     return app
 
 
 @cache
 def _load_group(name: str) -> typer.Typer:
-    module, _, variable = _GROUPS[name].partition(":")
+    module, _, variable = _LOCATIONS[name].partition(":")
     group: typer.Typer = getattr(import_module(f"tondo.{module}"), variable)
+    for subgroup in group.registered_groups:
+        subgroup.cls = _Group
     if name == "runs":
         from tondo.app.automation.commands import backfill
 

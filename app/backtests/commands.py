@@ -47,7 +47,7 @@ def backtest(
     output: OutputOption = Output.table,
     json: Annotated[bool, typer.Option("--json", help="Alias for -o json.")] = False,
 ) -> None:
-    """Measure how a model would have done if it had been retrained regularly.
+    """Measure how a regularly retrained model would have done.
 
     At each date, it trains on the rows and labels known then, and scores the following period. No
     version is registered. Repeat the command to resume after an interruption.

@@ -70,7 +70,7 @@ def restore(
     ],
     output: OutputOption = Output.table,
 ) -> None:
-    """Replace the home with a backup, and list the changes that are lost.
+    """Replace the home with a backup, and list what is lost.
 
     The current home is renamed, not deleted.
     """
@@ -129,7 +129,7 @@ def _absolute_location(location: str) -> str:
 def transfer(
     where: Annotated[TransferTarget, typer.Argument(help="Where to move the data.")],
 ) -> None:
-    """Move tables, models and resources to the configured servers, or back to the home."""
+    """Move tables, models and resources to servers, or back."""
     from tondo.app.backup.service.transfer import transfer as move
     from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_failures
 

@@ -70,7 +70,7 @@ def serve(
         Path | None, typer.Option("--config", help="A settings file; overrides the defaults.")
     ] = None,
 ) -> None:
-    """Serve an exported file, or follow deployments of a platform, in one process without Ray.
+    """Serve an exported file or follow a platform, without Ray.
 
     A follower reads its API key from TONDO_API_KEY.
     """

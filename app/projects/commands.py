@@ -52,13 +52,13 @@ YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for con
 
 
 def plan(paths: PathsArgument, output: OutputOption = Output.table) -> None:
-    """Preview the changes that tondo apply would make and their consequences."""
+    """Preview what tondo apply would change, and the consequences."""
     changes = current_client().plan(*paths)
     show_result(changes, output, lambda: format_plan(changes))
 
 
 def diff(paths: PathsArgument, output: OutputOption = Output.table) -> None:
-    """Show a field-level diff between local files and the applied resources.
+    """Compare the project files with the applied resources, by field.
 
     Exits with 0 if they match, 1 if they differ, and 2 on error.
     """
@@ -114,7 +114,7 @@ def undo(
     yes: YesOption = False,
     output: OutputOption = Output.table,
 ) -> None:
-    """Roll back a resource to an earlier spec, or restore a deleted resource.
+    """Restore a resource's earlier spec, or a deleted resource.
 
     The restored spec is validated as in tondo apply and saved as a new generation.
     """

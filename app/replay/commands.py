@@ -72,7 +72,7 @@ def replay(
     json: Annotated[bool, typer.Option("--json", help="Alias for -o json.")] = False,
     output: OutputOption = Output.table,
 ) -> None:
-    """Reproduce logged predictions, and show what a change would have done to them.
+    """Reproduce logged predictions, or test a change on them.
 
     Exits with 1 if a difference is unexplained, a change could not be replayed, a limit is
     exceeded, or the candidate has new errors or is worse on known outcomes.

@@ -71,7 +71,10 @@ def format_findings(findings: Iterable[Finding]) -> list[str]:
 
 
 def findings(output: OutputOption = Output.table) -> None:
-    """List all warnings and notes of the last command here that had any."""
+    """List the warnings and notes of the last command that had any.
+
+    Only commands that ran in this folder count.
+    """
     last = _sort(FindingHistory().last())
     text = (
         "\n".join(_format(each, with_subject=True) for each in last)

@@ -27,7 +27,7 @@ def watch(
     ] = "now",
     output: OutputOption = Output.table,
 ) -> None:
-    """Stream changes, including failed and denied attempts, until Ctrl-C.
+    """Stream changes, and failed or denied attempts, until Ctrl-C.
 
     With -o json, each line includes a token. Pass it to --since to resume from that change.
     """

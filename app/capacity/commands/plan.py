@@ -75,7 +75,7 @@ def capacity(
     json: Annotated[bool, typer.Option("--json", help="Alias for -o json.")] = False,
     output: OutputOption = Output.table,
 ) -> None:
-    """Estimate the nodes, storage, costs and bottlenecks for a workload."""
+    """Estimate a workload's nodes, storage, costs and bottlenecks."""
     from tondo.app.capacity.commands.text import format_plan_lines
     from tondo.app.capacity.service.measurements import load_measurements
     from tondo.app.capacity.service.plan import plan_capacity

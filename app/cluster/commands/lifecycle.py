@@ -61,7 +61,7 @@ def restart(
         typer.Option("--config", help="A settings file. Default: the file used by `tondo up`."),
     ] = None,
 ) -> None:
-    """Restart the platform's processes, for example after an upgrade or a settings change.
+    """Restart the platform after an upgrade or a change of settings.
 
     Predictions are still served during the restart.
     """
@@ -87,7 +87,7 @@ def env(
         Path | None, typer.Option("--config", help="A settings file; overrides the defaults.")
     ] = None,
 ) -> None:
-    """Print the environment variables to set on each cluster node before starting Ray.
+    """Print the variables to set on each node before Ray starts.
 
     To set them in your shell, run: eval "$(tondo env)".
     """

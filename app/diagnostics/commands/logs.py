@@ -25,7 +25,7 @@ def logs(
     ] = "1d",
     output: OutputOption = Output.table,
 ) -> None:
-    """Show warnings and errors from all processes and nodes, oldest first.
+    """Show the warnings and errors of all processes, oldest first.
 
     Project members see only the logs for their own models, feature services and streams.
     """

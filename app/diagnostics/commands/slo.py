@@ -19,7 +19,7 @@ def slo(
     project: Annotated[str, typer.Argument(help="Show only this project's deployments.")] = "",
     output: OutputOption = Output.table,
 ) -> None:
-    """Show each deployment's SLO, measured availability and remaining error budget."""
+    """Show each deployment's SLO, availability and error budget."""
     rows = current_client().slo(project)
     columns: dict[str, Callable[[DeploymentSlo], object]] = {
         "DEPLOYMENT": lambda row: row["deployment"],

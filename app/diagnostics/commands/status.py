@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def status(output: OutputOption = Output.table) -> None:
-    """Show the desired and actual state of each process and deployment."""
+    """Show the state of each process and deployment."""
     rows = current_client().status()
     columns: Columns[ProcessStatus] = {
         "PROCESS": lambda row: row["process"],

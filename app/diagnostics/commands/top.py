@@ -20,7 +20,7 @@ def top(
     once: Annotated[bool, typer.Option("--once", help="Print one snapshot and exit.")] = False,
     output: OutputOption = Output.table,
 ) -> None:
-    """Show a live view of open issues, error budgets, traffic and streams. Ctrl-C exits.
+    """Watch issues, error budgets, traffic and streams until Ctrl-C.
 
     Prints a single snapshot if the output is not a terminal or the format is not table.
     """

@@ -70,7 +70,7 @@ def tune(
     why: ReasonOption = "",
     output: OutputOption = Output.table,
 ) -> None:
-    """Tune a model's hyperparameters, then train and register the best model.
+    """Search hyperparameters, then train and register the best model.
 
     Trials are compared on the validation rows. Only the best one is tested and registered.
     """

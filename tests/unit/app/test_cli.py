@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -17,6 +18,7 @@ from tests.conftest import ROOT, Tondo
 from tondo.app.catalog.documents import serialize_status
 from tondo.app.catalog.resources import Status
 from tondo.app.catalog.run_status import build_run_status
+from tondo.app.command_tree import COMMAND_NAMES
 from tondo.app.control.client import control
 from tondo.app.installation.compose import open_platform
 
@@ -31,6 +33,19 @@ def test_help_is_a_success_and_a_bare_group_is_wrong_usage(tondo: Tondo, group: 
     assert "Usage: tondo" in asked.out
     assert (bare.code, bare.out) == (2, "")
     assert "Usage: tondo" in bare.err
+
+
+@pytest.mark.parametrize("group", [[], ["models"], ["llm"], ["llm", "prompts"]])
+def test_help_cuts_off_no_description(tondo: Tondo, group: list[str]) -> None:
+    """The first screen also has one line for each command, under the heading of its task."""
+    printed = tondo(*group, "--help").out
+    commands = printed.partition("Show this message and exit.")[2]
+    assert "..." not in commands
+    if not group:
+        listed = re.findall(r"^  (\w+)  +[A-Z].*\.$", commands, re.MULTILINE)
+        assert listed == [*COMMAND_NAMES]
+        assert "\n   " not in commands
+        assert "\nServe models:\n  predict " in commands
 
 
 def test_an_interrupted_command_says_so(tondo: Tondo, monkeypatch: pytest.MonkeyPatch) -> None:
