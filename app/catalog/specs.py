@@ -155,6 +155,12 @@ class Slo(Spec):
     """A project's service level objectives (SLOs).
 
     For new tier 1 projects, ``availability`` defaults to 0.9999.
+
+    Attributes:
+        availability: The fraction of requests that must succeed.
+        p99_ms: The latency that 99% of the responses must not exceed.
+        freshness: How long a source may go without an event. The default applies only to sources
+            with a stream.
     """
 
     availability: Annotated[float, Field(gt=0, le=1)] = 0.999
@@ -188,10 +194,14 @@ class ProjectSpec(Spec):
     """A project's owner, criticality tier and SLOs.
 
     Attributes:
+        owner: The team or person who is responsible.
+        tier: How critical the project is, from 1 (most) to 4.
+        slo: The service level objectives.
+        retention: Accepted but ignored.
+        keep_predictions: The retention period for prediction logs. Unlimited by default.
         members: The control API role of each member.
         shared: Names or patterns of the resources that all users may read.
-        keep_predictions: The retention period for prediction logs. Unlimited by default.
-        retention: Accepted but ignored.
+        findings: The findings to acknowledge, or to treat as errors.
     """
 
     owner: str = ""
@@ -223,13 +233,18 @@ class QuotaSpec(Spec):
 
     Attributes:
         given: The name or pattern of the projects that the quota applies to.
-        trainings: The maximum number of concurrent training runs.
-        cpu_hours: The CPU hours allowed for training in 30 days.
-        gpu_hours: The GPU hours allowed for training in 30 days.
+        deployments: The maximum number of deployments.
+        sources: The maximum number of sources.
         partitions: The maximum number of partitions across all streams.
+        views: The maximum number of views.
+        monitors: The maximum number of monitors.
+        schedules: The maximum number of schedules.
         tier: The most critical tier allowed.
         stored_gb: The maximum total size of the project's lake tables.
         rows_per_day: The maximum number of rows added to those tables per day.
+        trainings: The maximum number of concurrent training runs.
+        cpu_hours: The CPU hours allowed for training in 30 days.
+        gpu_hours: The GPU hours allowed for training in 30 days.
         serving_cpus: The CPUs that dedicated replicas may reserve at their maximum count.
         serving_gpus: The GPUs that dedicated replicas may reserve at their maximum count.
     """
@@ -322,6 +337,9 @@ class RolloutSpec(Spec):
     serves a growing percentage of units (``steps``), advancing at intervals of ``every``. ``by``
     lists the entity keys and request fields that identify a unit (default: all keys). Each stage
     needs at least ``min_requests`` requests to the new version.
+
+    Attributes:
+        abort_if: How much worse the new version may do.
     """
 
     shadow: Duration = hours(1)
@@ -351,9 +369,12 @@ class DeploymentSpec(Spec):
     """Serves a version of a model family under a public name.
 
     Attributes:
+        family: The model family to serve.
         version: A version number, or an alias for the deployment to track.
+        model: The public name in requests. Defaults to the family.
         checked_within: If set, a new version is rolled out only if the current version's features
             passed ``tondo features check`` within this period.
+        fallback: What responds if the model fails.
         deadline: The default request deadline. If unset, it depends on the project's tier.
         replicas: ``shared``, ``own`` (dedicated) or ``auto`` (dedicated under high load).
         min_replicas: The minimum number of dedicated replicas. With 0, they stop when idle.
@@ -495,12 +516,18 @@ class MonitorSpec(Spec):
     """Detects drift by comparing recent data with a model's training data.
 
     Attributes:
+        family: The model family to check.
         rows: The data to check: labeled rows with features joined as in training, or ``served``
             requests with the features that the model received.
+        columns: The names or patterns of the columns to compare.
         segment: A column to group by. Each segment is also compared with the same segment of the
             training data.
         freshness: The maximum age of each source's newest event.
+        window: How far back recent data reaches.
         every: The interval between automatic checks, or 0 to disable them.
+        alpha: The false alarm rate of a whole check.
+        min_effect: The smallest population stability index that counts as drift.
+        min_rows: The rows that a sample needs to be compared.
     """
 
     family: Name
@@ -525,9 +552,18 @@ class RuleSpec(Spec):
     Attributes:
         given: The name or pattern of the monitors (for ``when: drift``) or model families to watch.
         labels: Restricts the rule to projects and deployments with these labels.
+        when: The trigger.
+        cron: The times for ``when: schedule``.
+        timezone: The time zone of ``cron``, such as ``Europe/Berlin``.
         only_if: A condition that the affected version must meet; see ``conditions``.
-        min_share: The fraction of monitored columns that must have drifted.
+        then: The action.
         alias: The alias that the ``promote`` action moves.
+        cool_down: The minimum time between actions. This default and that of ``budget`` are for
+            drift rules and ``retrain``.
+        budget: The maximum number of actions within ``budget_window``.
+        budget_window: The period of the ``budget``.
+        min_share: The fraction of monitored columns that must have drifted.
+        dry_run: Whether the rule only records what it would do.
     """
 
     given: Name
@@ -598,14 +634,20 @@ class ScheduleSpec(Spec):
     """Trains a model family, materializes a view or derives a table, by ``cron`` or on changes.
 
     Attributes:
+        family: A model family to train.
+        view: A view to materialize.
+        source: A derived source to recompute, after any derived inputs.
+        skip_check: Whether to publish the rows of ``source`` without the leak check.
+        cron: The times at which to run.
+        timezone: The time zone of ``cron``, such as ``Europe/Berlin``.
+        new_data: Whether to run when the lake tables that it reads change.
         upstream: The model families or ``family@alias`` references whose changes trigger training.
         cool_down: The minimum delay after a run before a change can trigger another run.
             Defaults to a day for a family, and otherwise to a minute.
         missed: Whether to catch up on the latest missed run or skip all missed runs. Runs are
             missed while the platform is down or another run is in progress.
-        view: A view to materialize.
-        source: A derived source to recompute, after any derived inputs.
-        skip_check: Whether to publish the rows of ``source`` without the leak check.
+        promote: Whether a version that passes its gates becomes the champion.
+        settings: Training parameters, as for ``tondo train --set``.
     """
 
     family: str = ""
@@ -674,6 +716,10 @@ class ArmSpec(Spec):
     """An experiment arm: a model version and the fraction of units assigned to it.
 
     ``version`` defaults to the version that is serving when the experiment starts.
+
+    Attributes:
+        name: The arm's name in responses and reports.
+        share: The fraction of units.
     """
 
     name: Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9_-]{0,60}$")]
@@ -689,6 +735,10 @@ class MetricSpec(Spec):
     the unit's first prediction. ``time`` is the timestamp column (default: the source's event
     time). Without a table, ``name`` must be ``latency_ms``, ``degraded``, ``quality``, a model
     metric such as ``logloss``, or ``label`` for the label of the unit's first prediction.
+
+    Attributes:
+        per_unit: How a unit's rows are aggregated.
+        better: The direction of an improvement.
     """
 
     name: Name
@@ -753,6 +803,11 @@ class ExperimentSpec(Spec):
     with a better primary metric. The experiment stops if an arm fails more often than the control
     (``abort_if``). ``alpha`` bounds the false positive rate, and ``units`` is the sample size for
     which confidence intervals are tuned.
+
+    Attributes:
+        model: The public name of the served model.
+        start: When to start. By default, at once.
+        stop: When to stop. By default, when you decide.
     """
 
     model: Name
@@ -817,6 +872,10 @@ class PartSpec(Spec):
     ``reads`` fills request fields with the outputs of earlier parts: ``{risk: fraud}``. The model
     is called for rows that match all ``when`` conditions and do not match ``unless``. A condition
     is a numeric range, ``{fraud: [0.4, 0.6]}``, or a list of strings, ``{country: [DE, AT]}``.
+
+    Attributes:
+        name: The name by which other parts refer to this one.
+        model: The public name of a served model.
     """
 
     name: Name
@@ -831,6 +890,10 @@ class ChainSpec(Spec):
 
     Each row's prediction is the output of the last model called for that row. If ``weights`` is
     set, the prediction is the weighted mean of the outputs instead.
+
+    Attributes:
+        model: The public name in requests.
+        parts: The models, in the order in which they are called.
     """
 
     model: str = ""
@@ -872,9 +935,15 @@ class LanguageModelSpec(Spec):
 
     Attributes:
         model: ``OWNER/NAME[:FILE][@REVISION]`` on Hugging Face, or an absolute path.
+        min_replicas: The minimum number of replicas. With 0, they stop when idle.
+        max_replicas: The maximum number of replicas. Defaults to the minimum, or 1.
+        scale_down_after: How long a replica keeps running after it was last needed.
         context_tokens: The most tokens of a prompt and its answer. By default, up to 4,096.
         concurrency: The requests that a replica answers at once.
         cpus: The CPUs that a replica reserves and uses. By default, it uses all but one.
+        gpus: The GPUs per replica.
+        gpu_type: The Ray accelerator type.
+        node_pool: The ``tondo-pool`` label of the nodes for replicas.
         quantization: ``8bit`` or ``none``, for a model that is converted for llama.cpp.
         tool_parser: vLLM's name for the format of the model's tool calls.
         policy: The gateway's guardrail policy. The default is ``standard``, if that exists.
@@ -924,6 +993,7 @@ class AdapterSpec(Spec):
     """Serves a fine-tuned language model as a route of the gateway.
 
     Attributes:
+        family: The model family that was fine-tuned.
         base: The ``LanguageModel`` that has the weights on which it was trained.
         version: A version number, or an alias for the route to follow.
         policy: The gateway's guardrail policy. The default is that of ``base``.
