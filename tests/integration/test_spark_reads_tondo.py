@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import uuid
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 import pandas as pd
 import pyarrow as pa
@@ -128,17 +128,21 @@ def test_spark_reads_a_training_set(spark, store, tmp_path, library):
 def test_the_manual(spark, store, catalog, tmp_path):
     """Orders go from Tondo to Spark, and come back as features."""
     in_spark, in_tondo = (
-        block.text.replace("prod", catalog).replace("/data/", f"{tmp_path}/")
-        for block in blocks("data")
+        block.text.replace("prod", catalog)
+        .replace("/data/", f"{tmp_path}/")
+        .replace("customer_id", "key")
+        .replace("ordered_at", "at")
+        for block in blocks("guides/warehouses")
         if "large_orders" in block.text
     )
+    (read_set,) = (block.text for block in blocks("reference/data") if "spark." in block.text)
     apply(store, tmp_path)
     store.ingest("orders", [row | {"key": "a", "amount": row["id"] * 5.0} for row in make_rows()])
     store.publish()
     spine = [{"key": "a", "event_time": START + timedelta(days=2)}]
     path = store.training_set(store.create_training_set(spine, "history:n")["id"])["data"]
-    assert spark.run(f"{in_spark}result = examples", path=path)[0]["history__n"] == 48
-    exec(in_tondo, variables := {"f": f})
+    assert spark.run(f"{read_set}{in_spark}result = examples", path=path)[0]["history__n"] == 48
+    exec(in_tondo, variables := {"f": f, "datetime": datetime})
     entity, source = f.Entity("customer", key="key"), variables["large_orders"]
     view = f.FeatureView("large", entity=entity, source=source, features={"n": f.count()})
     assert store.join(spine, view)["large__n"].to_pylist() == [27]

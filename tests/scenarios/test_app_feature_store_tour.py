@@ -15,7 +15,7 @@ PAGES = ROOT / "docs"
 _BLOCK = re.compile(r"^```(\w+)(?: (\S+))?\n(.*?)^```$", flags=re.MULTILINE | re.DOTALL)
 
 
-@pytest.mark.parametrize(("page", "outputs"), [("feature-store", 2), ("data", 1)])
+@pytest.mark.parametrize(("page", "outputs"), [("guides/features", 2), ("guides/load-data", 3)])
 def test_the_page_says_what_is_printed(tondo: Tondo, page: str, outputs: int) -> None:
     """Its files are written, its commands exit 0, and each output shown is that of the last one."""
     printed, shown = "", 0

@@ -1,4 +1,4 @@
-"""Runs the code in docs/recipes.md, and compares every feature that it defines with pandas."""
+"""Runs the code in docs/guides/recipes.md, and compares each of its features with pandas."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ BANDS = [20, 50, 100]
 @pytest.mark.thorough
 def test_every_recipe_agrees_with_pandas(tmp_path: Path) -> None:
     page: dict[str, Any] = {}
-    for block in blocks("recipes"):
+    for block in blocks("guides/recipes"):
         exec(block.text, page)
     random = Random(0)
     purchases = random.events(

@@ -20,7 +20,7 @@ from tests.support.paths import ROOT
 from tondo.features import BadInput, NotFound
 from tondo.training import load_training_set
 
-TOUR = ROOT / "docs" / "feature-store.md"
+TOUR = ROOT / "docs" / "guides" / "features.md"
 SEVEN = "2025-03-02T19:00:00Z"
 FEATURES = ["spending:orders_24h", "spending:mean_7d", "basket:*"]
 
@@ -42,14 +42,14 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="module")
 def questions(shop: Path) -> pa.Table:
     """Three rows to be answered."""
-    return csv.read_csv(shop / "questions.csv")
+    return csv.read_csv(shop / "spine.csv")
 
 
 @pytest.fixture(scope="module")
 def store(shop: Path) -> tondo.Store:
     """The tour's shop, with its orders, online as of seven in the evening."""
     made = tondo.open(shop / "home")
-    made.apply(shop / "shop")
+    made.apply(shop)
     made.ingest("orders", shop / "orders.csv")
     made.materialize("spending", SEVEN)
     return made
