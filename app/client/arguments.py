@@ -25,7 +25,7 @@ _PLAIN_TYPES = (type(None), bool, int, float, str, date, datetime, timedelta, UU
 TimestampLike = datetime | str | int
 """A timestamp: a timezone-aware datetime, an RFC 3339 string, or UTC µs."""
 TimeRangeLike = date | str | tuple[date | TimestampLike, date | TimestampLike]
-"""A time range: a UTC day, a ``FROM/UNTIL`` string, or a (start, exclusive end) pair."""
+"""A time range: a day, a ``FROM/UNTIL`` string, or a (start, exclusive end) pair."""
 DurationLike = timedelta | str | int
 """A duration: a timedelta, a string such as ``7d``, or µs."""
 

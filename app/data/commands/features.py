@@ -46,8 +46,8 @@ def ingest(
         str | None,
         typer.Option(
             metavar="RANGE",
-            help="Replace all rows whose event time is in this range: a UTC day, FROM/UNTIL, "
-            "or all.",
+            help="Replace all rows whose event time is in this range: a day in the source's time "
+            "zone, FROM/UNTIL, or all.",
         ),
     ] = None,
     project: ProjectOption = None,
