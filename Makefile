@@ -33,7 +33,7 @@ PIP_SETTINGS = \
 INPUTS = $(2) $(if $(shell find $(2) -cnewer $(1) 2>/dev/null),FORCE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup check format docs test test-all suites test-ray fuzz demo cluster-demo dist sbom env bench lock clean
+.PHONY: help setup check format docs site test test-all suites test-ray fuzz demo cluster-demo dist sbom env bench lock clean
 
 help: ## list every target
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -51,7 +51,7 @@ $(READY): $(call INPUTS,$(READY),requirements.lock pyproject.toml hatch_build.py
 	@touch $@
 
 # What tests, checks and benchmarks need besides: all extras, and tools.
-check format docs test test-all suites test-ray fuzz cluster-demo bench: $(TOOLS)
+check format docs site test test-all suites test-ray fuzz cluster-demo bench: $(TOOLS)
 
 # The target lists the locked packages. One that leaves the lock is uninstalled, or tests could still import it.
 $(TOOLS): $(call INPUTS,$(TOOLS),requirements-dev.lock) | $(READY)
@@ -80,6 +80,9 @@ format: setup ## format the code and apply lint fixes
 docs: setup ## write the generated pages in docs/reference, and the clients' routes
 	$(BIN)/python -m tests.client_routes
 	$(BIN)/python -m tests.reference
+
+site: setup ## build the manual as a site in build/site, and check its links
+	$(BIN)/python -m tests.website
 
 test: setup ## run the fast tests, or others: make test SUITE=regular, or SUITE=kafka PYTEST="-k words"
 	@$(SUITES) run $(SUITE) $(RESUME_FLAG) --pytest="$$PYTEST"

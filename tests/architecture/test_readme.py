@@ -10,13 +10,16 @@ import pytest
 
 MAKE = "tests/architecture/test_repository.py::test_make_runs_what_it_says"
 FIRST_SCREEN = "tests/scenarios/test_readme.py::test_the_first_screen_leads_to_an_answer"
+GUIDES = "tests/scenarios/test_manual.py::test_the_guides_print_what_they_show"
 
 RUN_BY = {
     "console": {
-        "make setup && . .venv/bin/activate": MAKE,  # and whatever else `make` runs
         "make demo": MAKE,
         "make test": MAKE,
+        "export RAY_AUTH_MODE=token RAY_API_SERVER_ADDRESS=http://127.0.0.1:8265": GUIDES,
+        "ray job submit --working-dir . -- tondo train shop.returned": GUIDES,  # with the shop
     },
+    "py": FIRST_SCREEN,
     "sh": FIRST_SCREEN,
     "python": FIRST_SCREEN,
 }
@@ -30,7 +33,7 @@ def test_every_block_is_run_by_a_test(root: Path) -> None:
     assert set(lines) == set(RUN_BY["console"])
 
 
-@pytest.mark.parametrize("test", [MAKE, FIRST_SCREEN])
+@pytest.mark.parametrize("test", [MAKE, FIRST_SCREEN, GUIDES])
 def test_the_tests_exist(root: Path, test: str) -> None:
     """What is named above is there."""
     path, name = test.split("::")

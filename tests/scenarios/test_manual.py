@@ -11,7 +11,7 @@ import pytest
 from tests.support.app.installation import Installation, installed, wait_until
 from tests.support.app.manual import GUIDES, Reader, blocks, is_shown
 
-pytestmark = [pytest.mark.thorough, pytest.mark.cluster, pytest.mark.timeout(1_200)]
+pytestmark = [pytest.mark.thorough, pytest.mark.cluster, pytest.mark.timeout(1_800)]
 
 
 def test_the_guides_print_what_they_show(tmp_path: Path) -> None:
@@ -23,7 +23,7 @@ def test_the_guides_print_what_they_show(tmp_path: Path) -> None:
                 printed = reader.follow(block)
                 if block.output is not None and not is_shown(printed, block.output):
                     different[f"{page}: {block.text}"] = printed
-            if page == "gateway":
+            if page == "guides/prompts":
                 check_a_batch_on_the_cluster(reader, tmp_path / "shop")
         assert different == {}
         check_the_foreground(platform)

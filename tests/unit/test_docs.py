@@ -5,15 +5,16 @@ from __future__ import annotations
 import ast
 import re
 import shlex
+import subprocess
 from pathlib import Path
 from typing import Any
 
 import pytest
 import typer
 
-from tests import reference
+from tests import reference, website
 from tests.conftest import ROOT
-from tests.support.app.manual import GUIDES, is_shown
+from tests.support.app.manual import GUIDES, blocks, is_shown
 from tondo.app.catalog.resources import read_yaml
 from tondo.app.cli import app
 
@@ -83,17 +84,52 @@ def test_the_reference_is_up_to_date(name: str) -> None:
 
 def test_every_page_with_commands_is_run() -> None:
     """With the other guides, or in a folder of its own."""
-    pages = {page.stem for page in PAGES if "```sh" in page.read_text()}
-    assert pages <= {
-        *GUIDES,
-        "backtests",
-        "data",
-        "edge",
-        "feature-store",
-        "language-models",
-        "your-code",
-        "README",
+    docs = ROOT / "docs"
+    runnable = re.compile(r"^```(sh|python)\b", re.MULTILINE)
+    pages = [page for page in docs.rglob("*.md") if runnable.search(page.read_text())]
+    separate = {
+        *("add-a-feature", "backtests", "edge", "features", "fine-tuning", "hosting"),
+        *("load-data", "python-features", "recipes", "replay"),
     }
+    names = {str(page.relative_to(docs).with_suffix("")) for page in pages}
+    assert names == {*GUIDES, *(f"guides/{name}" for name in separate)}
+
+
+def test_getting_started_quotes_the_project_that_it_creates() -> None:
+    definitions = (ROOT / "examples/templates/classification/definitions.py").read_text()
+    quoted = [block.text for block in blocks("getting-started") if block.language == "py"]
+    assert quoted
+    assert [text for text in quoted if text not in definitions] == []
+
+
+def test_the_manual_stays_short() -> None:
+    """Exact rules belong in the reference."""
+    pages = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")]
+    words = {str(page.relative_to(ROOT)): len(page.read_text().split()) for page in pages}
+    words = {name: count for name, count in words.items() if "/reference/" not in name}
+    assert words["docs/getting-started.md"] <= 900
+    assert [name for name in words if name.startswith("docs/") and words[name] > 1_000] == []
+    assert sum(words.values()) <= 25_000
+
+
+def test_every_page_is_in_the_navigation() -> None:
+    """Add a new page to docs/README.md or docs/reference/README.md."""
+    listed = set(re.findall(r"[\w/-]+\.md", str(website.navigation())))
+    assert {str(page.relative_to(ROOT)) for page in PAGES} - listed == set()
+
+
+def test_the_site_builds_and_a_broken_link_fails_it(tmp_path: Path) -> None:
+    site = website.build(tmp_path / "good")
+    assert "Roll out a new version" in (site / "search.json").read_text()
+    page = (site / "docs/guides/training/index.html").read_text()
+    assert '<span class="filename">models/returns/model.py</span>' in page
+    assert re.findall(r'(?:src|<link[^>]*href)="(?:https?:)?//[^"]*', page) == []
+
+    pages = tmp_path / "good/pages"
+    with (pages / "README.md").open("a") as readme:
+        readme.write("[Time](docs/concepts/time.md#no-such-heading)\n")
+    with pytest.raises(subprocess.CalledProcessError):
+        website.build(tmp_path / "broken", root=pages)
 
 
 @pytest.mark.parametrize(

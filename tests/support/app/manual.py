@@ -16,9 +16,12 @@ from tests.support.app.installation import Installation
 from tests.support.paths import ROOT
 
 GUIDES = (
-    *("getting-started", "training", "bring-your-model", "registry", "serving", "releases"),
-    *("automation", "monitoring", "streams", "gateway", "guardrails", "teams", "production"),
-    *("operations", "erasure", "troubleshooting"),
+    *("getting-started", "own-data"),
+    *(f"guides/{name}" for name in ("training", "tuning", "ray-jobs", "neural-networks")),
+    *("guides/import-model", "guides/registry", "guides/serving", "reference/serving"),
+    *(f"guides/{name}" for name in ("rollouts", "experiments", "automation", "monitoring")),
+    *(f"guides/{name}" for name in ("alerts", "streams", "gateway", "prompts", "guardrails")),
+    *(f"operate/{name}" for name in ("teams", "scaling", "audit", "backup", "erasure")),
 )
 """The pages that continue one project, in their order."""
 _BLOCK = re.compile(r"^```(\w+)(?: (\S+))?\n(.*?)^```\n(?:\n```text\n(.*?)^```$)?", re.M | re.S)
@@ -58,7 +61,7 @@ def _lines(text: str) -> list[str]:
 
 
 class Reader:
-    """One shell, which keeps its folder and its variables from block to block."""
+    """One shell, which keeps its folder and its exported variables from block to block."""
 
     def __init__(self, installation: Installation, state: Path) -> None:
         self._installation, self._state = installation, state
@@ -78,7 +81,7 @@ class Reader:
     def type(self, commands: str) -> str:
         """Runs commands, and returns all that they printed."""
         keep = f'{{ export -p; echo "cd $PWD"; }} > {self._state}'
-        script = f"source {self._state}; set -aeo pipefail; exec 2>&1\n{commands}\n{keep}"
+        script = f"source {self._state}; set -eo pipefail; exec 2>&1\n{commands}\n{keep}"
         done = self._installation.run("bash", "-c", script)
         assert done.returncode == 0, f"{commands}\n{done.stdout}"
         return done.stdout
@@ -86,6 +89,7 @@ class Reader:
     def _here(self, text: str) -> str:
         places = {
             "127.0.0.1:8000": f"127.0.0.1:{self._installation.port('TONDO_HTTP_PORT')}",
+            "127.0.0.1:8265": f"127.0.0.1:{self._installation.port('TONDO_DASHBOARD_PORT')}",
             ".tondo/": f"{self._installation.home}/",
         }
         for written, real in places.items():

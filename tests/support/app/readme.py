@@ -68,6 +68,10 @@ def check_answers(shop: Installation, printed: list[str]) -> None:
     printed = type_line(shop, f"python - <<'EOF'\n{chr(10).join(readme_block('python'))}\nEOF")
     assert "this_returned__hour" in printed  # pandas leaves out columns in the middle
     assert "'level': 0" in printed
+    view = "\n".join(readme_block("py"))
+    setup = "import tondo.features as f; from definitions import orders"
+    customer = "customer = f.Entity('customer', key='customer_id')"
+    type_line(shop, f"python - <<'EOF'\n{setup}; {customer}\n{view}\nEOF")
 
 
 def follow_readme(platform: Installation) -> Installation:
