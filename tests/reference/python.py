@@ -13,7 +13,14 @@ from tests.reference.markdown import split_docstring, table
 
 _MAX_WIDTH = 80
 _HIDDEN_METHODS = {"with_stored_names"}
-_CLASSES_WITH_METHODS = {"Aggregation", "FeatureView", "LocalModel", "RequestView", "TrainingSet"}
+_PUBLIC_METHODS = {
+    "Aggregation": ("by", "including_request", "over", "where"),
+    "FeatureView": ("as_", "test"),
+    "LocalModel": ("close", "describe", "predict", "predict_raw"),
+    "RequestView": ("test",),
+    "TrainingSet": ("table",),
+}
+"""What the reference shows must stay compatible, so the methods for the engines are left out."""
 
 
 def store() -> Iterator[str]:
@@ -55,9 +62,8 @@ def _entries(title: str, owner: Any, names: Iterable[str], prefix: str = "") -> 
     for name in names:
         thing = getattr(owner, name)
         yield from _entry("###", prefix + name, thing)
-        for method in _methods(thing) if name in _CLASSES_WITH_METHODS else ():
-            if method in vars(thing):  # the methods of expressions have a page of their own
-                yield from _entry("####", f"{name}.{method}", getattr(thing, method))
+        for method in _PUBLIC_METHODS.get(name, ()):
+            yield from _entry("####", f"{name}.{method}", getattr(thing, method))
 
 
 def _entry(level: str, name: str, thing: Any) -> Iterator[str]:
