@@ -146,7 +146,14 @@ def summarize(metric: str, periods: Sequence[MeasuredPeriod]) -> BacktestSummary
 
 
 def conclude(metric: str, every: int | str, summary: BacktestSummary) -> str:
-    """Says what retraining is worth."""
+    """Says what retraining is worth, and whether the baseline clearly beats the model."""
+    text, lead = _describe_retraining(metric, every, summary), summary["baseline_gain"]
+    if lead is None or lead["high"] is None or lead["high"] >= 0:
+        return text
+    return f"{text} The baseline beats the retrained model by {format_score(-lead['value'])}."
+
+
+def _describe_retraining(metric: str, every: int | str, summary: BacktestSummary) -> str:
     gain, subject = summary["retraining_gain"], f"Retraining every {format_period(every)}"
     if gain is None or summary["periods"] < 2:
         return "Too few periods were scored to measure the gain from retraining."
