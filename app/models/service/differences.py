@@ -10,8 +10,9 @@ from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.models.results import ModelDifference
 from tondo.app.models.service.rebuild import restore_run_inputs
+from tondo.app.runs.service.rows import create_pinned_join
 from tondo.app.runs.service.trainers import in_process_trainer
-from tondo.features.definitions.fingerprint import plan_covers
+from tondo.features.offline.join import create_local_join
 from tondo.features.system.progress import ProgressCallback
 from tondo.training import steps
 from tondo.training.evaluation_page.numbers import paired_difference
@@ -37,7 +38,7 @@ def measure_difference(
 
     The older version's training rows are excluded. ``low`` and ``high`` bound the 95% interval.
     A version that was refitted on all rows is represented by its held-out model.
-    Raises BadInput if too few rows remain, or if the labels, outputs or features differ. Also
+    Raises BadInput if too few rows remain, or if the labels or outputs differ. Also
     raises the errors of ``restore_run_inputs``.
     """
     newer, older = sorted((first, second), key=lambda version: -version.created_at)
@@ -65,10 +66,8 @@ def measure_difference(
         test_split = dataset.test
         older_package = packages[older.name]
         output_spec = packages[newer.name].manifest.answer
-        if older_package.manifest.answer != output_spec or not plan_covers(
-            run.frame.plan, older_package.plan
-        ):
-            message = f"{older.name} has different outputs or features than {newer.name}"
+        if older_package.manifest.answer != output_spec:
+            message = f"{older.name} has different outputs than {newer.name}"
             raise BadInput(message, "Retrain the older version.")
         unseen_indexes, _ = unseen_rows(
             run.model, test_split, load_seen_rows(older, platform.home.training_sets)
@@ -76,7 +75,10 @@ def measure_difference(
         if len(unseen_indexes) < min(MIN_UNSEEN_ROWS, len(test_split.label)):
             message = f"{older.name} may have been trained on the test rows of {newer.name}"
             raise BadInput(message, "Train a version with a more recent test set.")
-        predictions = (predict_test_rows(dataset, packages[v.name]) for v in (first, second))
+        # The older version may read other features, which are joined as for the gates.
+        lake, snapshots = platform.lake(), newer.lineage.snapshots
+        join = create_pinned_join(lake, create_local_join(lake), run.model, snapshots, run.folder)
+        predictions = (predict_test_rows(dataset, packages[v.name], join) for v in (first, second))
         rows = [
             with_entities(run.model, test_split.table, each).take(unseen_indexes)
             for each in predictions

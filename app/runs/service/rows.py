@@ -36,6 +36,7 @@ from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.derived.side_tables import locate_plan
 from tondo.features.offline.join import Join, create_local_join, resolve_snapshots
+from tondo.features.offline.lake import Lake
 from tondo.features.offline.training_set import build_training_set, staging_folder
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import TrainingFrame, read_split_columns
@@ -244,27 +245,35 @@ class RowSource:
     def create_champion_join(self, frames: Iterable[TrainingFrame]) -> comparison.FeatureJoiner:
         """Returns a function that joins the champion's features at the frames' snapshots.
 
-        This keeps the comparison fair if features were redefined. Tables that the frames do not use
-        are read at their latest snapshot.
+        This keeps the comparison fair if features were redefined.
         """
-        lake, spine = self.platform.lake(), self.model.spine
-        time_column = SERVED_AT_COLUMN if spine.served else spine.time
-        join = self.create_join()
         snapshots = ChainMap(*(frame.record["snapshots"] for frame in frames))
-
-        def join_rows(plan: ServicePlan, rows: pa.Table) -> pa.Table:
-            plan = locate_plan(lake, plan)
-            pinned_snapshots = {**resolve_snapshots(plan, lake), **snapshots}
-            with tempfile.TemporaryDirectory(dir=self.folder) as folder:
-                source, target = Path(folder, "spine.parquet"), Path(folder, "joined.parquet")
-                pq.write_table(rows, source)
-                join(plan, source, target, time_column=time_column, snapshots=pinned_snapshots)
-                return pq.read_table(target)
-
-        return join_rows
+        lake = self.platform.lake()
+        return create_pinned_join(lake, self.create_join(), self.model, snapshots, self.folder)
 
     def create_join(self) -> Join:
         """Returns a join that uses the cluster, if this run has one."""
         if self.cluster is None:
             return create_local_join(self.platform.lake())
         return create_join(self.platform)
+
+
+def create_pinned_join(
+    lake: Lake, join: Join, model: CanvasModel, snapshots: Mapping[str, int], folder: Path
+) -> comparison.FeatureJoiner:
+    """Returns a function that joins any features to a model's rows, at these snapshots.
+
+    Other tables are read at their latest snapshot. Temporary files go into ``folder``.
+    """
+    time_column = SERVED_AT_COLUMN if model.spine.served else model.spine.time
+
+    def join_rows(plan: ServicePlan, rows: pa.Table) -> pa.Table:
+        plan = locate_plan(lake, plan)
+        pinned_snapshots = {**resolve_snapshots(plan, lake), **snapshots}
+        with tempfile.TemporaryDirectory(dir=folder) as scratch:
+            source, target = Path(scratch, "spine.parquet"), Path(scratch, "joined.parquet")
+            pq.write_table(rows, source)
+            join(plan, source, target, time_column=time_column, snapshots=pinned_snapshots)
+            return pq.read_table(target)
+
+    return join_rows

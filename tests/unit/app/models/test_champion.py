@@ -74,6 +74,8 @@ def test_a_changed_unit_does_not_beat_the_champion(tondo: Any, shop: Path) -> No
     assert tondo("apply", shop, "--yes").code == 0
     joined = tondo("train", "shop.fraud", "--local", "-o", "json").data
     assert (joined["version"], joined["champion"]) == (2, first["metrics"])
+    difference = python_api.open().measure_difference("shop.fraud:1", "shop.fraud:2")
+    assert (difference["first"], difference["second"]) == (first["value"], joined["value"])
     log_served(2)
     model.write_text(MODEL.format(served="answer"))
     worse = ("--set", "rounds=1", "--set", "max_depth=1")
