@@ -66,7 +66,7 @@ class RequestShape:
         if not self.replay:
             raise BadInput(
                 f'service {self.service!r} uses the wall clock and does not accept "at"',
-                'Remove "at", or define the service with clock="replay".',
+                'Remove "at", or define the service with clock="replay" and train a new version.',
             )
         return request.at
 

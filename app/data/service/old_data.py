@@ -37,7 +37,8 @@ def stale_data_warnings(
             f"({format_time(newest_at)}), so {_describe_effects(view, names)} for every "
             f"{view.entity.name}",
             "Load newer rows and materialize again. To serve historical data instead, set "
-            'clock="replay" in the feature service.',
+            'clock="replay" in the feature service, apply it, materialize with --until '
+            f'{format_time(newest_at + SECOND)}, train again, and send "at" with each request.',
             subject=view.name,
         )
     ]
