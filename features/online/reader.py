@@ -68,7 +68,8 @@ class FeatureReader:
     """Reads a feature service's online features in batches.
 
     Cells are cached for ``cache_us``, measured by the clock or, with ``clock: replay``, by query
-    time. An unavailable store is never mistaken for "no events". The reader first falls back to
+    time. A new version is noticed within ``cache_us`` on the clock in either case.
+    An unavailable store is never mistaken for "no events". The reader first falls back to
     cached cells within the service's ``max_staleness`` (one hour if unset), marked ``stale``, and
     then to the ``snapshot``. Failing that, the value is an ``error``, or its default if the service
     has one. ``tiers`` counts the entities that each tier served. ``budget`` limits the cache.
@@ -94,6 +95,7 @@ class FeatureReader:
         self._clock = clock
         self._is_replay = plan.clock == "replay"
         self._cache = CellCache(budget, is_used=cache_us > 0)
+        self._cache_us, self._versions_checked_at = cache_us, clock.now()
         self._read_numbers = itertools.count(1)
         self._mask: ErasureMask = {}
         self._key_names = [view.view.event_key_columns for view in plan.views]
@@ -145,6 +147,8 @@ class FeatureReader:
         """Reads each row's features as of its query time (UTC µs), tolerating store failures."""
         if self.functions:
             return self.read_with_functions(rows, q, function_calls.BlockingRunner(self._service))
+        if self._is_replay:
+            self._check_versions()
         mask = self._mask
         if q and q.count(q[0]) == len(q):
             results = self._read_block([*rows], q[0])
@@ -157,6 +161,8 @@ class FeatureReader:
         self, rows: Sequence[Row], q: Sequence[int], runner: function_calls.FunctionRunner
     ) -> Sequence[Served]:
         """Like ``read``, but with ``runner`` for the functions. A failed call is an ``error``."""
+        if self._is_replay:
+            self._check_versions()
         with function_calls.ReadCalls(runner) as calls:
             while True:
                 mask, results = self._mask, self._read_rows(rows, q, calls.map)
@@ -166,7 +172,7 @@ class FeatureReader:
     def read_ready(self, rows: list[Row], query_time: int) -> ServedBlock | Collection[int]:
         """Returns the rows' features, or the numbers of those that need ``read``. Never waits."""
         now, mask = query_time if self._is_replay else self._clock.now(), self._mask
-        if self.functions:
+        if self.functions or (self._is_replay and self._is_version_check_due()):
             return range(len(rows))
         if self._computed_keys:
             rows, without_keys = self._with_cached_keys(rows, now, query_time)
@@ -180,6 +186,16 @@ class FeatureReader:
             return {row for row, each in enumerate(block.positions) if each is None}
         self._tier_counts[TIER_CACHE] += hits
         return block
+
+    def _is_version_check_due(self) -> bool:
+        age = self._clock.now() - self._versions_checked_at
+        return self._cache.is_used and not 0 <= age < self._cache_us
+
+    def _check_versions(self) -> None:
+        """Looks for new versions, since cells never expire while a replayed time stands still."""
+        if self._is_version_check_due():
+            self._versions_checked_at = self._clock.now()
+            self._record_versions(range(len(self._views)), next(self._read_numbers))
 
     def _read_block(self, rows: list[Row], query_time: int) -> Sequence[Served]:
         """Reads rows with one query time. Python builds only those that C declines."""
@@ -382,7 +398,8 @@ class FeatureReader:
             wanted[miss] = views[miss[0]].id, miss[1]
         count = len(wanted)
         if self._is_replay and self._cache.is_used:
-            wanted = self._record_versions(wanted, read_number)
+            unavailable = self._record_versions({index for index, _ in wanted}, read_number)
+            wanted = {miss: each for miss, each in wanted.items() if each[0] not in unavailable}
         try:
             results = self._read_store([*wanted.values()], query_time)
         except Unavailable:
@@ -412,21 +429,19 @@ class FeatureReader:
             self._cache.clear()
         return fetched, fallbacks
 
-    def _record_versions(
-        self, wanted: dict[CacheKey, EntityKey], read_number: int
-    ) -> dict[CacheKey, EntityKey]:
-        """Records each view's current version in the cache; leaves out the unavailable views.
+    def _record_versions(self, view_indexes: Iterable[int], read_number: int) -> list[str]:
+        """Records each view's current version in the cache; returns the unavailable views' ids.
 
         This is needed during a replay, where reads may return the previous version.
         """
         unavailable_views = []
-        for view_index in {index for index, _ in wanted}:
+        for view_index in view_indexes:
             try:
                 for version in self._store.versions(self._views[view_index].id)[:1]:
                     self._cache.record_version(view_index, version, read_number)
             except Unavailable:  # other views may be in another store
                 unavailable_views.append(self._views[view_index].id)
-        return {miss: each for miss, each in wanted.items() if each[0] not in unavailable_views}
+        return unavailable_views
 
     def _read_store(self, entities: list[EntityKey], at: int) -> Sequence[EntityCells | None]:
         """Reads cells from the store. Damaged ones are None, so that they do not fail the batch."""

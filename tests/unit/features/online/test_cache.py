@@ -170,6 +170,17 @@ def test_new_version_is_seen_after_the_ttl(world: World) -> None:
     assert (served.positions["spent"].version, served.values[2]) == (2, 9.0)
 
 
+def test_a_repeated_replay_time_sees_a_new_version_after_the_ttl(world: World) -> None:
+    """Although its cells never expire by query time."""
+    reader, at = world.reader(cache_us=LIFE, clock="replay"), CUT + HOUR
+    assert world.ask(reader, at=at).values[2] == 1.0
+    world.publish(Version(view_id(VIEW), 2, at, 1), [("a", 9.0, CUT)])
+    assert world.ask(reader, at=at).values[2] == 1.0
+    world.clock.advance(LIFE)
+    assert reader.read_ready([{}], at) == range(1)
+    assert world.ask(reader, at=at).values[2] == 9.0
+
+
 def test_query_before_the_cut_reads_the_previous_version(world: World) -> None:
     """On replay; and before the first cut nothing is known, from a cached cell neither."""
     world.publish(Version(view_id(VIEW), 2, CUT + HOUR, 1), [("a", 9.0, CUT)])
