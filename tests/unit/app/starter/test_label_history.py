@@ -98,7 +98,7 @@ def test_nothing_that_only_tells_the_date_is_a_feature(draft, random):
     project = draft({"loans": rows.rename(columns={"day": "serial"})})
     assert "Left out: serial, because it only repeats lent_at" in project.said
     assert '"y_recent_mean"' in project.definitions
-    assert '"y_count"' not in project.definitions
+    assert '"y_known_count"' not in project.definitions
 
 
 def test_naive_rules_use_earlier_labels_only_if_the_model_may(draft, random):

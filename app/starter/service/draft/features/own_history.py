@@ -119,7 +119,8 @@ def _label_features(
     # The totals of an entity that is always there, such as a country, only tell the date.
     has_totals = np.median(np.bincount(codes + 1)[codes[codes >= 0] + 1]) <= _MAX_TOTALED_ROWS
     if has_totals:
-        yield f"{label}_count", f"f.count({render_column(label)}){ever}"
+        known = f"{render_column(label)}.is_not_null()"
+        yield f"{label}_known_count", f"f.count().where({known}){ever}"
     if has_last_row(table, key, main.time):
         yield f"{label}_last", f"f.last({render_column(label)}){ever}"
     events = PriorEvents(table.select(key), times.floats, table.select(key), times)
