@@ -106,6 +106,7 @@ WARNINGS = {
         "not-cached": "A step cannot be cached, or its cached output is damaged.",
         "personal-data": "Prompts have personal data, which a route would replace.",
         "precision-loss": "Rounding to the model's number type changes inputs or labels.",
+        "request-change": "A version would refuse the requests that the champion gets.",
         "stale-champion": "The champion was trained before the latest load.",
         "tensor-layout": "Clients that send a single tensor must reload the model's metadata.",
         "test-overlap": "A model may have learned from its test rows or their period.",

@@ -26,7 +26,7 @@ from tondo.serving.results import ServedPosition, ServedProvenance
 class RequestShape:
     """A feature service's request schema and output columns.
 
-    ``shared`` lists entity keys that are also request fields, and may be sent as both.
+    ``shared`` lists entity keys that are also request fields, and may be sent as either or both.
     """
 
     service: str
@@ -78,7 +78,9 @@ class RequestShape:
         }
 
     def _validate_row(self, row: Row) -> dict[str, object]:
-        merged_row = read_fields(self.keys, row.entities, "entity key")
+        # Callers need not change when a new version also looks a request field up as a key.
+        keys = {key.name: row.request[key.name] for key in self.shared if key.name in row.request}
+        merged_row = read_fields(self.keys, {**keys, **row.entities}, "entity key")
         request = self._drop_repeated_keys(row.request, merged_row) if self.shared else row.request
         merged_row.update(read_fields(self.fields, request, "request field"))
         return merged_row

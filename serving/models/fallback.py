@@ -146,6 +146,7 @@ def restrict_request(request: Request, plan: RequestShape) -> Request:
     A key of one model may be a request field of another, such as its event id.
     """
     keys, fields = {key.name for key in plan.keys}, {field.name for field in plan.fields}
+    fields |= {key.name for key in plan.shared}
     rows = (
         Row(_select_keys(row.entities, keys), _select_keys({**row.entities, **row.request}, fields))
         for row in request.rows

@@ -16,6 +16,7 @@ from tondo.training.checks.missing_predictions import (
     non_finite_prediction_remarks,
 )
 from tondo.training.checks.output_remarks import quantile_crossing_remarks, unnamed_result_remarks
+from tondo.training.checks.request_changes import request_remarks
 from tondo.training.checks.target_remarks import label_shift_remarks, weak_target_remarks
 from tondo.training.checks.tensor_layout import layout_remarks
 from tondo.training.dataset import Dataset
@@ -54,6 +55,8 @@ def _check_comparison(candidate: Candidate) -> Iterator[Finding]:
     if comparison.note:
         yield Finding("row-selection", f"The champion was compared on {comparison.note}.")
     yield from comparison.remarks
+    if champion:
+        yield from request_remarks(champion.plan, package.plan)
     if champion and not (package.has_own_code or champion.has_own_code):
         yield from layout_remarks(champion.manifest.columns, package.manifest.columns)
     metrics = comparison.champion or comparison.flattered or {}

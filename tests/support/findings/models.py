@@ -14,9 +14,10 @@ from tests.support.findings.cases import case, day, resource, row
 from tondo.app.deployments.service.examples import optional_field_remarks
 from tondo.app.runs.service.language.run import _personal_data_remarks, _step_remarks
 from tondo.app.starter.commands.deploy_steps import _ensure_champion, _Transcript
-from tondo.features import col
+from tondo.features import FeatureService, Library, RequestView, col, resolve
 from tondo.training.checks.calibration import calibration_remarks
 from tondo.training.checks.precision import label_precision_warning
+from tondo.training.checks.request_changes import request_remarks
 from tondo.training.checks.target_remarks import label_shift_remarks, noisy_metric_remarks
 from tondo.training.checks.tensor_layout import layout_remarks
 from tondo.training.gates.comparison import decline_remark
@@ -173,6 +174,15 @@ def stale_champion(lab):
     transcript = _Transcript(print, lab.project)
     _ensure_champion(store, lab.project, "p.m", ["lake.rows", "lake.events"], transcript)
     return transcript.remarks
+
+
+@case
+def request_change(lab):
+    def plan(*names):
+        view = RequestView("r", request=dict.fromkeys(names, float), features={"a": col("a")})
+        return resolve(Library.from_definitions([FeatureService("s", [view])]), "s")
+
+    return request_remarks(plan("a"), plan(*lab("ab", "a")))
 
 
 @case

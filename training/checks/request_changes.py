@@ -1,0 +1,36 @@
+"""Warns if a new version would refuse the requests that callers send to the champion."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.findings import Finding
+
+
+def request_remarks(old: ServicePlan, new: ServicePlan) -> Iterator[Finding]:
+    """Warns if a request with just the keys and fields of ``old`` is invalid for ``new``."""
+    if changes := [*_breaking_changes(old, new)]:
+        yield Finding(
+            "request-change",
+            f"This version {', and '.join(changes)}, so it would refuse the champion's requests",
+            "If the champion has callers, serve this version under another name until they switch.",
+        )
+
+
+def _breaking_changes(old: ServicePlan, new: ServicePlan) -> Iterator[str]:
+    sent = {**old.request_columns, **old.key_columns}
+    needed = {**new.request_columns, **new.key_columns}
+    for name in sorted({*sent, *needed}):
+        kind = "key" if name in new.key_columns else "field"
+        # A key that a request view also reads may come among the fields.
+        place = new.key_columns if name in old.key_columns else new.request_columns
+        if name not in sent:
+            yield f"needs the {kind} {name}"
+        elif name not in needed:
+            if name in old.key_columns or name not in new.optional_columns:
+                yield f"does not accept {name}"
+        elif name not in place:
+            yield f"needs {name} as a {kind}"
+        elif sent[name] != needed[name] and (sent[name], needed[name]) != ("int", "float"):
+            yield f"needs {name} as {needed[name]}"
