@@ -68,7 +68,7 @@ class FeatureReader:
     """Reads a feature service's online features in batches.
 
     Cells are cached for ``cache_us``, measured by the clock or, with ``clock: replay``, by query
-    time. A new version is noticed within ``cache_us`` on the clock in either case.
+    time. Either way, a new version is noticed within ``cache_us`` of real time.
     An unavailable store is never mistaken for "no events". The reader first falls back to
     cached cells within the service's ``max_staleness`` (one hour if unset), marked ``stale``, and
     then to the ``snapshot``. Failing that, the value is an ``error``, or its default if the service

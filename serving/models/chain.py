@@ -106,6 +106,7 @@ class ChainRun:
         """Returns the row indexes that a part applies to, and the request to send to it."""
         indexes, rows, shape = list[int](), list[Row](), self.shapes[part.name]
         keys, fields = ({spec.name for spec in group} for group in (shape.keys, shape.fields))
+        fields |= {key.name for key in shape.shared}
         for index, (row, outputs) in enumerate(zip(self.request.rows, self.answers, strict=True)):
             values = {**row.entities, **row.request, **outputs}
             if part.should_run(values):
@@ -193,7 +194,8 @@ class ChainRun:
 
     def _reject_unknown_fields(self) -> None:
         keys = {key.name for shape in self.shapes.values() for key in shape.keys}
-        fields = {*self._fields()}
+        shared_keys = (key.name for shape in self.shapes.values() for key in shape.shared)
+        fields = {*self._fields(), *shared_keys}
         conditions = {n for part in self.chain.parts for n in (*part.when, *part.unless)}
         conditions -= {part.name for part in self.chain.parts}
         for row in self.request.rows:

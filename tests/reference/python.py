@@ -20,7 +20,7 @@ _PUBLIC_METHODS = {
     "RequestView": ("test",),
     "TrainingSet": ("table",),
 }
-"""What the reference shows must stay compatible, so the methods for the engines are left out."""
+"""Documented names must stay compatible, so internal methods are not listed."""
 
 
 def store() -> Iterator[str]:

@@ -24,13 +24,13 @@ def _breaking_changes(old: ServicePlan, new: ServicePlan) -> Iterator[str]:
     for name in sorted({*sent, *needed}):
         kind = "key" if name in new.key_columns else "field"
         # A key that a request view also reads may come among the fields.
-        place = new.key_columns if name in old.key_columns else new.request_columns
+        accepted = new.key_columns if name in old.key_columns else new.request_columns
         if name not in sent:
             yield f"needs the {kind} {name}"
         elif name not in needed:
             if name in old.key_columns or name not in new.optional_columns:
                 yield f"does not accept {name}"
-        elif name not in place:
+        elif name not in accepted:
             yield f"needs {name} as a {kind}"
         elif sent[name] != needed[name] and (sent[name], needed[name]) != ("int", "float"):
             yield f"needs {name} as {needed[name]}"

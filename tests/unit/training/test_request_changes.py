@@ -3,7 +3,10 @@
 from itertools import product
 
 import tondo.features as f
+from tondo.serving.inputs.body import read_request
 from tondo.serving.inputs.plan import request_shape
+from tondo.serving.models.chain import Chain, ChainPart, ChainRun
+from tondo.serving.models.fallback import restrict_request
 from tondo.training.checks.request_changes import request_remarks
 
 ROLES = [(None, None), (int, None), (str, None), (None, int), (None, float), (int, int)]
@@ -47,3 +50,12 @@ def test_the_warning_agrees_with_serving():
 
 def test_a_field_can_become_a_key_without_breaking_callers():
     assert not is_refused(plan((None, int), (None, None)), plan((int, int), (None, None)))
+
+
+def test_chains_and_fallbacks_accept_such_a_key_too():
+    shape = request_shape(plan((int, int), (None, None)))
+    request = read_request({"entities": {}, "request": {"a": 7, "z": 1}})
+    part = ChainPart("only", "m")
+    _, for_part = ChainRun(Chain((part,), {}), request, {"only": shape}).build_part_request(part)
+    for each in (for_part, restrict_request(request, shape)):
+        assert shape.rows(each) == [{"a": 7, "z": 1}]
