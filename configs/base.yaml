@@ -9,6 +9,15 @@ http:
   auth: "on"                    # whether requests need a key; "off" only on loopback
   api: auto                     # the control API; on loopback, auto collects metrics from first use
 
+tls:
+  certificate_file: ""          # certificate chain (PEM) for HTTP and gRPC; enables TLS
+  key_file: ""                  # private key of that certificate
+  node_ca_file: ""              # certificate of a CA for this cluster alone; enables TLS between nodes
+  node_ca_key_file: ""          # private key of that CA, with which each node signs its own certificate
+
+audit:
+  reads: true                   # record who joined, looked up, exported or downloaded data
+
 sign_on:
   issuer: ""                    # the OpenID Connect provider, exactly as it appears in its tokens
   client_id: ""                 # a public client that may redirect to http://127.0.0.1
@@ -33,6 +42,8 @@ ray:
   temp_dir: ""                  # empty: Ray's default, where `ray job submit` finds the cluster
   num_cpus: 8                   # logical CPUs; at least the machine's cores are used
   object_store_bytes: 1000000000 # shared memory; at least 80 MB
+  redis_url: ""                 # a single Redis server for Ray's state, so that a cluster survives its head
+  redis_password_file: ""       # file with the password of that Redis
 
 dashboard:
   port: 8265                    # Ray's dashboard, on loopback

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
 from typing import Annotated, Any, Literal, get_args
-from urllib.parse import quote
+from urllib.parse import quote, urlsplit
 
 import yaml
 from pydantic import (
@@ -117,6 +117,29 @@ class HttpSettings(_SettingsGroup):
         return self
 
 
+class TlsSettings(_SettingsGroup):
+    """The certificate that clients see, and the authority that the nodes trust."""
+
+    certificate_file: _AbsolutePath
+    key_file: _AbsolutePath
+    node_ca_file: _AbsolutePath
+    node_ca_key_file: _AbsolutePath
+
+    @model_validator(mode="after")
+    def _require_pairs(self) -> TlsSettings:
+        if bool(self.certificate_file) != bool(self.key_file):
+            raise ValueError("certificate_file and key_file must be set together")
+        if bool(self.node_ca_file) != bool(self.node_ca_key_file):
+            raise ValueError("node_ca_file and node_ca_key_file must be set together")
+        return self
+
+
+class AuditSettings(_SettingsGroup):
+    """What is recorded besides changes."""
+
+    reads: bool
+
+
 class SignOnSettings(_SettingsGroup):
     """Settings for single sign-on with OpenID Connect. An empty ``issuer`` disables it."""
 
@@ -140,12 +163,23 @@ class SignOnSettings(_SettingsGroup):
 
 
 class RaySettings(_SettingsGroup):
-    """Settings for the Ray cluster that ``tondo up`` starts."""
+    """Settings for the Ray cluster that ``tondo up`` starts or joins."""
 
     port: Port
     temp_dir: str
     num_cpus: Annotated[int, Field(ge=1)]
     object_store_bytes: Annotated[int, Field(ge=80_000_000)]
+    redis_url: Annotated[str, Field(pattern=r"^(rediss?://[^\s/]+\S*)?$")]
+    redis_password_file: _AbsolutePath
+
+    @model_validator(mode="after")
+    def _validate_redis(self) -> RaySettings:
+        if _has_password(self.redis_url):
+            raise ValueError("redis_url contains a password: put it in redis_password_file")
+        url = urlsplit(self.redis_url)
+        if url.query or url.path not in ("", "/", "/0"):
+            raise ValueError("redis_url must name one server, without a database or options")
+        return self
 
 
 class PortSettings(_SettingsGroup):
@@ -435,6 +469,8 @@ class Settings(_SettingsGroup):
 
     home: Annotated[Path, BeforeValidator(_reject_blank)]
     http: HttpSettings
+    tls: TlsSettings
+    audit: AuditSettings
     sign_on: SignOnSettings
     state: StateSettings
     storage: StorageSettings
@@ -584,7 +620,7 @@ def validate_settings(data: Mapping[str, Any]) -> Settings:
 
 
 _NEEDS_SHUTDOWN_PATTERN = re.compile(
-    r"(ray|dashboard|metrics|state|storage)\.|http\.(host|port)|online\.store|stream\.log"
+    r"(ray|dashboard|metrics|state|storage|tls)\.|http\.(host|port)|online\.store|stream\.log"
     r"|serving\.(haproxy_\w+|first_replica_port|last_replica_port)"
 )
 """Settings that a restart cannot change: data locations, and those read by Ray or HAProxy."""
