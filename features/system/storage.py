@@ -3,6 +3,8 @@
 A new object becomes visible only when it is fully written. Azure first creates an empty object,
 which remains if the writer is killed. A replaced object retains its old content until the write
 completes. This module never renames, appends or locks.
+
+Streams pass ``compression=None``, since PyArrow otherwise chooses a codec by the file name.
 """
 
 from __future__ import annotations
@@ -48,7 +50,7 @@ class Storage:
         """Returns an object's content, or None if it does not exist."""
 
         def read_bytes() -> bytes:
-            with self.files.open_input_stream(f"{self.root}/{name}") as file:
+            with self.files.open_input_stream(f"{self.root}/{name}", compression=None) as file:
                 return bytes(file.read())
 
         with self._translate_errors():
@@ -126,7 +128,7 @@ class Storage:
 @contextmanager
 def open_new_file(filesystem: FileSystem, path: str) -> Iterator[NativeFile]:
     """Opens a new file for writing. Raises OSError on exit unless it was stored completely."""
-    stream = filesystem.open_output_stream(path)
+    stream = filesystem.open_output_stream(path, compression=None)
     try:
         yield stream
         size = stream.tell()
@@ -174,7 +176,7 @@ def copy_recursive(source_fs: FileSystem, source: str, target_fs: FileSystem, ta
         if isinstance(target_fs, LocalFileSystem):
             target_fs.create_dir(target_path.rpartition("/")[0])
         with (
-            source_fs.open_input_stream(file.path) as reader,
+            source_fs.open_input_stream(file.path, compression=None) as reader,
             open_new_file(target_fs, target_path) as sink,
         ):
             while chunk := reader.read(_CHUNK_BYTES):
