@@ -92,6 +92,8 @@ class Home:
     """Runtime state: pids, locks, the cluster record, logs."""
     copied = _HomePath("run/copied")
     """A marker that this node holds only a copy of another node's home."""
+    handover = _HomePath("run/handover")
+    """A marker that the platform is moving to this cluster, or is leaving or has left it."""
     ray_log = _HomePath("run/ray.log")
     """The output of the Ray head."""
     cluster = _HomePath("run/cluster.json")
