@@ -12,6 +12,7 @@ http:
 tls:
   certificate_file: ""          # certificate chain (PEM) for HTTP and gRPC; enables TLS
   key_file: ""                  # private key of that certificate
+  local_port: 8480              # with a certificate: plain HTTP on loopback, for Tondo's own calls
   node_ca_file: ""              # certificate of a CA for this cluster alone; enables TLS between nodes
   node_ca_key_file: ""          # private key of that CA, with which each node signs its own certificate
 
@@ -63,8 +64,8 @@ serving:
   log_rate: 1.0                 # fraction of entities whose predictions are logged
   batch_ms: 50.0                # target duration of a batch of requests to a PyTorch, text or ONNX model; 0: no batching
   model_bytes: 1000000000       # memory for loaded models in each replica
-  haproxy_metrics_port: 9101    # Ray binds it to all interfaces
-  haproxy_stats_port: 8404      # Ray binds it to all interfaces
+  haproxy_metrics_port: 9101    # on loopback; on a cluster, on all interfaces
+  haproxy_stats_port: 8404      # on loopback
   haproxy_threads: 1            # on each node; 0: one for every two of its CPUs
   grpc_port: 0                  # the Open Inference Protocol over gRPC; 0: off
   first_replica_port: 30000     # start of the port range for replicas, behind HAProxy

@@ -122,6 +122,7 @@ class TlsSettings(_SettingsGroup):
 
     certificate_file: _AbsolutePath
     key_file: _AbsolutePath
+    local_port: Port
     node_ca_file: _AbsolutePath
     node_ca_key_file: _AbsolutePath
 
@@ -514,6 +515,7 @@ class Settings(_SettingsGroup):
             "serving.haproxy_metrics_port": serving.haproxy_metrics_port,
             "serving.haproxy_stats_port": serving.haproxy_stats_port,
             "serving.grpc_port": serving.grpc_port,
+            "tls.local_port": self.tls.local_port if self.tls.certificate_file else 0,
         }
         for key, port in ports.items():
             other_key = keys_by_port.setdefault(port, key) if port else key
