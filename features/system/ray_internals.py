@@ -406,6 +406,19 @@ def is_draining(node_id: str) -> bool:
     return node_id in ray._private.state.state.get_draining_nodes()
 
 
+def detached_actor_resources() -> list[tuple[str, dict[str, float]]]:
+    """Returns the node ID and the reserved resources of each detached actor, such as a replica.
+
+    The public state API needs the dashboard, which jobs and other nodes may not reach.
+    """
+    import ray
+    from ray.core.generated.gcs_pb2 import ActorTableData
+
+    table = ray._private.state.state._connect_and_get_accessor().get_actor_table(None, "ALIVE")
+    actors = (actor for actor in map(ActorTableData.FromString, table) if actor.is_detached)
+    return [(actor.node_id.hex(), dict(actor.required_resources)) for actor in actors]
+
+
 @dataclass(frozen=True, slots=True)
 class SharedValues:
     """A cluster-wide store for small values, backed by Ray's internal key-value store.
