@@ -13,6 +13,7 @@ from tondo.app.backup.service.standby import (
     StandbyReplicator,
     is_standby_enabled,
     promote_to_primary,
+    replace_with_standby_copy,
 )
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
@@ -112,6 +113,33 @@ def test_newer_files_stay(first: Platform, environment: dict[str, str], tmp_path
     assert second.home.keys.read_text() == "[1]"
     assert second.home.operator_key.read_text() == "secret"
     assert not second.home.copied.exists()
+
+
+def test_a_failed_start_does_not_replace_the_audit_log(first, environment, tmp_path):
+    first.home.changes.write_text("history\n")
+    StandbyReplicator(first).update()
+    second = machine(environment, tmp_path / "second")
+    second.home.changes.parent.mkdir(parents=True)
+    second.home.changes.write_text("Ray was not up yet\n")
+    promote_to_primary(second.home, second.settings)
+    assert second.home.changes.read_text() == "history\n"
+
+
+def test_a_head_that_is_used_again_drops_its_outdated_files(first, environment, tmp_path):
+    StandbyReplicator(first).update()
+    second = machine(environment, tmp_path / "second")
+    replace_with_standby_copy(second.home, second.settings)
+    (second.home.root / "runs/a/report.json").unlink()
+    second.home.keys.write_text("[2]")
+    second.home.tracking.mkdir()
+    (second.home.tracking / "plot.png").write_text("new")
+    StandbyReplicator(second).update()
+
+    replace_with_standby_copy(first.home, first.settings)
+    assert not (first.home.root / "runs/a/report.json").exists()
+    assert first.home.keys.read_text() == "[2]"
+    assert (first.home.tracking / "plot.png").read_text() == "new"
+    assert not list(first.home.root.rglob("*-wal"))
 
 
 @pytest.mark.parametrize(

@@ -7,6 +7,7 @@ and is replaced after every change.
 
 from __future__ import annotations
 
+import hashlib
 import logging
 import tempfile
 from collections.abc import Iterator, Mapping
@@ -29,17 +30,19 @@ from tondo.app.backup.service.object_storage import (
     prune_remote_backups,
     upload_manifest,
 )
+from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import home_ownership_lock
 from tondo.app.installation.settings import Settings, single_node_settings
 from tondo.app.times import format_time
+from tondo.features.system.file_locks import file_lock
 from tondo.features.system.files import atomic_write
 from tondo.features.system.storage import Storage, open_storage
 from tondo.serving.logs import log_as_json
 
 _REPLICATED_FOLDERS = (
-    *("checks", "control", "erasures", "keys", "llm", "reports", "runs"),
+    *("checks", "control", "erasures", "keys", "llm", "mlflow", "reports", "runs"),
     *("statistics", "training-sets"),
 )
 _STORAGE_PREFIX = "home"
@@ -53,7 +56,7 @@ def is_standby_enabled(settings: Settings) -> bool:
 
 
 class StandbyReplicator:
-    """Keeps a home's standby copy up to date. Only one process may use it at a time."""
+    """Keeps a home's standby copy up to date."""
 
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
@@ -64,15 +67,26 @@ class StandbyReplicator:
     def update(self) -> None:
         """Uploads the files that changed since the last call."""
         self._platform.require_primary()
+        # An erasure updates the copy too, and would prune files that are being uploaded.
+        self._platform.home.run.mkdir(parents=True, exist_ok=True)
+        with file_lock(self._platform.home.run / "standby.lock"):
+            self._upload_changes()
+
+    def copied_bytes(self, file: Path) -> int:
+        """Returns the size that a file had in the last update."""
+        copy = self._copied_files.get(file.relative_to(self._platform.home.root).as_posix())
+        return copy.bytes if copy else 0
+
+    def _upload_changes(self) -> None:
         fingerprints = dict(self._scan_files())
         if fingerprints == self._fingerprints:
             return
+        remote_sizes = self._storage.at(FILES_PREFIX).object_sizes()
         files = {
             p: c
             for p, c in self._copied_files.items()
-            if self._fingerprints[p] == fingerprints.get(p)
+            if self._fingerprints[p] == fingerprints.get(p) and c.digest in remote_sizes
         }
-        remote_sizes = self._storage.at(FILES_PREFIX).object_sizes()
         with tempfile.TemporaryDirectory(prefix="tondo-standby-") as scratch:
             for path in fingerprints.keys() - files.keys():
                 with suppress(FileNotFoundError):  # the file was deleted after the scan
@@ -120,7 +134,8 @@ def promote_to_primary(home: Home, settings: Settings) -> str:
     with home_ownership_lock(home):
         if home.keys.exists() and not home.copied.exists():
             return ""
-        timestamp = _download_standby_copy(home, settings)
+        home.copied.touch()  # so that an interrupted download is continued
+        timestamp = _download_missing_files(home, settings)
         home.copied.unlink(missing_ok=True)
     if timestamp:
         _log.warning(
@@ -129,22 +144,54 @@ def promote_to_primary(home: Home, settings: Settings) -> str:
     return timestamp
 
 
-def _download_standby_copy(home: Home, settings: Settings) -> str:
+def replace_with_standby_copy(home: Home, settings: Settings) -> None:
+    """Makes the home equal to the standby copy, which another cluster has updated."""
+    with home_ownership_lock(home):
+        timestamp, digests = _read_standby_listing(settings)
+        if not timestamp:
+            message = f"{settings.storage.url} has no copy of the platform's home"
+            raise NotFound(message, "Set storage.url as on the old cluster.")
+        for folder in _REPLICATED_FOLDERS:
+            for file in (home.root / folder).rglob("*"):
+                if file.is_file() and file.relative_to(home.root).as_posix() not in digests:
+                    file.unlink()
+        _download(home, settings, {p: d for p, d in digests.items() if _digest(home.root / p) != d})
+        home.copied.unlink(missing_ok=True)
+
+
+def _download_missing_files(home: Home, settings: Settings) -> str:
+    def is_missing(file: Path) -> bool:
+        # A command that failed on this machine may have started an audit log of its own.
+        return file == home.changes or not file.exists()
+
+    timestamp, digests = _read_standby_listing(settings)
+    _download(home, settings, {p: d for p, d in digests.items() if is_missing(home.root / p)})
+    return timestamp
+
+
+def _read_standby_listing(settings: Settings) -> tuple[str, Mapping[str, str]]:
+    """Returns the copy's timestamp, or "" if there is none, and the digest of each file."""
     storage = _standby_storage(settings)
-    latest_backup = next(iter(list_remote_backups(storage)[-1:]), "")
-    if not latest_backup:
-        return ""
-    for path, digest in parse_digests(
-        (storage.read(f"{latest_backup}/{DIGESTS_FILE}") or b"").decode()
-    ).items():
+    timestamp = next(iter(list_remote_backups(storage)[-1:]), "")
+    listing = storage.read(f"{timestamp}/{DIGESTS_FILE}") if timestamp else None
+    return timestamp, parse_digests((listing or b"").decode())
+
+
+def _download(home: Home, settings: Settings, digests: Mapping[str, str]) -> None:
+    storage = _standby_storage(settings)
+    for path, digest in digests.items():
         file = home.root / path
-        if not file.exists():
-            file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-            with atomic_write(file, file.with_name(f".{file.name}.part")) as temporary_path:
-                temporary_path.unlink(missing_ok=True)
-                storage.download(f"{FILES_PREFIX}/{digest}", temporary_path)
-                temporary_path.chmod(0o600)
-    return latest_backup
+        file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        with atomic_write(file, file.with_name(f".{file.name}.part")) as temporary_path:
+            temporary_path.unlink(missing_ok=True)
+            storage.download(f"{FILES_PREFIX}/{digest}", temporary_path)
+            temporary_path.chmod(0o600)
+
+
+def _digest(file: Path) -> str:
+    with suppress(FileNotFoundError), file.open("rb") as stream:
+        return hashlib.file_digest(stream, "sha256").hexdigest()
+    return ""
 
 
 def _standby_storage(settings: Settings) -> Storage:
