@@ -76,8 +76,9 @@ setup_commands:
 head_start_ray_commands:
   - ray stop
   - |
-    variables=$(tondo env) && eval "$variables" && ulimit -n $(ulimit -Hn) &&
-    ray start --head --port=6379 --metrics-export-port=9102 --autoscaling-config=~/ray_bootstrap_config.yaml
+    variables=$(tondo env --head) && eval "$variables" && ulimit -n $(ulimit -Hn) &&
+    ray start --head --port=6379 --metrics-export-port=9102 --autoscaling-config=~/ray_bootstrap_config.yaml \
+      --redis-username="$REDIS_USERNAME" --redis-password="$REDIS_PASSWORD"
   - tondo up --address 127.0.0.1:6379
 worker_start_ray_commands:
   - ray stop

@@ -42,8 +42,9 @@ head_start_ray_commands:
   - ray stop
   - |
     export RAY_enable_autoscaler_v2=0 # autoscaler v2 does not start on-premises nodes
-    variables=$(tondo env) && eval "$variables" && ulimit -n $(ulimit -Hn) &&
-    ray start --head --port=6379 --metrics-export-port=9102 --autoscaling-config=~/ray_bootstrap_config.yaml
+    variables=$(tondo env --head) && eval "$variables" && ulimit -n $(ulimit -Hn) &&
+    ray start --head --port=6379 --metrics-export-port=9102 --autoscaling-config=~/ray_bootstrap_config.yaml \
+      --redis-username="$REDIS_USERNAME" --redis-password="$REDIS_PASSWORD"
   - tondo up --address 127.0.0.1:6379
 worker_start_ray_commands:
   - ray stop

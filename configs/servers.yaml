@@ -5,6 +5,9 @@
 http:
   host: 0.0.0.0                 # every machine serves predictions, with an API key
 
+# ray:                          # a Redis of its own lets the cluster survive the loss of its head
+#   redis_url: redis://ray-redis.example.com:6379
+
 serving:
   replicas: 4                   # at least one per serving machine
 

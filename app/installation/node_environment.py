@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
+from urllib.parse import unquote, urlsplit
 
 from tondo.app.errors import SettingsError
 from tondo.app.installation.settings import Settings
@@ -12,6 +14,7 @@ from tondo.features.system.telemetry import NO_RAY_REPORTS_ENV, NO_TELEMETRY_ENV
 
 LOCAL = "/var/tmp/tondo"
 """The node-local folder. Kept short because HAProxy socket paths are limited to 97 characters."""
+_NAMESPACE_VARIABLE = "RAY_external_storage_namespace"
 _RECONNECT_TIMEOUT_VARIABLE = "RAY_gcs_rpc_server_reconnect_timeout_s"
 
 
@@ -30,21 +33,59 @@ def node_environment(settings: Settings) -> dict[str, str]:
     return {**MULTI_NODE_ENV, **serve_variables, **NO_TELEMETRY_ENV, **NO_RAY_REPORTS_ENV}
 
 
-def machine_environment(settings: Settings, config: Path | None) -> dict[str, str]:
-    """Returns this machine's environment variables, and creates its socket folder.
+def machine_environment(
+    settings: Settings, config: Path | None, names: Sequence[str] = ()
+) -> dict[str, str]:
+    """Returns this machine's environment variables, and creates its sockets' folder.
 
-    Raises SettingsError if that folder belongs to another user.
+    With TLS between nodes, it also issues the node's certificate, which includes the DNS ``names``.
+    Raises SettingsError if the folder belongs to another user.
     """
+    from tondo.app.installation.node_certificate import issue_node_certificate
+
     folder = Path(LOCAL)
     folder.mkdir(mode=0o700, exist_ok=True)
     if folder.stat().st_uid != os.getuid():
         message = f"folder {LOCAL} belongs to another user"
         raise SettingsError(message, "Start Ray as that user, or remove the folder.")
     variables = node_environment(settings)
-    # `ray down` stops only the head. With Ray's default timeout, workers exit within a minute.
-    del variables[_RECONNECT_TIMEOUT_VARIABLE]
+    variables |= issue_node_certificate(settings.tls, folder / "tls", names)
+    if not settings.ray.redis_url:  # no new head could recover the workers, so they need not wait
+        del variables[_RECONNECT_TIMEOUT_VARIABLE]
     variables["RAY_AUTH_MODE"] = os.environ.get("RAY_AUTH_MODE", "token")
     variables["TONDO_HOME"] = str(settings.home)
     if file := config or os.environ.get(CONFIG_VARIABLE):
         variables[CONFIG_VARIABLE] = os.path.abspath(file)
     return variables
+
+
+def head_environment(settings: Settings) -> dict[str, str]:
+    """Returns the variables with which Ray's head keeps its state in ``ray.redis_url``.
+
+    Ray takes the user and password only as options, so these two have KubeRay's names.
+    """
+    url, password_file = urlsplit(settings.ray.redis_url), settings.ray.redis_password_file
+    if not url.hostname:
+        return {}
+    try:
+        password = Path(password_file).read_text().strip() if password_file else ""
+    except OSError as error:
+        message = f"cannot read {password_file}: {error.strerror}"
+        raise SettingsError(message, "Check ray.redis_password_file.") from None
+    address = url.netloc.rpartition("@")[2] + ("" if url.port else ":6379")
+    return {
+        "RAY_REDIS_ADDRESS": f"{url.scheme}://{address}",
+        _NAMESPACE_VARIABLE: os.environ.get(_NAMESPACE_VARIABLE) or _storage_namespace(),
+        "REDIS_USERNAME": unquote(url.username or ""),
+        "REDIS_PASSWORD": password,
+    }
+
+
+def _storage_namespace() -> str:
+    """Names a cluster by its head's address, which a replacement must keep, and Ray's version.
+
+    Two clusters that overlap in an upgrade then never read each other's state.
+    """
+    import ray
+
+    return f"tondo-{ray.util.get_node_ip_address()}-ray-{ray.__version__}"

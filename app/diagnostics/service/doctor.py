@@ -28,19 +28,24 @@ from tondo.app.cluster.service.ports import (
 from tondo.app.data.service.foreign_versions import find_foreign_version, foreign_version_error
 from tondo.app.data.service.placement import placement_problems
 from tondo.app.diagnostics.results.status import DoctorFinding
+from tondo.app.diagnostics.service.ray_state import (
+    check_ray_redis,
+    find_control_store,
+    single_head_hint,
+)
 from tondo.app.errors import TondoError
 from tondo.app.installation.cluster import haproxy_binary
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import MIN_FREE_BYTES
 from tondo.app.installation.libraries import missing_client_errors
 from tondo.app.installation.operating_system import HAPROXY_HINT, SHARED_MEMORY
-from tondo.app.installation.settings import deprecation_warnings
+from tondo.app.installation.settings import deprecation_warnings, single_node_settings
 from tondo.app.user_code.service.inspection import verify_bundles
 from tondo.features import compiled
 from tondo.features.durations import SECOND
 from tondo.features.errors import DamagedData
 from tondo.features.online.store import Version
-from tondo.features.system.extras import install_hint, packages_install_hint
+from tondo.features.system.extras import install_hint, is_module_missing, packages_install_hint
 
 OK, NOTICE, BROKEN = "ok", "notice", "broken"
 _BEFORE_START_HINT = "Before the next tondo up, run: "
@@ -290,6 +295,21 @@ def _has_head_state(url: str) -> bool:
     return (redis_url.hostname, redis_url.port or 6379) == (head_url.hostname, head_url.port)
 
 
+def _head(platform: Platform) -> Iterator[CheckOutcome]:
+    settings, cluster = platform.settings, platform.cluster()
+    if single_node_settings(settings) or (
+        cluster.is_managed if cluster else settings.http.is_local
+    ):
+        return
+    if settings.ray.redis_url and not is_module_missing("redis"):  # Ray has its own client
+        check_ray_redis(settings)
+    if hint := single_head_hint(settings, find_control_store() if cluster else None):
+        message = "a single point of failure: Ray keeps its state only in the head's memory"
+        yield CheckOutcome("head", NOTICE, message, hint)
+    else:
+        yield CheckOutcome("head", OK, "can be replaced: Ray keeps its state in Redis")
+
+
 def _data_centres(platform: Platform) -> Iterator[CheckOutcome]:
     for name, views in platform.missed_writes_by_data_center().items():
         if views:
@@ -371,5 +391,5 @@ def _ray_token(platform: Platform) -> Iterator[CheckOutcome]:
 _CHECKS = (
     *(_python, _packages, _extras, _settings, _home, _disk, _shared_memory, _ports, _bindings),
     *(_single_sign_on, _haproxy, _online_store, _data_centres, _shared_cache, _lake, _writers),
-    *(_placement, _code, _alerts, _keys, _ray_token, _compiled_module),
+    *(_head, _placement, _code, _alerts, _keys, _ray_token, _compiled_module),
 )
