@@ -33,6 +33,7 @@ _TAKEOVER_TIMEOUT_S = 9.0
 """Seconds that a new writer waits for the previous writer's lock to be released."""
 _MAX_IDLE_CONNECTIONS = 2
 """The maximum number of idle reader connections pooled per schema."""
+_TRY_LOCK_SQL = "SELECT pg_try_advisory_lock(hashtext($1), 0)"
 _Result = TypeVar("_Result")
 
 
@@ -188,6 +189,36 @@ class _Session(SqlConnection):
             self._link.close()
             self._link = self._connect()
             return operation(self._link)
+
+
+class LockingSession(_Session):
+    """A session that commits each statement, and may hold a lock to show that it is alive."""
+
+    _may_write = True
+    _lock_name = ""
+
+    def try_lock(self, name: str) -> bool:
+        """Takes a lock, now and after every reconnection. Returns False if another holds it."""
+        if is_taken := bool(_scalar(self.execute(_TRY_LOCK_SQL, (name,)))):
+            self._lock_name = name
+        return is_taken
+
+    def is_locked(self, name: str) -> bool:
+        """Returns whether any session holds this lock, or writes to the schema of this name."""
+        query = """SELECT count(*) FROM pg_locks JOIN pg_database AS d ON d.oid = database
+            WHERE datname = current_database() AND locktype = 'advisory' AND granted
+            AND (classid, objid, objsubid) = (hashtext($1)::oid, 0, 2)"""
+        return bool(_scalar(self.execute(query, (name,))))
+
+    def close(self) -> None:
+        """Closes the session, which releases its lock."""
+        self._link.close()
+
+    def _connect(self) -> PostgresConnection:
+        connection = self._place.connect()
+        if self._lock_name:
+            connection.execute(_TRY_LOCK_SQL.encode(), (self._lock_name,))
+        return connection
 
 
 class _ExclusiveWriter(_Session):

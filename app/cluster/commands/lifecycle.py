@@ -10,6 +10,7 @@ import typer
 
 from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.session import platform, use_config
+from tondo.app.errors import BadInput
 from tondo.app.installation.entry_point import fast_command_imports
 from tondo.app.terminal.output import echo, print_note
 from tondo.app.terminal.progress import progress
@@ -26,16 +27,36 @@ def up(
     block: Annotated[
         bool, typer.Option("--block", help="Stay in the foreground, and stop on SIGTERM or Ctrl-C.")
     ] = False,
+    take_over: Annotated[
+        bool,
+        typer.Option(
+            "--take-over", help="Replace the cluster that now runs on the same servers, if any."
+        ),
+    ] = False,
+    switch_seconds: Annotated[
+        int,
+        typer.Option(
+            min=0, help="In a takeover, how long a load balancer needs to notice a change."
+        ),
+    ] = 15,
 ) -> None:
     """Start Ray and the platform's services.
 
     Services that are already running are left alone.
     """
+    if take_over and not address:
+        hint = "Start Ray on the new machines, then run: tondo up --take-over --address auto"
+        raise BadInput("--take-over needs the address of the new Ray cluster", hint)
     use_config(config)
     with fast_command_imports(), progress("up") as on_progress:
-        from tondo.app.cluster.service.starting import up as bring_up
+        from tondo.app.cluster.service import starting
 
-        summary = bring_up(platform(), address, on_progress)
+        if take_over and address:
+            from tondo.app.cluster.service.takeover import new_cluster
+
+            summary = new_cluster.take_over(platform(), address, switch_seconds, on_progress)
+        else:
+            summary = starting.up(platform(), address, on_progress)
     echo(summary)
     if compiled.native is None:
         print_note(f"warning: {compiled.MISSING_MESSAGE}. {compiled.BUILD_HINT}")
@@ -86,13 +107,22 @@ def env(
     config: Annotated[
         Path | None, typer.Option("--config", help="A settings file; overrides the defaults.")
     ] = None,
+    head: Annotated[
+        bool, typer.Option("--head", help="Add the variables for `ray.redis_url`.")
+    ] = False,
+    names: Annotated[
+        list[str] | None,
+        typer.Option("--name", help="Another DNS name for this node's certificate; repeatable."),
+    ] = None,
 ) -> None:
     """Print the variables to set on each node before Ray starts.
 
     To set them in your shell, run: eval "$(tondo env)".
     """
-    from tondo.app.installation.node_environment import machine_environment
+    from tondo.app.installation.node_environment import head_environment, machine_environment
     from tondo.app.installation.settings import load_settings
 
-    for name, value in machine_environment(load_settings(config), config).items():
+    settings = load_settings(config)
+    variables = machine_environment(settings, config, names or ())
+    for name, value in (variables | (head_environment(settings) if head else {})).items():
         typer.echo(f"export {name}={shlex.quote(value)}")

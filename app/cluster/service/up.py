@@ -201,6 +201,13 @@ def _take_over_home(platform: Platform, address: str | None) -> None:
         promote_to_primary(platform.home, platform.settings)
 
 
+def connect_on_head(platform: Platform, address: str) -> None:
+    """Connects to a Ray cluster. Raises a TondoError if the platform could not start here."""
+    if missing_client := next(missing_client_errors(platform.settings), None):
+        raise missing_client
+    _check_home_node(platform.home, _new_cluster(platform, address))
+
+
 def _check_home_node(home: Home, cluster: Cluster) -> None:
     """Raises Conflict if the home directory is stored on a different node."""
     connect(cluster)

@@ -63,6 +63,8 @@ class ProxySync:
             if mtime != self._published_mtime:
                 publish_saved_state(self.platform.home)
                 self._published_mtime = mtime
+        if self.platform.home.handover.exists():
+            return  # without the old cluster's reports, the takeover would look like downtime
         reports = doors.read_reports()
         self.levels.observe(reports, self.platform.clock.now())
         latest_report_at = max((report.at for report in reports), default=0)

@@ -45,6 +45,7 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.cluster.service.actor_factories import build_cache, open_predictions
 from tondo.app.cluster.service.loop.erasures import ErasureScheduler
 from tondo.app.cluster.service.loop.plane import ControlPlane
+from tondo.app.cluster.service.loop.takeover_watch import refuse_if_replaced, watch_for_successor
 from tondo.app.cluster.service.replica import build_replica
 from tondo.app.data.service.online import prediction_writers
 from tondo.app.data.service.outage_snapshots import is_snapshot_due
@@ -87,7 +88,12 @@ from tondo.app.slo.policy.service_levels import SLO_WINDOW, is_budget_exhausted
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.app.slo.service.proxy_sync import ProxySync, publish_saved_state, uses_proxy_counts
 from tondo.app.streams.service.event_intake import EventWriter
-from tondo.app.streams.service.workers import StreamWorkers, eligible_nodes, release_partitions
+from tondo.app.streams.service.workers import (
+    StreamWorkers,
+    eligible_nodes,
+    release_partitions,
+    running_workers,
+)
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import HOUR, MINUTE, SECOND
 from tondo.features.errors import DamagedData
@@ -120,10 +126,13 @@ def build_plane(home: str) -> ControlPlane:
     """Builds the control plane for the installation at ``home``. Runs in the control actor."""
     platform = open_primary_platform(home)
     settings = platform.settings.control
+    if has_standby := is_standby_enabled(platform.settings):
+        refuse_if_replaced(platform)
     catalog = platform.catalog_writer("the control actor")
     registry = platform.gallery_writer("the control actor")
-    if is_standby_enabled(platform.settings):  # and no other machine can have the home now
+    if has_standby:  # and no other machine can have the home now
         run_periodically(StandbyReplicator(platform).update, _STANDBY_INTERVAL_S)
+        watch_for_successor(platform)
     tables = ExternalCatalogSync(platform) if platform.settings.lake.catalog else None
     if tables is not None:
         run_periodically(tables.update, _PUBLISH_INTERVAL_S, "cannot publish tables")
@@ -273,11 +282,12 @@ class RayJobs:
     def start(self, kind: str, subject: str, command: Sequence[str], limit: int = 1) -> bool:
         """Submits a job and returns True.
 
-        Returns False if the platform is down, or this job or ``limit`` of its kind are running.
+        Returns False if the platform is down or moving to another cluster, or if this job or
+        ``limit`` of its kind are running.
         """
         cluster, name = self.platform.cluster(), f"{kind}-{subject}"
         assert kind in CHORE_KINDS, "job kind must be reserved in CHORES"
-        if cluster is None:
+        if cluster is None or self.platform.home.handover.exists():
             return False
         # Ignore team jobs, whose ids may have the same prefix.
         running_jobs = [
@@ -621,18 +631,27 @@ def flush_and_stop(ray_client: Any, pools: Iterable[int], *, remove: bool) -> bo
         with suppress(Exception):
             writer = ray_client.get_actor(name, namespace=NAMESPACE)
             ray_client.get(writer.commit.remote(), timeout=10.0)
-    with suppress(Exception):
-        control_actor = ray_client.get_actor(CONTROL, namespace=NAMESPACE)
-        ray_client.get(control_actor.stop.remote(), timeout=10.0)
-    with suppress(Exception):
-        release_partitions(
-            [name for name in actor_names(ray_client) if name.startswith(f"{STREAM_ACTOR_PREFIX}:")]
-        )
+    _pause_loop_and_streams(ray_client)
     if remove:
         _remove_apps_and_actors(ray_client)
         with suppress(Exception):
             withdraw_cluster()
     return is_flushed
+
+
+def stop_control_plane(ray_client: Any) -> None:
+    """Removes the control actor and the stream workers. Predictions and events still work."""
+    _pause_loop_and_streams(ray_client)
+    for name in (CONTROL, *running_workers()):
+        _kill_actor(ray_client, name)
+
+
+def _pause_loop_and_streams(ray_client: Any) -> None:
+    with suppress(Exception):
+        control_actor = ray_client.get_actor(CONTROL, namespace=NAMESPACE)
+        ray_client.get(control_actor.stop.remote(), timeout=10.0)
+    with suppress(Exception):
+        release_partitions(running_workers())
 
 
 def prepare_restart(ray_client: Any, platform: Platform) -> None:
