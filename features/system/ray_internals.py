@@ -353,6 +353,17 @@ def matches_selector(node: Mapping[str, Any], selector: Mapping[str, str]) -> bo
     return bool(node_labels_match_selector(node["Labels"], dict(selector)))
 
 
+def per_node_limit(count: int) -> dict[str, float]:
+    """Returns a new resource request, of which any node can satisfy ``count`` at a time.
+
+    Serve's ``max_replicas_per_node`` also counts old replicas, which must then stop before new ones
+    can start.
+    """
+    from ray._raylet import IMPLICIT_RESOURCE_PREFIX  # type: ignore[attr-defined]
+
+    return {f"{IMPLICIT_RESOURCE_PREFIX}{os.urandom(6).hex()}": 1 / count}
+
+
 def watch_datasets(observe: Callable[[list[dict[str, Any]], float], None]) -> None:
     """Calls ``observe`` once a second while a dataset runs. If it raises, the dataset fails.
 

@@ -144,6 +144,7 @@ ONLY_HERE_MAY = {
     "app/api/agents/server": {"anyio", "mcp"},
     "app/installation/postgres": {"psycopg"},
     "app/installation/postgres_connection": {"psycopg"},
+    "app/installation/postgres_shared": {"psycopg"},
     "app/llm/service/trials": {"bastioncorpus", "faker"},
     "examples/demo/plain": {"xgboost"},
     "app/backup/service/copying": {"lmdb"},
