@@ -36,7 +36,7 @@ from tondo.genai_gateway.records.record import Recorder, RecordingLayer
 from tondo.genai_gateway.upstreams.addresses import validate_base_url
 from tondo.genai_gateway.upstreams.backend import Backend, RemoteBackend
 from tondo.genai_gateway.upstreams.connection import HttpUpstream
-from tondo.genai_gateway.upstreams.credentials import load_secret
+from tondo.genai_gateway.upstreams.credentials import Secret, load_secret
 from tondo.genai_gateway.upstreams.dispatch import Dispatcher
 from tondo.genai_gateway.upstreams.echo import EchoBackend
 
@@ -46,6 +46,7 @@ class GatewayParts:
     """A gateway's runtime dependencies, such as its authenticator, ledger and recorders.
 
     ``hosted_models`` is the file that lists those, and ``relay`` reaches their replicas.
+    ``secrets`` has values, by reference, for the secrets that this machine lacks.
     """
 
     replica: str
@@ -57,6 +58,7 @@ class GatewayParts:
     prompts: PromptStore | None = None
     hosted_models: Path | None = None
     relay: Relay = no_relay
+    secrets: Mapping[str, str] = field(default_factory=dict, repr=False)
 
 
 def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
@@ -67,7 +69,7 @@ def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
     clock = parts.clock
     upstreams = {private: HttpUpstream(private) for private in (False, True)}
     backends = {
-        p.name: _create_backend(p, upstreams[p.private], clock, config.minilm_folder)
+        p.name: _create_backend(p, upstreams[p.private], parts, config.minilm_folder)
         for p in config.providers
     }
     routes = RouteTable(config, parts.hosted_models)
@@ -98,7 +100,7 @@ def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
         for upstream in upstreams.values():
             await upstream.close()
 
-    prompts = _open_prompts(config, parts.prompts, upstreams, routes)
+    prompts = _open_prompts(config, parts, upstreams, routes)
     gateway = Gateway(routes, handler, dispatcher, clock, guardrail_layer, metering_layer, prompts)
     return GatewayApp(
         gateway, parts.doorkeeper, config.max_body_bytes, begin=background_tasks.start, close=close
@@ -107,19 +109,19 @@ def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
 
 def _open_prompts(
     config: GatewayConfig,
-    store: PromptStore | None,
+    parts: GatewayParts,
     upstreams: Mapping[bool, HttpUpstream],
     routes: RouteTable,
 ) -> StoredPrompts | None:
-    if store is None:
+    if parts.prompts is None:
         return None
     client = None
     if features := config.features:
         url = validate_base_url(features.base_url, features.private)
         client = FeatureServiceClient(
-            upstreams[features.private], url, load_secret(features.secret)
+            upstreams[features.private], url, _find_secret(features.secret, parts)
         )
-    return StoredPrompts(store, client, routes.prompt)
+    return StoredPrompts(parts.prompts, client, routes.prompt)
 
 
 class _BackgroundTasks:
@@ -162,9 +164,19 @@ class _BackgroundTasks:
             callback()
 
 
+def _find_secret(reference: str, parts: GatewayParts) -> Secret:
+    try:
+        return load_secret(reference)
+    except ConfigurationError:
+        if reference not in parts.secrets:
+            raise
+        return Secret(parts.secrets[reference])
+
+
 def _create_backend(
-    config: ProviderConfig, upstream: HttpUpstream, clock: Clock, minilm_folder: str
+    config: ProviderConfig, upstream: HttpUpstream, parts: GatewayParts, minilm_folder: str
 ) -> Backend:
+    clock = parts.clock
     if config.schema == "echo":
         return EchoBackend(clock, config.delay_s)
     if config.schema == "minilm":
@@ -172,7 +184,7 @@ def _create_backend(
 
         return MiniLmBackend(minilm_folder)
     base_url = validate_base_url(config.base_url, config.private)
-    secret = load_secret(config.secret)
+    secret = _find_secret(config.secret, parts)
     try:
         adapter = _create_adapter(config, base_url)
         authentication = create_authentication(config, secret, clock)

@@ -69,7 +69,7 @@ class GatewayConfig:
     max_body_bytes: int = 8 * 1024 * 1024
     features: FeaturesConfig | None = None
     traces: str = ""
-    replicas: int = 1
+    replicas: int | None = None
     minilm_folder: str = ""
 
     @property
@@ -101,7 +101,7 @@ def _parse_config(fields: FieldReader) -> GatewayConfig:
         max_body_bytes=fields.integer("max_body_bytes", least=1_000) or 8 * 1024 * 1024,
         features=_parse_features(fields.inner("features", {})),
         traces=fields.text("traces", ""),
-        replicas=fields.integer("replicas", least=1) or 1,
+        replicas=fields.integer("replicas", least=1),
         minilm_folder=folder,
     )
     _reject_unknown(fields)

@@ -45,9 +45,7 @@ _BUCKETS_MS = (0.5, 1, 2, 3, 5, 7.5, 10, 20, 50, 100, 250, 500, 1_000, 2_500, 5_
 class LedgerActor(SqliteLedger):
     """A Ray actor that hosts the SQLite ledger and recovers from its file after a restart."""
 
-    def __init__(self, path: str, prepare: Callable[[], object] | None = None) -> None:
-        if prepare is not None:
-            prepare()
+    def __init__(self, path: str) -> None:
         super().__init__(SystemClock(), Path(path))
 
 
@@ -67,18 +65,8 @@ class RayLedger(Ledger):
         return await self._actor.balances.remote()  # type: ignore[no-any-return]
 
 
-def start_ledger(
-    path: Path,
-    namespace: str,
-    *,
-    placed: Mapping[str, Any] | None = None,
-    prepare: Callable[[], object] | None = None,
-) -> Any:
-    """Returns the ledger actor, starting it if needed.
-
-    By default the actor runs on this node, next to its file. ``placed`` holds Ray options that
-    override the placement. ``prepare`` runs in the actor before the file is opened.
-    """
+def start_ledger(path: Path, namespace: str) -> Any:
+    """Returns the ledger actor, starting it on this node, next to its file, if needed."""
     this_node = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
     actor = ray.remote(LedgerActor).options(
         name=LEDGER_ACTOR_NAME,
@@ -88,9 +76,9 @@ def start_ledger(
         max_restarts=-1,
         max_task_retries=-1,
         num_cpus=0,
-        **(placed or {"scheduling_strategy": this_node}),
+        scheduling_strategy=this_node,
     )
-    return actor.remote(str(path), prepare)
+    return actor.remote(str(path))
 
 
 def find_ledger(namespace: str) -> Any:
@@ -132,6 +120,7 @@ def deploy(
     replicas: int = 1,
     placed: Mapping[str, Any] | None = None,
     timeout_s: float = math.inf,
+    wait: bool = True,
 ) -> None:
     """Deploys or updates the gateway, and waits until only new replicas receive requests.
 
@@ -143,6 +132,7 @@ def deploy(
         replicas: The number of replicas.
         placed: The Ray actor options for the replicas.
         timeout_s: The startup timeout, in seconds.
+        wait: If false, returns as soon as the rollout has begun.
     """
     deployment = serve.deployment(
         name=DEPLOYMENT_NAME,
@@ -159,8 +149,9 @@ def deploy(
     old_ids = _running_replica_ids(application_status())
     target = serve.RunTarget(deployment.bind(build), APP_NAME, "/llm")
     serve.run_many([target], wait_for_applications_running=False)
-    _wait_for_rollout(old_ids, replicas, timeout_s)
-    wait_for_proxies()
+    if wait:
+        _wait_for_rollout(old_ids, replicas, timeout_s)
+        wait_for_proxies()
 
 
 def _wait_for_rollout(old_ids: set[str], replicas: int, timeout_s: float) -> None:

@@ -26,17 +26,18 @@ def save_provider_secrets(
     )
     secrets = {name: environment[name] for name in names if name in environment}
     if secrets:
-        write_private_file(file, json.dumps({**_read_secrets(file), **secrets}))
+        write_private_file(file, json.dumps({**read_provider_secrets(file), **secrets}))
     return names
 
 
 def load_provider_secrets(file: Path) -> None:
     """Loads the saved secrets into this process's environment, without overriding variables."""
-    for name, value in _read_secrets(file).items():
+    for name, value in read_provider_secrets(file).items():
         os.environ.setdefault(name, value)
 
 
-def _read_secrets(file: Path) -> dict[str, str]:
+def read_provider_secrets(file: Path) -> dict[str, str]:
+    """Returns the saved secrets by the names of their variables."""
     with suppress(FileNotFoundError):
         secrets: dict[str, str] = json.loads(file.read_text())
         return secrets

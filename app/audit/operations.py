@@ -9,6 +9,7 @@ from tondo.app.audit.service.log import verify_logs
 from tondo.app.audit.service.visibility import visible_entries
 from tondo.app.control.service import KEY_KIND
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.gateway_audit import collect_gateway_audit
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.keys.service import owners
 from tondo.app.operations.declaring import Scope, operation
@@ -38,6 +39,7 @@ def verify_audit(platform: Platform) -> list[AuditLogVerification]:
 
 def _verify_all_logs(platform: Platform) -> list[AuditLogVerification]:
     """Verifies every audit log, including the gateway's."""
+    collect_gateway_audit(platform)
     rows = verify_logs(platform)
     for path in sorted(LlmHome.of(platform).audit.glob("*.jsonl")):
         verdict = gateway_audit.verify_audit(path)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import single_node_settings
 
 
 class LlmHome:
@@ -15,11 +16,11 @@ class LlmHome:
         self.config = root / "gateway.yaml"
         self.hosted_models = root / "hosted.json"
         self.keys = root / "keys.json"
-        # Unused if the ledger is in Redis.
+        # If the ledger is on a server, this has only the spending from before.
         self.ledger = root / "ledger.db"
         self.prompts = root / "prompts"
         self.evaluations = root / "evaluations"
-        # One file for each replica that ever ran.
+        # At least one file for each replica that ever ran.
         self.audit = root / "audit"
         # Spending totals, which can be rebuilt from the audit log.
         self.spending = root / "spending.db"
@@ -28,3 +29,8 @@ class LlmHome:
     def of(cls, platform: Platform) -> LlmHome:
         """Returns the gateway's paths for an installation."""
         return cls(platform.home.root / "llm")
+
+
+def uses_servers(platform: Platform) -> bool:
+    """Whether all stores are on servers, so that the gateway's state must be there too."""
+    return bool(platform.settings.state.url) and not single_node_settings(platform.settings)

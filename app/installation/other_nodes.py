@@ -6,6 +6,7 @@ to the same paths on their own disks. A replacement head node also starts from t
 
 from __future__ import annotations
 
+import ast
 import logging
 import sys
 import threading
@@ -16,16 +17,23 @@ from typing import Any
 
 import orjson
 
-from tondo.app.access.keys import exclusive_file_lock, write_private_file
+from tondo.app.access.keys import exclusive_file_lock
 from tondo.app.errors import Conflict
 from tondo.app.installation.disks import is_shared
 from tondo.app.installation.home import Home
+from tondo.features.system.files import atomic_write, unique_temp_path
 from tondo.features.system.ray_internals import SharedValues, matches_selector
 
 _SHARED = SharedValues(b"tondo")
 _CLUSTER_KEY, _VERSION_KEY = "cluster", "latest"
+"""``latest`` lists the published files, each with a signature that changes with its content."""
 _POLL_INTERVAL_S = 0.5
-_HEAD_RESOURCE = "node:__internal_head__"
+_GATEWAY_CONFIG = "llm/gateway.yaml"
+_GATEWAY_PATTERNS = (
+    *(_GATEWAY_CONFIG, "llm/keys.json", "llm/hosted.json"),
+    *("llm/prompts/*/*.json", "llm/prompts/*/labels"),
+)
+HEAD_RESOURCE = "node:__internal_head__"
 """The Ray resource that only the head node has."""
 _PIN_AMOUNT = 0.001
 """A nominal resource amount, used only to pin a task or actor to a node."""
@@ -43,58 +51,90 @@ def _replicated_files(home: Home) -> dict[str, Path]:
         home.cluster,
         home.keys,
         home.installation_id,
+        home.services,
         home.serving_state,
         home.pending_erasures,
         job_secret_file(home),
+        *_gateway_files(home),
     )
     return {file.relative_to(home.root).as_posix(): file for file in files}
+
+
+def _gateway_files(home: Home) -> list[Path]:
+    return [file for pattern in _GATEWAY_PATTERNS for file in home.root.glob(pattern)]
+
+
+def _parse_signatures(version: bytes | None) -> dict[str, tuple[int, ...]]:
+    return dict(ast.literal_eval(version.decode())) if version else {}
 
 
 class HomePublisher:
     """Publishes changed home files to the other nodes."""
 
     def __init__(self, home: Home) -> None:
-        self._files = _replicated_files(home)
-        self._published_signatures: dict[str, tuple[int, int]] = {}
-        self._lock = threading.Lock()
+        self._home = home
 
     def tell(self) -> None:
-        """Publishes the files that have changed since the last call, if there are other nodes."""
-        if announced_cluster_id() is None:
+        """Publishes the files that have changed, if there are other nodes and this is no copy."""
+        if announced_cluster_id() is None or self._home.copied.exists():
             return
-        with self._lock:
-            has_changed = False
-            for name, file in self._files.items():
+        # Without the lock, a slower process could publish a revoked key again.
+        with exclusive_file_lock(self._home.run / "publish.lock"):
+            files, signatures = _replicated_files(self._home), {}
+            for name, file in files.items():
                 with suppress(FileNotFoundError):
                     stat = file.stat()
-                    signature = stat.st_mtime_ns, stat.st_size
-                    if self._published_signatures.get(name) != signature:
-                        _SHARED.put(name, file.read_bytes())
-                        self._published_signatures[name], has_changed = signature, True
-            if has_changed:
-                _SHARED.put(_VERSION_KEY, repr(sorted(self._published_signatures.items())).encode())
+                    signatures[name] = stat.st_mtime_ns, stat.st_size, stat.st_ino
+            version = repr(sorted(signatures.items())).encode()
+            if version == (old_version := _SHARED.get(_VERSION_KEY)):
+                return
+            for name, _ in signatures.items() - _parse_signatures(old_version).items():
+                with suppress(FileNotFoundError):
+                    _SHARED.put(name, files[name].read_bytes())
+            _SHARED.put(_VERSION_KEY, version)
 
 
 class HomeFollower:
     """Keeps this node's copies of the published files up to date."""
 
     def __init__(self, home: Home) -> None:
-        self._files = _replicated_files(home)
-        self._copy_marker = home.copied
-        self._latest_version = b""
+        self._home = home
+        self._latest_version: bytes | None = None
 
     def poll(self) -> None:
         """Copies newly published files, unless this node now owns the home."""
-        if not self._copy_marker.exists():
-            return
-        latest_version = _SHARED.get(_VERSION_KEY)
-        if latest_version is None or latest_version == self._latest_version:
-            return
-        for name, file in self._files.items():
-            content = _SHARED.get(name)
-            if content is not None and (not file.exists() or file.read_bytes() != content):
-                write_private_file(file, content.decode())
-        self._latest_version = latest_version
+        if self._home.copied.exists() and _SHARED.get(_VERSION_KEY) != self._latest_version:
+            with home_ownership_lock(self._home):
+                if self._home.copied.exists():
+                    self._latest_version = _copy_published_files(self._home)
+
+
+def _copy_published_files(home: Home) -> bytes | None:
+    """Updates the copies under the ownership lock, and returns their version.
+
+    The marker file holds that version, so that the node's processes fetch each change only once.
+    """
+    version = _SHARED.get(_VERSION_KEY)
+    signatures, old_signatures = map(_parse_signatures, (version, home.copied.read_bytes()))
+    for name, signature in signatures.items():  # by name: a prompt's versions before its labels
+        file = home.root / name
+        if signature != old_signatures.get(name) or not file.exists():
+            _write_copy(file, _SHARED.get(name))
+    if signatures != old_signatures and _GATEWAY_CONFIG in signatures:
+        for file in {*_gateway_files(home)} - {home.root / name for name in signatures}:
+            file.unlink()
+            with suppress(OSError):  # an empty folder would hide a shared prompt of that name
+                file.parent.rmdir()
+    _write_copy(home.copied, version)
+    return version
+
+
+def _write_copy(file: Path, content: bytes | None) -> None:
+    if content is not None and (not file.exists() or file.read_bytes() != content):
+        file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        with atomic_write(file, unique_temp_path(file), sync=True) as temporary_path:
+            temporary_path.touch(mode=0o600)
+            temporary_path.write_bytes(content)
 
 
 def announce_cluster(cluster_id: str) -> None:
@@ -115,11 +155,11 @@ def announced_cluster_id() -> str | None:
 
 def nodes_without_home(home: Home) -> dict[str, str]:
     """Maps the address of each live node that does not share the home to its node id."""
-    if is_shared(home.root) or announced_cluster_id() is None:
+    if not is_home_replicated(home):
         return {}
     nodes = [node for node in _nodes() if node["Alive"]]
     head_addresses = {
-        node["NodeManagerAddress"] for node in nodes if _HEAD_RESOURCE in node["Resources"]
+        node["NodeManagerAddress"] for node in nodes if HEAD_RESOURCE in node["Resources"]
     }
     workers = [
         node
@@ -129,10 +169,14 @@ def nodes_without_home(home: Home) -> dict[str, str]:
     return {node["NodeManagerAddress"]: node["NodeID"] for node in workers}
 
 
+def is_home_replicated(home: Home) -> bool:
+    """Returns whether other nodes, including those that join later, have only copies."""
+    return not is_shared(home.root) and announced_cluster_id() is not None
+
+
 def home_placement(home: Home) -> dict[str, Any]:
     """Returns Ray options that pin a task to the head node, or {} if the home is shared."""
-    is_on_all_nodes = is_shared(home.root) or announced_cluster_id() is None
-    return {} if is_on_all_nodes else {"resources": {_HEAD_RESOURCE: _PIN_AMOUNT}}
+    return {"resources": {HEAD_RESOURCE: _PIN_AMOUNT}} if is_home_replicated(home) else {}
 
 
 def pin_to_home(home: Home, options: Mapping[str, Any]) -> dict[str, Any]:
@@ -142,7 +186,7 @@ def pin_to_home(home: Home, options: Mapping[str, Any]) -> dict[str, Any]:
     """
     if not nodes_without_home(home):
         return dict(options)
-    node = next(node for node in _nodes() if node["Alive"] and _HEAD_RESOURCE in node["Resources"])
+    node = next(node for node in _nodes() if node["Alive"] and HEAD_RESOURCE in node["Resources"])
     accelerator = options.get("accelerator_type")
     required_resources = {"CPU": options.get("num_cpus", 1), "GPU": options.get("num_gpus", 0)}
     required_resources |= {
@@ -173,7 +217,7 @@ def has_home(home: Home) -> bool:
     import ray
 
     return is_shared(home.root) or str(ray.util.get_node_ip_address()) in {
-        node["NodeManagerAddress"] for node in _nodes() if _HEAD_RESOURCE in node["Resources"]
+        node["NodeManagerAddress"] for node in _nodes() if HEAD_RESOURCE in node["Resources"]
     }
 
 
@@ -188,7 +232,7 @@ def sync_home(home: Home) -> None:
     with home_ownership_lock(home):
         if not (has_home(home) and _is_primary_home(home, cluster_id)):
             home.copied.touch()
-            HomeFollower(home).poll()
+            _copy_published_files(home)
 
 
 @contextmanager

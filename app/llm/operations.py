@@ -29,6 +29,7 @@ from tondo.app.llm.results.prompts import (
 )
 from tondo.app.llm.service import spending
 from tondo.app.llm.service.keys import LlmKeyFile
+from tondo.app.llm.service.propagation import wait_for_replicas
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import require_role, scope_to_caller
 from tondo.app.operations.route import ESCAPED_SLASH
@@ -129,6 +130,7 @@ def create_llm_key(platform: Platform, request: NewLlmKey) -> CreatedLlmKey:
         tokens_per_minute=request.tokens_per_minute,
         expires_at=expires_at,
     )
+    wait_for_replicas(platform)
     return {"name": request.name, "key": secret}
 
 
@@ -136,6 +138,7 @@ def create_llm_key(platform: Platform, request: NewLlmKey) -> CreatedLlmKey:
 def revoke_llm_key(platform: Platform, key: str) -> RevokedLlmKey:
     """Revokes a gateway API key. The gateway rejects the key within a second."""
     _key_file(platform).revoke(key)
+    wait_for_replicas(platform)
     return {"revoked": key}
 
 
@@ -191,7 +194,9 @@ def add_prompt(platform: Platform, who: Identity, prompt: str, request: Prompt) 
         name = f"{scope_to_caller(platform, who).project or ALL_PROJECTS}/{name}"
     require_role(who, Role.DEVELOPER, prompt_project(name) or ALL_PROJECTS)
     with _reraise_as(BadInput):
-        return {"stored": open_prompt_store(platform).add(name, request.model_dump()).label}
+        template = open_prompt_store(platform).add(name, request.model_dump())
+    wait_for_replicas(platform)
+    return {"stored": template.label}
 
 
 @operation("POST", "/llm/prompts/{prompt}/label", Role.DEVELOPER, Scope.CHOSEN, noted="Prompt")
@@ -208,6 +213,7 @@ def promote_prompt(
     require_role(who, Role.DEVELOPER, prompt_project(template.name) or ALL_PROJECTS)
     with _reraise_as(BadInput):
         open_prompt_store(platform).promote(template.name, template.version, request.label)
+    wait_for_replicas(platform)
     return {"promoted": template.label, "label": request.label}
 
 

@@ -58,15 +58,17 @@ class HostedModel:
         return f"{self.name}:{self.version}" if self.version else self.name
 
 
-def write_hosted_models(path: Path, models: Iterable[HostedModel]) -> None:
-    """Replaces the file, unless it already has these models."""
+def write_hosted_models(path: Path, models: Iterable[HostedModel]) -> bool:
+    """Replaces the file, unless it already has these models. Returns whether it did."""
     content = orjson.dumps({"format": _FORMAT, "models": [*map(asdict, models)]})
-    if not path.exists() or path.read_bytes() != content:
+    if has_changed := not path.exists() or path.read_bytes() != content:
         path.parent.mkdir(parents=True, exist_ok=True)
         write_atomically(path, content, mode=0o600, sync=True)
+    return has_changed
 
 
-def _read_hosted_models(path: Path) -> list[HostedModel]:
+def read_hosted_models(path: Path) -> list[HostedModel]:
+    """Returns the models in the file."""
     models: list[dict[str, Any]] = orjson.loads(path.read_bytes())["models"]
     return [HostedModel(**each | {"adapters": tuple(each["adapters"])}) for each in models]
 
@@ -103,7 +105,7 @@ class RouteTable(Mapping[str, Route]):
             status = self._path.stat()
             if (signature := (status.st_ino, status.st_mtime_ns)) != self._signature:
                 self._signature = signature
-                self._update(_read_hosted_models(self._path))
+                self._update(read_hosted_models(self._path))
         except FileNotFoundError:
             pass
         except (OSError, ValueError, LookupError, TypeError) as error:

@@ -127,3 +127,15 @@ class Ledger(Protocol):
     async def balances(self) -> list[Balance]:
         """Returns the latest balance for each account and unit."""
         ...
+
+
+class ServerLedger(Ledger, Protocol):
+    """A ledger on a server, which replicas of several clusters can use at once."""
+
+    async def carry_over(self, balances: Sequence[Balance]) -> None:
+        """Adds the settled usage of an earlier ledger, as far as it has not been added before."""
+        ...
+
+    async def close(self) -> None:
+        """Closes the connections."""
+        ...

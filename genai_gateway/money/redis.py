@@ -19,7 +19,7 @@ import redis.asyncio
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 from redis.exceptions import ConnectionError as Lost
-from redis.exceptions import RedisClusterException, RedisError, ResponseError
+from redis.exceptions import ReadOnlyError, RedisClusterException, RedisError, ResponseError
 
 from tondo.genai_gateway.clock import Clock
 from tondo.genai_gateway.errors import ConfigurationError, Unavailable
@@ -28,12 +28,12 @@ from tondo.genai_gateway.money.ledger import (
     Batch,
     BlockRequest,
     Grant,
-    Ledger,
     LedgerEntry,
+    ServerLedger,
 )
 
 _KEY_SEPARATOR = "\x1f"
-# The rules exist twice, here and in sqlite.py; one test drives both through the same races,
+# The rules exist twice, here and in sql.py; one test drives both through the same races,
 # crashes and replays. An account in a window is one field (``key``) of the hashes ``limit``,
 # ``settled`` and ``held``. ``block:<key>`` has the amount that each replica holds of it,
 # ``open:<replica>`` the requests that a replica has in progress.
@@ -41,6 +41,9 @@ _LUA_SCRIPT = """
 local base, what, now, replica = KEYS[1], ARGV[1], tonumber(ARGV[2]), ARGV[3]
 local payload = cjson.decode(ARGV[4])
 local LEASE, REMEMBERED, KEPT_S = 15e6, 600e6, 40 * 86400
+
+-- This changes nothing, but after a first write, even a full Redis runs the rest of a script.
+redis.call('PERSIST', base)
 
 if now == 0 then
   local time = redis.call('TIME')
@@ -171,6 +174,18 @@ if what == 'report' then
   return 1
 end
 
+if what == 'carry' then
+  for _, line in ipairs(payload) do
+    local key, more = line[1], tonumber(line[3]) - amount_in('carried', line[1])
+    redis.call('HSETNX', base .. 'limit', key, line[2])
+    if more > 0 then
+      add('settled', key, more)
+      add('carried', key, more)
+    end
+  end
+  return 1
+end
+
 local answer = {}
 if what == 'grant' then
   see()
@@ -206,7 +221,7 @@ class RedisLedgerConfig:
     find_primary: Callable[[], str] | None = None
 
 
-class RedisLedger(Ledger):
+class RedisLedger(ServerLedger):
     """A Redis-backed ledger. It defaults to the Redis server's clock to avoid clock skew."""
 
     def __init__(self, config: RedisLedgerConfig, clock: Clock | None = None) -> None:
@@ -253,6 +268,13 @@ class RedisLedger(Ledger):
         latest_balances = {(balance.account, balance.unit): balance for balance in balances}
         return list(latest_balances.values())
 
+    async def carry_over(self, balances: Sequence[Balance]) -> None:
+        payload = [
+            [_account_key(b.account, b.unit, b.window), str(b.limit), str(b.settled)]
+            for b in balances
+        ]
+        await self._run_script("carry", "", payload)
+
     async def _run_script(self, operation: str, replica: str, payload: object) -> Any:
         now = 0 if self._clock is None else self._clock.now()
         arguments = [operation, now, replica, json.dumps(payload)]
@@ -279,9 +301,9 @@ class RedisLedger(Ledger):
 
     async def _detect_cluster(self) -> None:
         """Switches to a client that follows failovers if the server is part of a Redis Cluster."""
-        with suppress(ResponseError):  # the Redis user may lack permission to run INFO
-            info = await self._client.info("cluster")
-            if info.get("cluster_enabled") and self._cluster is None:
+        with suppress(ResponseError):  # only a cluster answers this, and INFO is often denied
+            await self._client.execute_command("CLUSTER SLOTS")
+            if self._cluster is None:
                 self._cluster = _create_client(redis.asyncio.RedisCluster, self._place)
         self._is_cluster_checked = True
 
@@ -297,7 +319,7 @@ def _create_client(client_class: Any, config: RedisLedgerConfig) -> Any:
             socket_connect_timeout=config.deadline_s,
             # Safe to retry after a lost connection: a repeated grant only stays held, and a
             # repeated report changes nothing.
-            retry=Retry(NoBackoff(), 1, supported_errors=(Lost,)),
+            retry=Retry(NoBackoff(), 1, supported_errors=(Lost, ReadOnlyError)),
         )
     except (OSError, ValueError) as error:
         raise ConfigurationError(

@@ -32,6 +32,16 @@ class AuditFile(Recorder):
         self._waiting: deque[bytes] = deque()
         self._refusals = RejectionMerger()
 
+    @property
+    def size(self) -> int:
+        """The number of bytes in the file."""
+        return self._size
+
+    @property
+    def has_pending_records(self) -> bool:
+        """Whether records are waiting for disk space."""
+        return bool(self._waiting)
+
     def record(self, record: ExchangeRecord) -> None:
         if not self._refusals.try_merge(record):
             self._append(record)
@@ -69,11 +79,12 @@ class AuditFile(Recorder):
                 "could not write the audit log (%s); %d records are pending", error.strerror, count
             )
 
-    def close(self) -> None:
-        """Flushes the file to disk, and closes it."""
+    def close(self, *, sync: bool = True) -> None:
+        """Closes the file. With ``sync``, waits until it is on the disk."""
         self.flush_due_records(None)
         self._write_pending()
-        os.fsync(self._descriptor)
+        if sync:
+            os.fsync(self._descriptor)
         os.close(self._descriptor)
 
 

@@ -243,7 +243,7 @@ def test_a_replica_killed_mid_stream_ends_the_stream_and_settles(
     url: str, upstream: SlowServer
 ) -> None:
     """The client sees that the stream broke off, and the ledger books the request by itself."""
-    from tondo.genai_gateway.money.sqlite import LEASE_DURATION
+    from tondo.genai_gateway.money.sql import LEASE_DURATION
 
     upstream.finish.clear()
     killed, said = False, b""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -12,13 +12,12 @@ from typing import Any
 import pytest
 
 from tests.servers.redis import RedisServer, redis_server
-from tests.support.genai_gateway.ledger import World
-from tondo.genai_gateway.clock import SECOND, Clock, ManualClock, SystemClock
+from tests.support.genai_gateway.ledger import Both, World
+from tondo.genai_gateway.clock import SECOND, ManualClock, SystemClock
 from tondo.genai_gateway.errors import GatewayError
 from tondo.genai_gateway.money.allowance import Allowance
-from tondo.genai_gateway.money.ledger import Balance, Batch, BlockRequest, Grant, Meter
+from tondo.genai_gateway.money.ledger import Balance, Meter
 from tondo.genai_gateway.money.redis import RedisLedger, RedisLedgerConfig
-from tondo.genai_gateway.money.sqlite import SqliteLedger
 
 pytestmark = pytest.mark.redis
 BUDGET = Meter("project p", "usd", 10**16)
@@ -33,31 +32,6 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RedisServer]:
         yield started
 
 
-class Both:
-    """Asks both ledgers, and fails where their answers differ."""
-
-    def __init__(self, clock: Clock, url: str) -> None:
-        self.sqlite = SqliteLedger(clock)
-        self.redis = RedisLedger(RedisLedgerConfig(url, next(_prefixes)), clock)
-
-    async def grant(self, replica: str, asks: Sequence[BlockRequest]) -> list[Grant]:
-        """The same grants from both."""
-        granted = await self.redis.grant(replica, asks)
-        assert granted == await self.sqlite.grant(replica, asks)
-        return granted
-
-    async def report(self, replica: str, batch: Batch) -> None:
-        """Booked by both."""
-        await self.redis.report(replica, batch)
-        await self.sqlite.report(replica, batch)
-
-    async def balances(self) -> list[Balance]:
-        """The same balances in both."""
-        balances = await self.redis.balances()
-        assert balances == await self.sqlite.balances()
-        return balances
-
-
 @pytest.mark.parametrize(
     "seed", [*range(3), *(pytest.param(n, marks=pytest.mark.release) for n in range(3, 30))]
 )
@@ -65,12 +39,13 @@ def test_both_ledgers_agree(server: RedisServer, seed: int) -> None:
     """Races, crashes, replays, pauses: after every step the same balances, within the limits."""
 
     async def run() -> None:
-        world = World(seed, ledger=lambda clock, _: Both(clock, server.url))
+        config = RedisLedgerConfig(server.url, next(_prefixes))
+        world = World(seed, ledger=lambda clock, _: Both(clock, RedisLedger(config, clock)))
         for _ in range(80):
             await world.step()
         await world.check()
         world.ledger.sqlite.close()
-        await world.ledger.redis.close()
+        await world.ledger.server.close()
 
     asyncio.run(run())
 

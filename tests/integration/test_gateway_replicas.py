@@ -31,7 +31,7 @@ from tests.support.ports import free_ports
 from tondo.features.system.ray_internals import with_rules
 from tondo.genai_gateway.clock import ManualClock, SystemClock
 from tondo.genai_gateway.money.redis import RedisLedger, RedisLedgerConfig
-from tondo.genai_gateway.money.sqlite import LEASE_DURATION
+from tondo.genai_gateway.money.sql import LEASE_DURATION
 from tondo.serving.environment import serve_environment
 
 pytestmark = pytest.mark.redis

@@ -16,7 +16,8 @@ from tondo.genai_gateway.clock import ManualClock
 from tondo.genai_gateway.errors import GatewayError, Limited, OutOfBudget
 from tondo.genai_gateway.money.allowance import Allowance, Reservation
 from tondo.genai_gateway.money.ledger import Batch, LedgerEntry, Meter
-from tondo.genai_gateway.money.sqlite import LEASE_DURATION, SqliteLedger
+from tondo.genai_gateway.money.sql import LEASE_DURATION
+from tondo.genai_gateway.money.sqlite import SqliteLedger
 
 
 def open_books(replicas: int = 1) -> tuple[ManualClock, SqliteLedger, list[Allowance]]:

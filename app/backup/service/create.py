@@ -11,7 +11,7 @@ from __future__ import annotations
 import shutil
 import sqlite3
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -27,6 +27,7 @@ from tondo.app.backup.service.copying import (
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.gateway_audit import collect_gateway_audit
 from tondo.app.installation.home import Home
 from tondo.app.installation.settings import Settings
 from tondo.app.times import format_time
@@ -147,6 +148,8 @@ def _create_backup(
 def copy_home(platform: Platform, copier: BackupCopier, on_progress: ProgressCallback) -> None:
     """Creates a consistent copy of the Tondo home directory."""
     home = platform.home
+    with suppress(Unavailable):  # the newest records stay in PostgreSQL until the next backup
+        collect_gateway_audit(platform)
     names = sorted(path.name for path in home.root.iterdir() if path.name != home.run.name)
     for index, name in enumerate(names):
         on_progress("files", index, len(names))

@@ -11,6 +11,7 @@ from tondo.app.catalog.store import copy_catalog
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt
 from tondo.app.installation.compose import Platform, copy_tables
+from tondo.app.installation.gateway_audit import collect_gateway_audit
 from tondo.app.installation.home import Home
 from tondo.app.user_code.service.storing import copy_bundles
 from tondo.features.system.clock import Clock
@@ -38,6 +39,7 @@ def transfer(platform: Platform, on_progress: ProgressCallback, *, back: bool) -
     )
     local_platform = replace(platform, settings=local_settings)
     if back:
+        collect_gateway_audit(platform)
         _copy_state(platform, local_platform, on_progress)
         return None
     _copy_state(local_platform, platform, on_progress)

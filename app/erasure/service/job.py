@@ -45,6 +45,7 @@ from tondo.app.installation.audit_log.entries import FAILED
 from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
+from tondo.app.installation.gateway_audit import collect_gateway_audit
 from tondo.app.installation.home import Home
 from tondo.app.runs.service.run_folder import is_run_active
 from tondo.features.definitions.library import Library
@@ -394,6 +395,7 @@ def _search_home(
             "to avoid false matches"
         )
         return {"done": False, "why": reason}, []
+    collect_gateway_audit(scope.platform)
     root, excluded_paths = scope.platform.home.root, {*unrelated_paths(scope), *reported_paths}
     excluded_paths.add(scope.platform.home.pending_erasures)  # cleaned when the proof is written
 

@@ -233,8 +233,10 @@ def detectors(output: OutputOption = Output.table) -> None:
 @app.command()
 def audit(output: OutputOption = Output.table) -> None:
     """Check the audit log for changed or removed records."""
+    from tondo.app.installation.gateway_audit import collect_gateway_audit
     from tondo.genai_gateway.records.audit import verify_audit
 
+    collect_gateway_audit(platform())
     verdicts = {
         path.name: verify_audit(path) for path in sorted(_gateway_home().audit.glob("*.jsonl"))
     }

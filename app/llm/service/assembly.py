@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import logging
 import math
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -13,16 +14,26 @@ from pathlib import Path
 import yaml
 
 from tondo.app.access.keys import write_private_file
-from tondo.app.access.provider_secrets import load_provider_secrets, save_provider_secrets
-from tondo.app.backup.service.standby import open_primary_platform
+from tondo.app.access.provider_secrets import (
+    load_provider_secrets,
+    read_provider_secrets,
+    save_provider_secrets,
+)
 from tondo.app.errors import NotFound, SettingsError, Unavailable
 from tondo.app.installation.cluster import NAMESPACE, Cluster, require_connection
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.gateway_home import LlmHome
-from tondo.app.installation.other_nodes import home_placement
+from tondo.app.installation.other_nodes import (
+    HomeFollower,
+    HomePublisher,
+    is_home_replicated,
+    run_periodically,
+)
 from tondo.app.installation.settings import CONFIG_DIR
 from tondo.app.llm.results.gateway import LlmModel
-from tondo.app.llm.service.ledger import start_ledger
+from tondo.app.llm.service.audit_spool import SEND_INTERVAL_S, AuditSpool
+from tondo.app.llm.service.ledger import carry_over_spending, open_ledger, start_ledger
+from tondo.app.llm.service.propagation import FOLLOW_INTERVAL_S
 from tondo.features.values.yaml_text import read_yaml_text
 from tondo.genai_gateway.assembly import GatewayParts, open_gateway
 from tondo.genai_gateway.clock import SystemClock
@@ -37,8 +48,10 @@ from tondo.genai_gateway.prompts.evaluation import EvaluationRunStore
 from tondo.genai_gateway.prompts.store import PromptStore
 from tondo.genai_gateway.records.audit import AuditFile
 from tondo.genai_gateway.records.metrics import MetricsRecorder, MetricsSink
+from tondo.genai_gateway.records.record import Recorder
 from tondo.genai_gateway.records.spans import SpanRecorder, open_tracer, otel_provider_name
 from tondo.genai_gateway.upstreams.routing import Route
+from tondo.serving.logs import log_as_json
 
 _DEFAULT_CONFIG_FILE = CONFIG_DIR / "llm.yaml"
 
@@ -68,26 +81,48 @@ def write_default_config(home: LlmHome) -> bool:
 def build_gateway(home: str, replica: str) -> GatewayApp:
     """Builds a gateway for the installation at ``home``; Serve calls this in each replica."""
     from tondo.app.llm.service.hosting.relay import ServeRelay
-    from tondo.app.llm.service.ledger import open_ledger
+    from tondo.app.llm.service.shared_secrets import read_shared_secrets
     from tondo.features.system.ray_internals import bind_to_node_address
     from tondo.genai_gateway.on_ray import RayMetricsSink
     from tondo.serving.web.response_buffering import enable_write_coalescing
     from tondo.serving.web.shell import FastPathMiddleware
 
     bind_to_node_address()
-    platform = open_primary_platform(home)
-    load_provider_secrets(platform.home.provider_secrets)
-    ledger = open_ledger(platform.settings)
-    app = create_gateway_app(platform, replica, ledger, RayMetricsSink(), ServeRelay())
+    log_as_json(logging.getLogger("tondo"))
+    platform, relay, spool, secrets = platform_at(Path(home)), ServeRelay(), None, None
+    if is_home_replicated(platform.home):
+        spool, secrets = AuditSpool(platform, replica), read_shared_secrets()
+        # Each has its own thread, because calls to Ray block while the head is lost.
+        run_periodically(spool.send, SEND_INTERVAL_S, "cannot send the gateway's audit records")
+        run_periodically(HomeFollower(platform.home).poll, FOLLOW_INTERVAL_S)
+        connect_models = partial(relay.connect, LlmHome.of(platform).hosted_models)
+        run_periodically(connect_models, error_prefix="cannot connect to the hosted models")
+    else:
+        load_provider_secrets(platform.home.provider_secrets)
+    ledger = open_ledger(platform)
+    app = create_gateway_app(
+        platform, replica, ledger, RayMetricsSink(), relay, audit_log=spool, secrets=secrets
+    )
     enable_write_coalescing()
     FastPathMiddleware.open(app)
     return app
 
 
 def create_gateway_app(
-    platform: Platform, replica: str, ledger: Ledger, meters: MetricsSink, relay: Relay = no_relay
+    platform: Platform,
+    replica: str,
+    ledger: Ledger,
+    meters: MetricsSink,
+    relay: Relay = no_relay,
+    *,
+    audit_log: Recorder | None = None,
+    secrets: Mapping[str, str] | None = None,
 ) -> GatewayApp:
-    """Builds the gateway app from the platform's configuration and the given ledger and meters."""
+    """Builds the gateway app from the platform's configuration and the given ledger and meters.
+
+    A node with only a copy of the home passes its own ``audit_log``, and the head's ``secrets``.
+    """
+    secrets = secrets or {}
     files, clock = LlmHome.of(platform), SystemClock()
     metrics = MetricsRecorder(meters)
     keys = FileKeyStore([files.keys, platform.home.keys], clock)
@@ -95,8 +130,8 @@ def create_gateway_app(
     anonymous_caller = (
         Caller("anonymous", "default", is_everywhere=True) if is_auth_disabled else None
     )
-    audit_file = AuditFile(files.audit / f"{clock.now()}-{replica}.jsonl")
-    config = _with_default_features(load_config(files.config), platform)
+    audit_log = audit_log or AuditFile(files.audit / f"{clock.now()}-{replica}.jsonl")
+    config = _with_default_features(load_config(files.config), platform, secrets)
     provider_names = {provider.name: otel_provider_name(provider) for provider in config.providers}
     span_recorder = SpanRecorder(
         open_tracer(config.traces) if config.traces else None, provider_names
@@ -105,22 +140,25 @@ def create_gateway_app(
         replica=replica,
         doorkeeper=KeyAuthenticator(keys, clock, anonymous_caller),
         ledger=ledger,
-        recorders=(audit_file, metrics, span_recorder),
+        recorders=(audit_log, metrics, span_recorder),
         clock=clock,
         every_second=(metrics.flush,),
         prompts=open_prompt_store(platform),
         hosted_models=files.hosted_models,
         relay=relay,
+        secrets=secrets,
     )
     return open_gateway(config, parts)
 
 
-def _with_default_features(config: GatewayConfig, platform: Platform) -> GatewayConfig:
+def _with_default_features(
+    config: GatewayConfig, platform: Platform, secrets: Mapping[str, str]
+) -> GatewayConfig:
     """Defaults feature lookups to this installation's prediction service."""
     cluster, key_file = platform.cluster(), platform.home.operator_key
     if config.features is not None or cluster is None or not cluster.http:
         return config
-    secret_ref = f"file:{key_file}" if key_file.exists() else ""
+    secret_ref = f"file:{key_file}" if key_file.exists() or f"file:{key_file}" in secrets else ""
     return replace(config, features=FeaturesConfig(cluster.http, secret_ref, private=True))
 
 
@@ -155,16 +193,34 @@ def describe_models(routes: Iterable[Route]) -> list[LlmModel]:
 
 def deploy_gateway(platform: Platform, cluster: Cluster, timeout_s: float = math.inf) -> None:
     """Deploys the gateway and its ledger on the cluster. Raises Unavailable on failure."""
-    from tondo.genai_gateway.on_ray import deploy
-
     save_provider_secrets(platform.home.gateway, platform.home.provider_secrets, os.environ)
     start_ledger(platform)
-    replica_count = load_config(LlmHome.of(platform).config).replicas
-    gateway_factory, placement = partial(build_gateway, cluster.home), home_placement(platform.home)
-    if placement:
-        placement["num_cpus"] = 0  # the Ray head node often has no CPUs to schedule
+    roll_out_replicas(platform, cluster.home, timeout_s)
+    carry_over_spending(platform)
+
+
+def roll_out_replicas(
+    platform: Platform, home: str, timeout_s: float = math.inf, *, wait: bool = True
+) -> None:
+    """Replaces the replicas with those of the current configuration. Raises Unavailable."""
+    import ray
+
+    from tondo.app.llm.service.placement import Placement
+    from tondo.app.llm.service.shared_secrets import share_secrets
+    from tondo.genai_gateway.on_ray import deploy
+
+    config = _with_default_features(load_config(LlmHome.of(platform).config), platform, {})
+    count, options = config.replicas or 1, None
+    if is_home_replicated(platform.home):
+        references = [each.secret for each in (*config.providers, config.features) if each]
+        share_secrets(references, read_provider_secrets(platform.home.provider_secrets))
+        HomePublisher(platform.home).tell()
+        placement = Placement.of(ray.nodes())
+        count = config.replicas or placement.default_replicas
+        options = placement.actor_options(count)
     try:
-        deploy(gateway_factory, replicas=replica_count, placed=placement, timeout_s=timeout_s)
+        build = partial(build_gateway, home)
+        deploy(build, replicas=count, placed=options, timeout_s=timeout_s, wait=wait)
     except RuntimeError as error:
         raise startup_error(str(error)) from error
 

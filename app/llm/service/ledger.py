@@ -1,23 +1,20 @@
-"""Opens the gateway's spending ledger, which is stored in Redis if configured, or in SQLite."""
+"""Opens the gateway's spending ledger, in Redis, a cluster's PostgreSQL, or else SQLite."""
 
 from __future__ import annotations
 
 import asyncio
 from contextlib import closing, suppress
-from functools import partial
 from typing import TYPE_CHECKING
 
-from tondo.app.backup.service.standby import open_primary_platform
 from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import NAMESPACE, connect
 from tondo.app.installation.compose import Platform, locate_online_redis
-from tondo.app.installation.gateway_home import LlmHome
-from tondo.app.installation.other_nodes import home_placement
+from tondo.app.installation.gateway_home import LlmHome, uses_servers
 from tondo.genai_gateway.errors import GatewayError
 
 if TYPE_CHECKING:
     from tondo.app.installation.settings import Settings
-    from tondo.genai_gateway.money.ledger import Balance, Ledger
+    from tondo.genai_gateway.money.ledger import Balance, Ledger, ServerLedger
     from tondo.genai_gateway.money.redis import RedisLedgerConfig
 
 
@@ -39,42 +36,53 @@ def redis_ledger_config(settings: Settings) -> RedisLedgerConfig | None:
     )
 
 
+def open_server_ledger(platform: Platform) -> ServerLedger | None:
+    """Returns the ledger if it is on a server. It connects when it is first used."""
+    if (redis_config := redis_ledger_config(platform.settings)) is not None:
+        from tondo.genai_gateway.money.redis import RedisLedger
+
+        return RedisLedger(redis_config)
+    if uses_servers(platform):
+        from tondo.app.llm.service.postgres_ledger import PostgresLedger
+
+        return PostgresLedger(platform.settings.state)
+    return None
+
+
 def start_ledger(platform: Platform) -> None:
-    """Starts the actor that owns the ledger file, unless the ledger is in Redis."""
+    """Starts the actor that owns the ledger file, or carries its spending over to the server."""
     from tondo.genai_gateway import on_ray
 
-    if redis_ledger_config(platform.settings) is None:
-        path, prepare = (
-            LlmHome.of(platform).ledger,
-            partial(open_primary_platform, str(platform.home.root)),
-        )
-        on_ray.start_ledger(path, NAMESPACE, placed=home_placement(platform.home), prepare=prepare)
+    if redis_ledger_config(platform.settings) or uses_servers(platform):
+        carry_over_spending(platform)
+    else:
+        on_ray.start_ledger(LlmHome.of(platform).ledger, NAMESPACE)
 
 
-def open_ledger(settings: Settings) -> Ledger:
+def open_ledger(platform: Platform) -> Ledger:
     """Opens the ledger for a replica on the cluster."""
     from tondo.genai_gateway.on_ray import RayLedger, find_ledger
 
-    redis_config = redis_ledger_config(settings)
-    if redis_config is None:
-        return RayLedger(find_ledger(NAMESPACE))
-    from tondo.genai_gateway.money.redis import RedisLedger
+    return open_server_ledger(platform) or RayLedger(find_ledger(NAMESPACE))
 
-    return RedisLedger(redis_config)
+
+def carry_over_spending(platform: Platform) -> None:
+    """Adds what the ledger file has to the server's ledger, if both exist. Raises Unavailable.
+
+    A repeated call adds only what replicas of an earlier release have written to the file since.
+    """
+    if LlmHome.of(platform).ledger.exists() and (ledger := open_server_ledger(platform)):
+        asyncio.run(_merge_balances(platform, ledger))
 
 
 def read_balances(platform: Platform) -> list[Balance]:
     """Returns the balance of every account.
 
-    Reads from Redis if configured, otherwise from the ledger actor or, if the actor is not running,
-    from its SQLite file. Raises Unavailable if the ledger is unreachable.
+    Reads from the server if there is one, otherwise from the ledger actor or, if the actor is not
+    running, from its SQLite file. Raises Unavailable if the ledger is unreachable.
     """
-    redis_config = redis_ledger_config(platform.settings)
-    if redis_config is not None:
-        try:
-            return asyncio.run(_read_redis_balances(redis_config))
-        except GatewayError as error:
-            raise Unavailable(error.what, error.hint) from None
+    if (ledger := open_server_ledger(platform)) is not None:
+        return asyncio.run(_merge_balances(platform, ledger))
     cluster = platform.cluster()
     if cluster is not None and cluster.is_alive():
         from tondo.genai_gateway.on_ray import fetch_balances
@@ -82,6 +90,10 @@ def read_balances(platform: Platform) -> list[Balance]:
         connect(cluster)
         with suppress(ValueError):
             return fetch_balances(NAMESPACE)
+    return asyncio.run(_read_file_balances(platform))
+
+
+async def _read_file_balances(platform: Platform) -> list[Balance]:
     from tondo.genai_gateway.clock import SystemClock
     from tondo.genai_gateway.money.sqlite import SqliteLedger
 
@@ -89,14 +101,16 @@ def read_balances(platform: Platform) -> list[Balance]:
     if not path.exists():
         return []
     with closing(SqliteLedger(SystemClock(), path)) as ledger:
-        return asyncio.run(ledger.balances())
-
-
-async def _read_redis_balances(redis_config: RedisLedgerConfig) -> list[Balance]:
-    from tondo.genai_gateway.money.redis import RedisLedger
-
-    ledger = RedisLedger(redis_config)
-    try:
         return await ledger.balances()
+
+
+async def _merge_balances(platform: Platform, ledger: ServerLedger) -> list[Balance]:
+    """Carries the file's budgets over, closes the ledger, and returns its balances."""
+    try:
+        if budgets := [b for b in await _read_file_balances(platform) if b.unit == "usd"]:
+            await ledger.carry_over(budgets)
+        return await ledger.balances()
+    except GatewayError as error:
+        raise Unavailable(error.what, error.hint) from None
     finally:
         await ledger.close()

@@ -8,6 +8,7 @@ from typing import get_args
 
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.gateway_audit import collect_gateway_audit
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.llm.results.gateway import CostDimension, LlmAccount, LlmCost, LlmCostGroup
 from tondo.app.llm.service.keys import LlmKeyFile
@@ -133,5 +134,6 @@ def summarize_costs(
 
 
 def _open_spending(platform: Platform) -> SpendingStore:
+    collect_gateway_audit(platform)
     home = LlmHome.of(platform)
     return SpendingStore(home.spending, home.audit)

@@ -5,20 +5,46 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
 from tondo.genai_gateway.clock import ManualClock
 from tondo.genai_gateway.errors import Limited, OutOfBudget
 from tondo.genai_gateway.money.allowance import Allowance, Reservation
-from tondo.genai_gateway.money.ledger import Ledger, Meter
-from tondo.genai_gateway.money.sqlite import LEASE_DURATION, SqliteLedger
+from tondo.genai_gateway.money.ledger import Balance, Batch, BlockRequest, Grant, Ledger, Meter
+from tondo.genai_gateway.money.sql import LEASE_DURATION
+from tondo.genai_gateway.money.sqlite import SqliteLedger
 
 BUDGET = Meter("project p", "usd", 1_000)
 TOKENS = Meter("key k", "tokens", 300)
 REQUESTS = Meter("key k", "requests", 40)
 OpenLedger = Callable[[ManualClock, Path | None], Ledger]
+
+
+class Both:
+    """Asks a ledger on a server and one in SQLite, and fails where their answers differ."""
+
+    def __init__(self, clock: ManualClock, server: Ledger) -> None:
+        self.sqlite = SqliteLedger(clock)
+        self.server = server
+
+    async def grant(self, replica: str, asks: Sequence[BlockRequest]) -> list[Grant]:
+        """The same grants from both."""
+        granted = await self.server.grant(replica, asks)
+        assert granted == await self.sqlite.grant(replica, asks)
+        return granted
+
+    async def report(self, replica: str, batch: Batch) -> None:
+        """Booked by both."""
+        await self.server.report(replica, batch)
+        await self.sqlite.report(replica, batch)
+
+    async def balances(self) -> list[Balance]:
+        """The same balances in both."""
+        balances = await self.server.balances()
+        assert balances == await self.sqlite.balances()
+        return balances
 
 
 class World:

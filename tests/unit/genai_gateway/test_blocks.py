@@ -12,7 +12,8 @@ from tondo.genai_gateway.errors import GatewayError, Limited
 from tondo.genai_gateway.money.allowance import Allowance
 from tondo.genai_gateway.money.ledger import Batch, BlockRequest, Grant, Meter
 from tondo.genai_gateway.money.redis import RedisLedger, RedisLedgerConfig
-from tondo.genai_gateway.money.sqlite import LEASE_DURATION, SqliteLedger
+from tondo.genai_gateway.money.sql import LEASE_DURATION
+from tondo.genai_gateway.money.sqlite import SqliteLedger
 
 MINUTE, MONTH = Meter("key k", "requests", 1), Meter("project p", "usd", 1_000)
 

@@ -40,7 +40,8 @@ from tondo.genai_gateway.keys import Caller, Limits
 from tondo.genai_gateway.money.allowance import Allowance
 from tondo.genai_gateway.money.layer import charge_id
 from tondo.genai_gateway.money.ledger import Ledger, Meter
-from tondo.genai_gateway.money.sqlite import LEASE_DURATION, SqliteLedger
+from tondo.genai_gateway.money.sql import LEASE_DURATION
+from tondo.genai_gateway.money.sqlite import SqliteLedger
 
 LIMITS = Limits(usd_per_month=1)
 CALLERS = {KEY: Caller("k", "p", limits=LIMITS)}

@@ -30,6 +30,7 @@ from tondo.app.llm.service.hosting.gateway_facts import GatewayFacts, read_gatew
 from tondo.app.llm.service.hosting.port import ModelServers, ServerObservation
 from tondo.app.llm.service.hosting.statuses import Health, server_health
 from tondo.app.llm.service.prompt_features import pinned_prompt
+from tondo.app.llm.service.propagation import wait_for_replicas
 from tondo.features.definitions.fingerprint import fingerprint_of
 from tondo.genai_gateway.hosting.routes import HostedModel, write_hosted_models
 from tondo.training.gallery import Gallery, check_not_pruned
@@ -92,7 +93,8 @@ class HostingController:
                 routes.append(replace(route, adapters=_kept_digests(state)))
                 statuses.append((stored, _with_gateway(health, route, gateway), state.data()))
         # First, so that whoever waits for a status can then send a request.
-        write_hosted_models(LlmHome.of(self._platform).hosted_models, _share_adapters(routes))
+        if write_hosted_models(LlmHome.of(self._platform).hosted_models, _share_adapters(routes)):
+            wait_for_replicas(self._platform)
         for stored, health, new_detail in statuses:
             self._save(stored, health, new_detail)
         self._attempts.end_round()

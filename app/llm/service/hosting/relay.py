@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import AsyncGenerator
+from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
 from ray import serve
 from ray.exceptions import RayError
 from ray.serve.exceptions import BackPressureError, RayServeException
 
+from tondo.genai_gateway.hosting.routes import read_hosted_models
 from tondo.genai_gateway.hosting.spec import ResponsePart, ServerFailure, ServerRequest
 from tondo.serving.capacity.dedicated_replicas import LANGUAGE_MODEL_PREFIX
 
@@ -28,6 +32,18 @@ class ServeRelay:
 
     def __init__(self) -> None:
         self._handles: dict[str, Any] = {}
+        self._open_lock = threading.Lock()
+
+    def connect(self, hosted_models: Path) -> None:
+        """Opens the handles before their first request, because only the head knows replicas."""
+        for model in read_hosted_models(hosted_models) if hosted_models.exists() else ():
+            with suppress(KeyError):
+                self._open(model.server)
+
+    def _open(self, model: str) -> None:
+        with self._open_lock:
+            if model not in self._handles:
+                self._handles[model] = open_handle(model).options(stream=True)
 
     async def __call__(
         self, model: str, request: ServerRequest
@@ -53,8 +69,7 @@ class ServeRelay:
         """Waits until the model is deployed. The caller gives up if that has failed."""
         while model not in self._handles:
             try:
-                handle = await asyncio.to_thread(open_handle, model)
-                self._handles.setdefault(model, handle.options(stream=True))
+                await asyncio.to_thread(self._open, model)
             except KeyError:
                 await asyncio.sleep(_RETRY_INTERVAL_S)
         return self._handles[model]

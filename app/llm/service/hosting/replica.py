@@ -129,9 +129,16 @@ class ModelReplica:
 
 def _locate_adapter(home: str, digest: str) -> Path:
     from tondo.app.errors import TondoError
-    from tondo.app.installation.compose import platform_at
+    from tondo.app.installation.cluster import read_cluster
+    from tondo.app.installation.compose import Platform, platform_at
+    from tondo.app.installation.home import Home
+    from tondo.app.installation.settings import parse_saved_settings
 
     try:
-        return platform_at(Path(home)).artifacts().path(digest)
+        if cluster := read_cluster(Home(Path(home)).cluster):  # without waiting for the head
+            platform = Platform(parse_saved_settings(cluster.settings, cluster.home))
+        else:
+            platform = platform_at(Path(home))
+        return platform.artifacts().path(digest)
     except TondoError as error:
         raise HostingError(error.what, error.hint) from None

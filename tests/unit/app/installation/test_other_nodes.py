@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +22,7 @@ from tondo.app.installation.other_nodes import (
     sync_home,
     withdraw_cluster,
 )
+from tondo.genai_gateway.prompts.store import PromptStore
 from tondo.serving.capacity.node_pools import SERVING_NODE_SELECTOR
 
 HEAD, OTHER = "10.0.0.1", "10.0.0.2"
@@ -89,6 +91,31 @@ def test_other_nodes_get_what_they_need(ray: Ray, homes: dict[str, Home]) -> Non
     tell()
     follow()
     assert homes["worker"].keys.read_text() == "[1, 2]"
+
+
+def test_prompts_and_gateway_keys_are_copied_and_removed(ray: Ray, homes: dict[str, Home]) -> None:
+    head, worker = (homes[name].gateway.parent for name in ("head", "worker"))
+    prompts, copies = PromptStore(head / "prompts"), PromptStore(worker / "prompts")
+    for name, text in (("hi", "shared"), ("shop/hi", "Grüß dich"), ("shop/hi", "newer")):
+        prompts.add(name, {"model": "m", "messages": [{"role": "user", "content": text}]})
+    for name in ("gateway.yaml", "keys.json", "hosted.json", "ledger.db"):
+        (head / name).write_bytes(b"\xff")
+    ray.here = OTHER
+
+    def copy() -> set[str]:
+        for name in ("head", "worker")[: 1 + worker.exists()]:  # a copy publishes nothing
+            HomePublisher(homes[name]).tell()
+        sync_home(homes["worker"])
+        return {file.name for file in worker.iterdir()}
+
+    for version in (1, 2):
+        promoted = prompts.promote("shop/hi", version)
+        assert copy() == {"gateway.yaml", "keys.json", "hosted.json", "prompts"}
+        assert copies.get("hi", project="shop").digest == promoted.digest
+    shutil.rmtree(head / "prompts" / "shop@hi")
+    (head / "keys.json").unlink()
+    assert "keys.json" not in copy()
+    assert copies.get("hi", project="shop").name == "hi"
 
 
 def test_a_new_head_begins_with_copies(ray: Ray, homes: dict[str, Home]) -> None:
