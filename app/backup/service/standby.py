@@ -32,6 +32,7 @@ from tondo.app.backup.service.object_storage import (
 )
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform, platform_at
+from tondo.app.installation.gateway_audit import saving_gateway_audit
 from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import home_ownership_lock
 from tondo.app.installation.settings import Settings, single_node_settings
@@ -69,7 +70,10 @@ class StandbyReplicator:
         self._platform.require_primary()
         # An erasure updates the copy too, and would prune files that are being uploaded.
         self._platform.home.run.mkdir(parents=True, exist_ok=True)
-        with file_lock(self._platform.home.run / "standby.lock"):
+        with (
+            file_lock(self._platform.home.run / "standby.lock"),
+            saving_gateway_audit(self._platform),
+        ):
             self._upload_changes()
 
     def copied_bytes(self, file: Path) -> int:

@@ -78,6 +78,7 @@ from tondo.app.installation.other_nodes import (
 from tondo.app.installation.settings import Settings
 from tondo.app.llm.service.hosting.loop import host_language_models
 from tondo.app.llm.service.hosting.on_ray import forget_deployments
+from tondo.app.llm.service.upkeep import spread_gateway
 from tondo.app.monitoring.service.regular_checks import PeriodicChecks
 from tondo.app.monitoring.service.served_check import consistency_gate
 from tondo.app.monitoring.service.served_rows import collect_input_histograms
@@ -250,6 +251,7 @@ def _build_chores(
             "NoteAlerts": (_CHORE_INTERVAL, alerting),
             "ApplyRules": (_CHORE_INTERVAL, rule_engine),
             "SpreadReplicas": (_CHORE_INTERVAL, partial(spread_replicas, platform)),
+            "SpreadGateway": (_CHORE_INTERVAL, partial(spread_gateway, platform)),
         },
         alerting.record_task_outcome,
     )
