@@ -36,7 +36,9 @@ from tondo.app.installation.audit_log.entries import FAILED
 from tondo.app.installation.audit_log.record import audit_attempt
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.handover_marker import refuse_during_handover
 from tondo.app.installation.jobs import ray_jobs
+from tondo.app.installation.jobs.process_mark import marking_variables
 from tondo.app.installation.jobs.submitters import (
     JOBS_ADDRESS_VARIABLE,
     DelegatedIdentity,
@@ -127,6 +129,7 @@ def submit(platform: PlatformDep, who: Caller, request: NewJob, http: Request) -
     }
     project = _resolve_job_project(platform, who, metadata.get(ray_jobs.PROJECT_METADATA_KEY, ""))
     platform.require_primary()
+    refuse_during_handover(platform.home)
     metadata |= {ray_jobs.PROJECT_METADATA_KEY: project, "by": who.name}
     if parent_job := who.job if isinstance(who, DelegatedIdentity) else "":
         metadata[ray_jobs.PARENT_METADATA_KEY] = parent_job
@@ -155,6 +158,8 @@ def _with_identity(job: Mapping[str, Any], identity_variables: Mapping[str, str]
     """
     runtime_env = _without_identity(job.get("runtime_env"))
     variables = {**identity_variables, **runtime_env.get("env_vars", {})}
+    if identity_variables:
+        variables |= marking_variables(variables)
     has_custom_python = any(map(runtime_env.get, _CUSTOM_PYTHON_FIELDS)) or _UV_RUN_PATTERN.search(
         job["entrypoint"]
     )

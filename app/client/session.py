@@ -134,8 +134,15 @@ def require_operator_in_job() -> None:
 def _effective_submitter() -> Submitter | None:
     """Returns the current job's submitter, unless ``TONDO_URL`` points to another platform."""
     from tondo.app.installation.jobs.submitters import current_submitter
+    from tondo.serving.errors import Unauthorized
 
-    submitter, endpoint = current_submitter(), remote_endpoint()
+    endpoint = remote_endpoint()
+    try:
+        submitter = current_submitter()
+    except Unauthorized:
+        if endpoint and endpoint[1]:  # a job's daemon with a key of its own
+            return None
+        raise
     return (
         submitter
         if submitter and (endpoint is None or submitter.is_platform_url(endpoint[0]))

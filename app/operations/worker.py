@@ -25,12 +25,14 @@ from tondo.app.errors import Conflict
 from tondo.app.installation.audit_log.record import current_operation_id
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs.files import write_error, write_progress, write_result
+from tondo.app.installation.jobs.process_mark import mark_this_process
 from tondo.app.installation.jobs.submitters import resolve_submitter, submitter_variables
 from tondo.app.installation.jobs.work import REQUEST_FILE, OperationStore, entry_file_path
 from tondo.app.installation.operating_system import volunteer_for_oom_kill
 from tondo.app.operations.declaring import (
     AnyOperation,
     NewFile,
+    current_interface,
     file_fields,
     is_body_model,
     validate_body,
@@ -62,6 +64,7 @@ def start_operation(
         "operation": operation.name,
         "arguments": json_arguments,
         "who": asdict(who),
+        "interface": current_interface.get(),
         "variables": submitter_variables(resolve_submitter(platform, who, who.project)),
     }
     with operation.audit_errors(platform, who, arguments):
@@ -92,7 +95,10 @@ def main(folder: Path) -> int:
     """Runs the request stored in ``folder``, and returns the exit code."""
     volunteer_for_oom_kill()  # rather than a replica
     request = orjson.loads((folder / REQUEST_FILE).read_bytes())
-    os.environ.update(request.pop("variables", {}))  # model code also runs as the caller
+    if variables := request.pop("variables", {}):  # model code also runs as the caller
+        os.environ.update(variables)
+        mark_this_process()
+    current_interface.set(request.pop("interface", ""))
     try:
         write_result(folder, _run_request(folder, **request))
     except Exception as error:

@@ -4,6 +4,8 @@ A job gets a signed description of its submitter in an environment variable, whi
 and Ray tasks inherit. The value is not a credential, so Ray may show it: the control API also needs
 a second signature, which only processes that can read the platform's home can compute.
 
+A process that descends from a job but cannot find that value is refused (see process_mark.py).
+
 This prevents mistakes, not attacks. A job runs as the platform's user, and can read all its files.
 """
 
@@ -29,6 +31,7 @@ from tondo.app.access.roles import ALL_PROJECTS, KEY_PREFIX, Identity, Role, cal
 from tondo.app.errors import SettingsError, Unavailable
 from tondo.app.installation.cluster import current_ray_job_id, job_variable
 from tondo.app.installation.home import Home
+from tondo.app.installation.jobs.process_mark import MARK_SCRIPT, is_marked, marking_variables
 from tondo.app.installation.other_nodes import job_secret_file, sync_home
 from tondo.app.installation.variables import SUBMITTER_VARIABLE
 from tondo.serving.errors import Unauthorized
@@ -97,7 +100,10 @@ class Submitter:
 
 
 def current_submitter() -> Submitter | None:
-    """Returns the submitter of the job that this process belongs to, or None."""
+    """Returns the submitter of the job that this process belongs to, or None.
+
+    Raises Unauthorized in a job's process that has lost it.
+    """
     signed_value = _signed_submitter()
     return _decode_submitter(signed_value.partition(".")[0]) if signed_value else None
 
@@ -159,6 +165,7 @@ def submitter_variables(submitter: Submitter | None) -> dict[str, str]:
     return {
         SUBMITTER_VARIABLE: f"{payload}.{_sign(file.read_bytes(), _SEAL_PURPOSE, payload)}",
         _KEEP_ENVIRONMENT_VARIABLE: "1",
+        **marking_variables(),
         JOBS_ADDRESS_VARIABLE: _JOB_CLIENT_SCHEME + (submitter.dashboard or "auto"),
         **({} if submitter.was_operator else {_SERVE_ADDRESS_VARIABLE: _SERVE_DENIED_MESSAGE}),
     }
@@ -167,14 +174,14 @@ def submitter_variables(submitter: Submitter | None) -> dict[str, str]:
 def is_set_by_platform(name: str, value: object) -> bool:
     """Returns whether a job's environment variable was set by Tondo rather than the user."""
     return name in (SUBMITTER_VARIABLE, _KEEP_ENVIRONMENT_VARIABLE) or str(value).startswith(
-        (_JOB_CLIENT_SCHEME, _SERVE_DENIED_MESSAGE)
+        (_JOB_CLIENT_SCHEME, _SERVE_DENIED_MESSAGE, MARK_SCRIPT)
     )
 
 
 def inherited_variables() -> dict[str, str]:
     """Returns the variables that propagate the current submitter to a non-child process."""
     signed_value = _signed_submitter()
-    return {SUBMITTER_VARIABLE: signed_value} if signed_value else {}
+    return {SUBMITTER_VARIABLE: signed_value, **marking_variables()} if signed_value else {}
 
 
 def job_token() -> str:
@@ -209,7 +216,14 @@ def verify_token(home: Home, token: str) -> Submitter:
 
 
 def _signed_submitter() -> str:
-    return job_variable(SUBMITTER_VARIABLE) or _read_ancestor_submitter()
+    signed_value = job_variable(SUBMITTER_VARIABLE) or _read_ancestor_submitter()
+    if not signed_value and is_marked():
+        raise Unauthorized(
+            "this process was started by a job, but has lost the job's identity",
+            f"Pass {SUBMITTER_VARIABLE} on to it, or give it a key: set TONDO_URL and "
+            "TONDO_API_KEY for commands, or call tondo.connect(url, key).",
+        )
+    return signed_value
 
 
 @cache

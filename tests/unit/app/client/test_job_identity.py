@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import os
+import subprocess
+import sys
 from dataclasses import replace
 from pathlib import Path
 
@@ -11,6 +13,7 @@ import pytest
 
 import tondo as python_api
 from tests.conftest import Tondo
+from tests.support.app.daemons import as_daemon
 from tests.support.app.job_identity import World, control_in_this_process
 from tests.support.app.job_identity import world as world
 from tests.support.loopback import on_port
@@ -80,6 +83,27 @@ def test_a_member_reads_the_logs_from_a_job(world: World, tondo: Tondo) -> None:
     _without_ray(world)
     world.enter()
     assert tondo("logs").code == 0
+
+
+@pytest.mark.thorough
+def test_a_daemon_without_the_jobs_environment_needs_a_key(world: World, tmp_path: Path) -> None:
+    """The job's own startup file for bash still runs."""
+    key, own_file = world.key("bob", "owner"), tmp_path / "own.sh"
+    own_file.write_text("echo own file")
+    world.submit(key, runtime_env={"env_vars": {"BASH_ENV": str(own_file)}})
+    tondo = f"TONDO_HOME={world.platform.home.root} {sys.executable} -m tondo"
+    commands = (
+        f"{tondo} keys create more --role operator;"
+        f"TONDO_URL={world.url} TONDO_API_KEY={key} {tondo} models list"
+    )
+    output = subprocess.check_output(
+        ["bash", "-c", as_daemon(commands)],  # as Ray starts a worker
+        env=os.environ | world.jobs["mine"]["runtime_env"]["env_vars"],
+        stdin=subprocess.DEVNULL,
+        text=True,
+    )
+    assert all(text in output for text in ("own file", "lost the job's identity", FAMILY)), output
+    assert "more" not in {each.name for each in world.platform.keys().list()}
 
 
 def test_the_driver_keeps_its_identity_if_the_variable_is_removed(world: World) -> None:
