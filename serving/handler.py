@@ -22,6 +22,7 @@ from tondo.features.system import fibers
 from tondo.features.system.deadline import NO_DEADLINE, current_deadline, set_deadline
 from tondo.serving.admission import Admission
 from tondo.serving.admission.admission import set_caller
+from tondo.serving.callers import CALLER, CALLER_HEADER, RAY_CALLER, represented_caller
 from tondo.serving.errors import Overloaded, Unavailable
 from tondo.serving.inputs.call import Call, RequestGroup, Response
 from tondo.serving.logs import REQUEST_ID
@@ -40,6 +41,7 @@ from tondo.serving.web.request_body import CLIENT_GONE, IncomingBody
 
 ErrorResponder = Callable[[Exception, Call], Response]
 _ARRIVAL = attrgetter("came")
+_CALLER_HEADER = CALLER_HEADER.encode()
 _REQUEST_ID_PREFIX = token_hex(10)
 _REQUEST_COUNTER = itertools.count()
 _FAVICON_PATH = "/favicon.ico"
@@ -130,6 +132,8 @@ class RequestHandler:
             raise _shutdown_error()
         if not call.operation.is_open:
             self.check_key(call)
+        elif self.predictor.reads is not None:
+            CALLER.set(RAY_CALLER)
         if call.operation.is_cheap:
             if body is not None:
                 call.body = await body.read(call.headers)
@@ -145,10 +149,17 @@ class RequestHandler:
             return await (body.await_reply(reply, request) if body and request.is_long else reply)
 
     def check_key(self, call: Call) -> None:
-        """Checks the request's API key. Raises Unauthorized or Forbidden."""
+        """Checks the request's API key, and notes its caller. Raises Unauthorized or Forbidden."""
         if isinstance(self.keys, OpenAccess):
             require_local_host(call.headers.get(b"host", b""))
-        require_api_key(self.keys, call.headers.get(b"authorization", b""), call.path)
+        authorization = call.headers.get(b"authorization", b"")
+        require_api_key(self.keys, authorization, call.path)
+        if self.predictor.reads is not None:
+            actor = self.keys.actor(authorization)
+            if _CALLER_HEADER in call.headers:
+                user = call.headers[_CALLER_HEADER].decode("latin-1")
+                actor = represented_caller(actor, user) or actor
+            CALLER.set(actor)
 
     def failed(self, call: Call, error: Exception, is_our_fault: bool = True) -> int:
         """Counts a failed request, and logs an unexpected error. Returns the status."""

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
 from contextvars import copy_context
 from dataclasses import dataclass, field
-from functools import partial
+from functools import lru_cache, partial
 from time import perf_counter_ns
 from typing import Any, Protocol, TypeVar
 
@@ -24,6 +24,7 @@ from tondo.features.system.deadline import current_deadline
 from tondo.serving.arms.evidence import has_finite_predictions
 from tondo.serving.arms.split import CURRENT_ARM, SHADOW, serving_name, strip_arm_suffix
 from tondo.serving.arms.trial import ActiveSplit
+from tondo.serving.callers import CALLER
 from tondo.serving.capacity.cpu_affinity import unpin_thread
 from tondo.serving.errors import DidNotLoad, NotFound, Unavailable, UnknownModel
 from tondo.serving.inputs.body import Request, read_request
@@ -63,6 +64,7 @@ from tondo.serving.models.together import (
 from tondo.serving.monitoring.metrics import NullMetrics
 from tondo.serving.prediction_logs.buffer import NullPredictionLog
 from tondo.serving.prediction_logs.records import PredictionEntry
+from tondo.serving.reads import DataRead, ReadCounter
 
 T = TypeVar("T")
 RetainedModels = Mapping[str, LoadedModel | Unavailable]
@@ -128,7 +130,8 @@ class Predictor:
     """Serves prediction and online feature requests.
 
     ``swap`` replaces the served models; in-flight requests keep the versions they started with.
-    ``degraded`` counts degraded responses per model.
+    ``degraded`` counts degraded responses per model. If ``reads`` is set, it counts the responses
+    that have feature values, and predictions are logged with their caller.
 
     Synchronous methods raise NotLoaded rather than wait for a model to load. The ``answered``
     wrapper loads the model and retries. ``may_wait`` is true only in threads that may block on a
@@ -150,6 +153,7 @@ class Predictor:
         self.forwarder: Forwarder | None = None
         self._forwarded_models = NO_POLICIES
         self.may_wait = False
+        self.reads: ReadCounter | None = None
         self.degraded = Counter[str]()
         self.fallback_counts = FallbackCounts()
 
@@ -325,10 +329,12 @@ class Predictor:
         request, plan = read_request(body), self._get_ready_model(current_model).plan
         rows = plan.rows(request)
         plan.time(request, 0)
+        caller = CALLER.get()
 
         def predict_arm(arm: str, limit: int | None) -> dict[str, Any]:
             if limit is not None:  # a shadow, whose thread lacks the request's context
                 REQUEST_ID.set(request_id)
+                CALLER.set(caller)
             subset = request if limit is None else request._replace(rows=request.rows[:limit])
             return self._predict_with_model(
                 arm, self._served_version(arm), subset, request_id, explain, plan
@@ -367,9 +373,15 @@ class Predictor:
             )
             if arm != SHADOW:
                 self._count_states(score_result.served)
+        if explain and arm != SHADOW:
+            self._count_read(model.plan, now)
         return _build_response(
             version, score_result, request_id, model.plan if explain else None, query_time
         )
+
+    def _count_read(self, plan: RequestShape, now: int) -> None:
+        if self.reads is not None:
+            self.reads.add(_lookup(CALLER.get(), plan.service, plan.views), now)
 
     def _count_states(self, served_rows: Sequence[Served]) -> None:
         rows = (
@@ -420,6 +432,8 @@ class Predictor:
         self._log.record(
             PredictionEntry(request_id, version, model.plan, fallback.rows, now, score_result, 0)
         )
+        if explain:
+            self._count_read(model.plan, now)
         return _build_response(
             version, score_result, request_id, model.plan if explain else None, fallback.q
         )
@@ -429,12 +443,13 @@ class Predictor:
     ) -> dict[str, object]:
         """Returns a service's online features for a request. Raises NotFound or BadInput."""
         service = self._get_service(name)
-        rows, query_time = service.plan.read(body, self.clock.now())
+        rows, query_time = service.plan.read(body, now := self.clock.now())
         served_rows = [*service.reader.read(rows, [query_time] * len(rows))]
         feature_rows = [
             _build_feature_row(service.plan, row, query_time, explain) for row in served_rows
         ]
         self._count_states(served_rows)
+        self._count_read(service.plan, now)
         return {
             "service": name,
             "rows": feature_rows,
@@ -576,6 +591,11 @@ class Predictor:
         except KeyError:
             hint = suggest_names(name, list(self._loaded.services))
             raise NotFound(f"feature service {name!r} is not served", hint) from None
+
+
+@lru_cache(8_192)
+def _lookup(caller: str, service: str, views: tuple[str, ...]) -> DataRead:
+    return DataRead(caller, "look up", f"FeatureService/{service}", "via a replica", views)
 
 
 def _build_response(

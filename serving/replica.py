@@ -177,6 +177,8 @@ class Replica:
         self.metrics.flush()
         counts = self.log.flush()
         self._flush_refusals()
+        if self.predictor.reads is not None:
+            self.predictor.reads.flush()
         return counts
 
     def set_stopping(self, is_stopping: bool) -> None:
@@ -191,6 +193,8 @@ class Replica:
         self.set_stopping(True)
         # The records come first: Serve kills a replica that takes too long to end.
         self.log.close()
+        if self.predictor.reads is not None:
+            self.predictor.reads.close()
         self._flush_refusals()
         if self.stop_functions is not None:
             self.stop_functions()

@@ -21,6 +21,8 @@ from tondo.app.api.console.sessions import (
     check_same_origin,
 )
 from tondo.app.api.refusals import Refusals
+from tondo.app.installation.current_user import represented_user
+from tondo.serving.callers import CALLER_HEADER, represented_caller
 from tondo.serving.refusals import UNKNOWN_ACTOR, RejectedRequest
 from tondo.serving.web.access import require_local_host
 
@@ -73,6 +75,8 @@ class AuthMiddleware:
             if scope["path"] not in self._public_paths:
                 identity = await self._authenticate(self._get_authorization(request))
                 caller.set(replace(identity, project=request.headers.get(PROJECT_HEADER, "")))
+                user = request.headers.get(CALLER_HEADER, "")
+                represented_user.set(represented_caller(identity.name, user))
         except Exception as error:
             if scope["type"] == "websocket":
                 await send({"type": "websocket.close", "code": WS_POLICY_VIOLATION})

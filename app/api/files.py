@@ -16,6 +16,10 @@ from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.work import OperationStore
 from tondo.app.operations import files_and_work
 from tondo.app.operations.declaring import Scope
+from tondo.app.operations.reading import (
+    name_data,
+    returns_data,
+)
 from tondo.app.operations.results import UploadedFile, UploadedSize, WorkState
 
 routes = RouteGroup("Data")
@@ -79,8 +83,10 @@ async def send_to_folder(
 
 
 @routes.add("GET", "/files/{file}", Role.VIEWER, Scope.CHOSEN, response_class=FileResponse)
+@returns_data("download")
 def receive(platform: PlatformDep, who: Caller, file: str) -> FileResponse:
     """Downloads an uploaded file, or the output of background work."""
+    name_data(platform, f"Work/{file}")
     return FileResponse(_operation_store(platform.home).file(who.name, file))
 
 

@@ -6,6 +6,9 @@ from functools import partial
 
 from tondo.app.installation.audit_log.record import record_refusals
 from tondo.app.installation.compose import Platform
+from tondo.app.operations.reading import (
+    flush_reads,
+)
 from tondo.serving.refusals import RefusalBuffer, RejectedRequest
 from tondo.serving.web.access import FileKeyValidator
 
@@ -32,5 +35,6 @@ class Refusals:
         return self._keys.actor(authorization.encode(errors="replace"))
 
     def write(self) -> None:
-        """Flushes the buffered requests to the audit log."""
+        """Flushes the buffered requests, and this process's reads, to the audit log."""
         self._buffer.flush()
+        flush_reads()

@@ -35,6 +35,19 @@ class AuditMethods(OperationClient):
             self._run_operation(operations.audit, of=of, actor=actor, since=format_since_arg(since))
         )
 
+    def audit_reads(
+        self, of: str = "", actor: str = "", since: datetime | DurationLike = ""
+    ) -> Listing[AuditLogEntry]:
+        """Lists who joined, looked up, exported or downloaded which data, oldest first.
+
+        Args:
+            of: Only list reads of this subject, such as ``FeatureView/spending`` or a model.
+            actor: Only list reads by this user.
+            since: A start time, or a duration such as ``7d`` for the last week.
+        """
+        start = format_since_arg(since)
+        return Listing(self._run_operation(operations.audit_reads, of=of, actor=actor, since=start))
+
     def verify_audit(self) -> Listing[AuditLogVerification]:
         """Checks every audit log for tampering. ``problem`` is empty for an intact log."""
         return Listing(self._run_operation(operations.verify_audit))

@@ -5,8 +5,8 @@ from __future__ import annotations
 from tondo.app.access.roles import Identity, Role
 from tondo.app.audit.results import AuditLogEntry, AuditLogVerification
 from tondo.app.audit.service.log import list_changes as decisions
-from tondo.app.audit.service.log import verify_logs
-from tondo.app.audit.service.visibility import visible_entries
+from tondo.app.audit.service.log import list_reads, verify_logs
+from tondo.app.audit.service.visibility import visible_entries, visible_reads
 from tondo.app.control.service import KEY_KIND
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_audit import collect_gateway_audit
@@ -29,6 +29,17 @@ def audit(
     if project and name and "/" not in name and kind.lower().removesuffix("s") == KEY_KIND.lower():
         of = f"{KEY_KIND}/{project}/{name}"
     return visible_entries(platform, who, decisions(platform, of, actor, since))
+
+
+@operation("GET", "/audit/reads", Role.VIEWER, Scope.CHOSEN)
+def audit_reads(
+    platform: Platform, who: Identity, of: str = "", actor: str = "", since: str = ""
+) -> list[AuditLogEntry]:
+    """Lists who joined, looked up, exported or downloaded which data, oldest first.
+
+    Owners see the reads of their projects' data, and other members see none.
+    """
+    return visible_reads(platform, who, list_reads(platform, of, actor, since))
 
 
 @operation("GET", "/audit/verification", Role.OPERATOR)

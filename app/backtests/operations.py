@@ -13,6 +13,10 @@ from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.app.operations.declaring import NewFile, operation
+from tondo.app.operations.reading import (
+    name_data,
+    returns_data,
+)
 from tondo.app.runs.service.backtesting.files import PREDICTIONS_FILE
 from tondo.app.runs.service.runs import find_run
 from tondo.features.system.files import atomic_write
@@ -20,13 +24,16 @@ from tondo.features.system.progress import ProgressCallback
 
 
 @operation("POST", "/runs/{run}/predictions", Role.DEVELOPER, changes=False)
+@returns_data("export")
 def backtest_predictions(
     platform: Platform, run: str, advance: ProgressCallback, out: NewFile
 ) -> BacktestPredictions:
     """Writes the rows that a backtest scored to a Parquet file."""
     advance("copy", 0, 0)
     wait_for_erasures(platform.home)
-    path = platform.home.training / find_run(platform, run).resource.name / PREDICTIONS_FILE
+    name = find_run(platform, run).resource.name
+    name_data(platform, f"Run/{name}", "predictions")
+    path = platform.home.training / name / PREDICTIONS_FILE
     if not path.exists():
         raise NotFound(
             f"predictions of run {run!r} not found",

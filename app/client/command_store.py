@@ -19,6 +19,7 @@ from tondo.app.access.roles import PROJECT_HEADER
 from tondo.app.client.local import Store
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.current_project import detect_project
+from tondo.app.installation.current_user import reader_header
 from tondo.app.installation.home import Home
 from tondo.app.installation.http import instance_header
 from tondo.app.operations.route import Route
@@ -72,6 +73,7 @@ class CommandStore(Store):
             "Content-Type": "application/json",
             PROJECT_HEADER: detect_project(),
             header: instance,
+            **reader_header(),
         }
         url = f"/api/v1{path}?{urlencode(query, doseq=True)}"
         # Not httpx, whose import takes longer than the request.

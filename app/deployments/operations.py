@@ -43,6 +43,10 @@ from tondo.app.operations.permissions import (
     scope_to_caller,
 )
 from tondo.app.operations.project_lookup import subject_project_lookup
+from tondo.app.operations.reading import (
+    name_data,
+    returns_data,
+)
 from tondo.features.findings.results import with_findings
 from tondo.features.system.progress import ProgressCallback
 from tondo.serving.results import PredictionResponse
@@ -112,11 +116,14 @@ def check_rollout(
 
 
 @operation("GET", "/explanation", Role.VIEWER, Scope.CHOSEN)
+@returns_data("inspect")
 def explain_prediction(
     platform: Platform, who: Identity, request: str, of: str = ""
 ) -> PredictionExplanation:
     """Returns each feature's contribution to the prediction with this ``request_id``."""
-    return explain(platform, request, of, family_visibility_filter(platform, who))
+    explanation = explain(platform, request, of, family_visibility_filter(platform, who))
+    name_data(platform, explanation["model"], "prediction log")
+    return explanation
 
 
 @operation("POST", "/served/{model}/predictions", Role.VIEWER, Scope.CHOSEN, changes=False)
@@ -147,12 +154,14 @@ def _deployment_spec(platform: Platform, caller: Identity, model: str) -> Deploy
 
 
 @operation("GET", "/served/{model}/example", Role.VIEWER, Scope.CHOSEN)
+@returns_data("inspect")
 def example(platform: Platform, who: Identity, model: str) -> PredictionExample:
     """Returns an example request for a served model, taken from its training set."""
     spec = _deployment_spec(platform, who, model)
     with platform.gallery() as gallery:
         version = gallery.get(spec.family, spec.reference)
         request = build_example_request(platform, version, spec.part)
+    name_data(platform, version.name, "example request")
     result: PredictionExample = {
         "model": spec.served_name,
         "version": version.name,

@@ -18,7 +18,12 @@ from tondo.app.api.routing import Caller, PlatformDep, RouteGroup
 from tondo.app.followers.results import FollowerState, LogReceipt, RefusalReceipt
 from tondo.app.followers.service import transfers
 from tondo.app.followers.service.heartbeats import receive_heartbeat
-from tondo.app.followers.service.messages import FeatureRequest, Heartbeat, RefusalReport
+from tondo.app.followers.service.messages import (
+    FeatureRequest,
+    Heartbeat,
+    LookupReport,
+    RefusalReport,
+)
 from tondo.app.followers.service.permissions import follow_scope, registered_follower
 from tondo.app.followers.service.served_state import ServedState
 from tondo.app.followers.service.signatures import (
@@ -29,6 +34,10 @@ from tondo.app.followers.service.signatures import (
     sign_frames,
 )
 from tondo.app.installation.compose import Platform
+from tondo.app.operations.reading import (
+    name_data,
+    returns_data,
+)
 
 routes = RouteGroup("Followers")
 
@@ -64,6 +73,7 @@ def heartbeat(
 
 
 @routes.add_scoped("GET", "/following/{follower}/packages/{digest}", response_class=FileResponse)
+@returns_data("download")
 def download_package(served: Served, who: Caller, follower: FollowerId, digest: str) -> Response:
     """Downloads a followed model's package, with its features' functions, as a signed file."""
     platform, folder = served.platform, Path(tempfile.mkdtemp(prefix="tondo-package-"))
@@ -73,16 +83,21 @@ def download_package(served: Served, who: Caller, follower: FollowerId, digest: 
     except BaseException:
         shutil.rmtree(folder)
         raise
+    name_data(platform, f"Package/{digest}", f"follower {record.name}")
     return FileResponse(file, background=BackgroundTask(shutil.rmtree, folder))
 
 
 @routes.add_scoped("POST", "/following/{follower}/features", response_class=StreamingResponse)
+@returns_data("copy")
 def download_features(
     served: Served, who: Caller, follower: FollowerId, request: FeatureRequest, asked: RequestDigest
 ) -> Response:
     """Streams the entities that a follower's copy of a view lacks, as signed MessagePack."""
     platform = served.platform
-    frames = transfers.feature_frames(served, registered_follower(platform, who, follower), request)
+    record = registered_follower(platform, who, follower)
+    frames = transfers.feature_frames(served, record, request)
+    view = served.views(record.digests)[request.view]
+    name_data(platform, f"FeatureView/{view.name}", f"follower {record.name}")
     content = sign_frames(platform.home.signing_key, asked, frames)
     return StreamingResponse(content, media_type="application/msgpack")
 
@@ -114,6 +129,16 @@ def report_refusals(
     platform = served.platform
     record = registered_follower(platform, who, follower)
     return _signed(platform, asked, transfers.audit_refusals(platform, record, request))
+
+
+@routes.add_scoped("POST", "/following/{follower}/lookups", result=RefusalReceipt)
+def report_lookups(
+    served: Served, who: Caller, follower: FollowerId, request: LookupReport, asked: RequestDigest
+) -> Response:
+    """Adds the feature lookups that a follower served to the audit log."""
+    platform = served.platform
+    record = registered_follower(platform, who, follower)
+    return _signed(platform, asked, transfers.audit_lookups(platform, record, request))
 
 
 def _signed(platform: Platform, asked: bytes, result: Any) -> Response:

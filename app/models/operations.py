@@ -45,6 +45,10 @@ from tondo.app.operations.code_permission import authorize_code_upload
 from tondo.app.operations.declaring import NewFile, Page, Scope, file_field, operation
 from tondo.app.operations.permissions import filter_visible, require_role, require_visible
 from tondo.app.operations.project_lookup import projects_by_family
+from tondo.app.operations.reading import (
+    name_data,
+    returns_data,
+)
 from tondo.app.operations.requests import OutputType, Written
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service.code_uploads import unpack_project
@@ -262,6 +266,7 @@ def report(
 
 
 @operation("POST", "/models/{reference}/predictions", Role.VIEWER, changes=False)
+@returns_data("predict")
 def predict_rows(
     platform: Platform,
     who: Identity,
@@ -280,7 +285,7 @@ def predict_rows(
         )
     version = _resolve_version(platform, reference)
     at = parse_time(request.at) if request.at else None
-    return predict_in_batches(
+    result = predict_in_batches(
         platform,
         version,
         request.rows or select_active_entities(platform, who, version, at),
@@ -292,6 +297,8 @@ def predict_rows(
         request.part,
         who.project,
     )
+    name_data(platform, version.name, f"rows={result['rows']}")
+    return result
 
 
 @operation("POST", "/models/{reference}/rebuild", Role.DEVELOPER)
@@ -310,12 +317,15 @@ def compress(
 
 
 @operation("POST", "/models/{reference}/export", Role.VIEWER, changes=False)
+@returns_data("export")
 def export(
     platform: Platform, reference: str, advance: ProgressCallback, out: NewFile
 ) -> ExportedModel:
     """Exports a version as a signed file that another installation can import."""
     advance("export", 0, 0)
-    return export_version(platform, reference, Path(out))
+    result = export_version(platform, reference, Path(out))
+    name_data(platform, result["version"])
+    return result
 
 
 class FeatureExport(BaseModel):
@@ -327,6 +337,7 @@ class FeatureExport(BaseModel):
 
 
 @operation("POST", "/models/{reference}/export-with-features", Role.VIEWER, changes=False)
+@returns_data("export")
 def export_with_features(
     platform: Platform,
     who: Identity,
@@ -337,7 +348,11 @@ def export_with_features(
 ) -> ExportedModel:
     """Exports a version and its online features as a signed file that predicts on its own."""
     choice = FeatureChoice(who, Path(request.keys) if request.keys else None, advance)
-    return export_version(platform, reference, Path(out), choice)
+    result = export_version(platform, reference, Path(out), choice)
+    name_data(platform, result["version"], "with features")
+    for view in result.get("features", ()):
+        name_data(platform, f"FeatureView/{view['view']}", f"entities={view['entities']}")
+    return result
 
 
 @operation("POST", "/families/{family}/imports", Role.DEVELOPER)

@@ -15,6 +15,10 @@ from tondo.app.monitoring.service.monitor_checks import load_monitor_history
 from tondo.app.monitoring.service.served_check import get_prediction_record
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import family_visibility_filter
+from tondo.app.operations.reading import (
+    name_data,
+    returns_data,
+)
 
 routes = RouteGroup("Observations")
 
@@ -26,6 +30,7 @@ def drift(platform: PlatformDep, monitor: str) -> list[RecordedDriftCheck]:
 
 
 @routes.add("GET", "/record", Role.VIEWER, Scope.CHOSEN)
+@returns_data("inspect")
 def prediction_record(
     platform: PlatformDep,
     who: Caller,
@@ -34,12 +39,18 @@ def prediction_record(
 ) -> PredictionRecord:
     """Returns the model version and feature values that served this ``request_id``."""
     is_visible = family_visibility_filter(platform, who)
-    return get_prediction_record(platform, request, has_recomputed=recompute, is_visible=is_visible)
+    record = get_prediction_record(
+        platform, request, has_recomputed=recompute, is_visible=is_visible
+    )
+    name_data(platform, record["model"], "prediction log")
+    return record
 
 
 @routes.add("GET", "/families/{family}/predictions", Role.VIEWER)
+@returns_data("inspect")
 def latest_predictions(
     platform: PlatformDep, family: str, limit: Annotated[int, Query(ge=1, le=1_000)] = 20
 ) -> list[LoggedPrediction]:
     """Returns a model family's latest logged predictions, newest first."""
+    name_data(platform, family, "prediction log")
     return read_latest_predictions(platform.lake(), family, limit)

@@ -2,6 +2,7 @@
 
 An operation receives the platform and the caller, followed by its own arguments. The control API
 creates a route for each operation. ``Store`` calls it directly, and ``Remote`` calls the route.
+An operation that returns data also declares that, with ``returns_data`` (see reading.py).
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from tondo.app.errors import BadInput, Hidden, NotFound, TondoError
 from tondo.app.installation.audit_log.entries import ACCESS_KIND, REFUSED, failure_outcome
 from tondo.app.installation.audit_log.record import audit_attempt, record_failure
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.handover_marker import refuse_during_handover
 from tondo.app.operations.audit_entries import audit_subject, call_outcome, summarize_request
 from tondo.app.operations.change_permissions import required_role_for_kind
 from tondo.app.operations.permissions import (
@@ -221,6 +223,7 @@ class Operation(Generic[P, R]):
         function: Callable[..., R] = self.function
         if self.changes:
             platform.require_primary()
+            refuse_during_handover(platform.home)
         if not self.is_always_audited:
             with self.audit_errors(platform, identity, arguments):
                 return cast(R, with_project_severities(function(**arguments), get_spec))

@@ -13,6 +13,10 @@ from tondo.app.installation.audit_log.record import mark_recorded, try_record_ch
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.work import OperationStore
 from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.reading import (
+    name_data,
+    returns_data,
+)
 from tondo.app.operations.results import CancelledWork, UploadedFile, WorkState
 from tondo.features.reading.files import list_data_files
 from tondo.features.reading.format import Format
@@ -35,6 +39,7 @@ def send_rows(platform: Platform, who: Identity, request: SentRows) -> UploadedF
 
 
 @operation("GET", "/files/{file}/rows", Role.VIEWER, Scope.CHOSEN)
+@returns_data("download")
 def read_rows(
     platform: Platform,
     who: Identity,
@@ -43,6 +48,7 @@ def read_rows(
 ) -> list[dict[str, Any]]:
     """Returns the first rows of an uploaded file or an operation's output file."""
     path = OperationStore(platform.home.work).rows(who.name, file)
+    name_data(platform, f"Work/{file}", "first rows")
     columns = preview(list_data_files([path])[0], Format(), None, limit).columns
     return [
         {column.name: column.values[row] for column in columns}

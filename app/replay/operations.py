@@ -13,6 +13,10 @@ from tondo.app.errors import Usage, usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import file_field, operation
 from tondo.app.operations.permissions import require_visible
+from tondo.app.operations.reading import (
+    name_data,
+    returns_data,
+)
 from tondo.app.operations.requests import DefinitionsField
 from tondo.app.replay.results.replay import ReplayReport
 from tondo.app.replay.service.model_summary import ModelFileSummary
@@ -62,6 +66,7 @@ class Replay(BaseModel):
 
 
 @operation("POST", "/deployments/{deployment}/replay", Role.VIEWER, changes=False)
+@returns_data("replay")
 def replay(
     platform: Platform, who: Identity, deployment: str, request: Replay, advance: ProgressCallback
 ) -> ReplayReport:
@@ -94,6 +99,7 @@ def replay(
         )
     traffic = Traffic(platform, deployment, who)
     require_visible(who, platform, {"family": traffic.spec.family})
+    name_data(platform, traffic.spec.family, "prediction log")
     version = project = None
     if request.version is not None:
         reference = parse_version_reference(request.version)

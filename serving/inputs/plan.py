@@ -38,6 +38,7 @@ class RequestShape:
     times: frozenset[int]
     replay: bool
     shared: tuple[Field, ...] = ()
+    views: tuple[str, ...] = field(default=(), compare=False)
     _program: tuple[object, ...] = field(init=False, compare=False, repr=False)
 
     def __post_init__(self) -> None:
@@ -114,6 +115,7 @@ def request_shape(plan: ServicePlan) -> RequestShape:
         roles=tuple(output.view for output in plan.outputs),
         times=frozenset(i for i, output in enumerate(plan.outputs) if output.dtype == "time"),
         replay=plan.clock == "replay",
+        views=tuple(dict.fromkeys(each.view.name for each in plan.views)),
         shared=_compile_fields(
             {name: t for name, t in keys.items() if name in plan.request_columns}
         ),

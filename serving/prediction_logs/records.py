@@ -5,14 +5,17 @@ is a MessagePack stream: a ``BatchOrigin`` header followed by the records.
 
 A record's features are a block. Degraded ones are a list of rows, in which all-``value`` states and
 all-``none`` substitutes are null.
+
+The caller is an extra item in a record's first row. Earlier releases ignore it there, so they can
+still write the batches of newer replicas and followers.
 """
 
 from __future__ import annotations
 
 import hashlib
 import threading
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import astuple, dataclass, replace
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import astuple, dataclass, field, replace
 from typing import Any
 
 import msgpack
@@ -23,10 +26,18 @@ import pyarrow as pa
 from tondo.features.online import Served
 from tondo.features.online.blocks import ServedBlock
 from tondo.features.values.dtypes import DType, to_arrow
+from tondo.serving.callers import CALLER
 from tondo.serving.inputs.plan import RequestShape
 from tondo.serving.models.model import RespondingVersion, ScoreResult
 from tondo.training.package.answer import PREDICTION
 
+CALLER_FIELD = pa.field("_caller", pa.string())
+"""A log's last column, once it has callers.
+
+No feature can have this name. A chain's part can, but its column is a number.
+"""
+CALLER_KEY = b"c"
+"""The caller's key in a row. It is not a string, unlike the names of keys and fields."""
 _TIMESTAMP_TYPE = pa.timestamp("us", tz="UTC")
 _MAX_RECORD_ROWS = 256
 """The maximum rows packed per call. More would block the replica's other threads."""
@@ -54,7 +65,8 @@ _FIXED_COLUMNS: tuple[tuple[str, pa.DataType], ...] = (
 class PredictionEntry:
     """The prediction log entry for one request. Timestamps are in UTC µs.
 
-    If several were scored together, ``requests`` has the id and the row count of each.
+    If several were scored together, ``requests`` has the id and the row count of each. They have
+    the same ``caller``, because only requests with the same key share a pass.
     """
 
     request_id: str
@@ -65,6 +77,7 @@ class PredictionEntry:
     scored: ScoreResult
     latency_us: int
     requests: Sequence[tuple[str, int]] = ()
+    caller: str = field(default_factory=CALLER.get)
 
     def split(self) -> Iterator[PredictionEntry]:
         """Yields an entry for each of the ``requests``."""
@@ -116,7 +129,7 @@ def build_batch_origin(version: RespondingVersion, plan: RequestShape) -> BatchO
         version.version,
         version.arm,
         tuple(key.name for key in plan.keys),
-        tuple(field.name for field in plan.fields),
+        tuple(each.name for each in plan.fields),
         plan.outputs,
         plan.dtypes,
         version.answers,
@@ -126,6 +139,22 @@ def build_batch_origin(version: RespondingVersion, plan: RequestShape) -> BatchO
 def fixed_columns() -> frozenset[str]:
     """Returns the names of the log's standard, non-feature columns."""
     return frozenset(name for name, _ in _FIXED_COLUMNS)
+
+
+def without_caller(schema: pa.Schema) -> pa.Schema:
+    """Returns the columns that a log table has had since it was created."""
+    name = CALLER_FIELD.name
+    return pa.schema(f for f in schema if f.name != name or pa.types.is_floating(f.type))
+
+
+def logged_caller(row: Mapping[str, object]) -> str | None:
+    """Returns who requested a logged prediction, or None if that was not recorded."""
+    return caller if isinstance(caller := row.get(CALLER_FIELD.name), str) else None
+
+
+def feature_columns(schema: pa.Schema) -> list[str]:
+    """Returns the names of a log table's features, in the order of their states."""
+    return [name for name in without_caller(schema).names if name not in fixed_columns()]
 
 
 def pack_entry(entry: PredictionEntry) -> bytes:
@@ -176,6 +205,10 @@ def _pack_record(entry: PredictionEntry, start: int, count: int = _MAX_RECORD_RO
     elif entry.requests:
         pairs = [(name, number) for name, size in entry.requests for number in range(size)]
         names = zip(*pairs[chunk], strict=True)
+    if entry.caller and rows:
+        first_row: dict[Any, object] = rows[0].copy()
+        first_row[CALLER_KEY] = entry.caller
+        rows = [first_row, *rows[1:]]
     record = *names, entry.logged_at, entry.latency_us, degradation.level, rows, scores, features
     content: bytes = _get_packer().pack(record)
     return content

@@ -129,7 +129,7 @@ class SpoolCommitter:
             ]
             if tables:
                 # In one chunk, because the lake derives the schema of each chunk, which is slow.
-                records = pa.concat_tables(tables).combine_chunks()
+                records = pa.concat_tables(tables, promote_options="default").combine_chunks()
                 self._lake.append(directory.name, records, digest)
                 rows = records.num_rows
         finish_batch(directory, names)

@@ -24,7 +24,7 @@ from tondo.features.online.blocks import (
 from tondo.features.system.idle_work import IdleWorker
 from tondo.features.values.dtypes import to_arrow
 from tondo.serving.inputs.plan import serialize_position
-from tondo.serving.prediction_logs.records import BatchOrigin
+from tondo.serving.prediction_logs.records import CALLER_FIELD, CALLER_KEY, BatchOrigin
 
 _CHUNK_ROWS = 1_024
 """The number of rows converted per chunk, which takes a few milliseconds."""
@@ -34,13 +34,14 @@ _NUMBER_TYPES = {"bool": IS_BOOL, "float": IS_FLOAT, "int": IS_INT, "time": IS_I
 
 
 def read_batch(payload: bytes, worker: IdleWorker | None = None) -> pa.Table:
-    """Converts a batch to a table of ``origin.schema``, one row per prediction."""
+    """Converts a batch to a table of ``origin.schema``, and the callers if it has any."""
     stream = msgpack.Unpacker(use_list=False, strict_map_key=False, max_buffer_size=len(payload))
     stream.feed(payload)
     origin = BatchOrigin(*next(stream))
     tables = (_build_table(origin, records) for records in _chunk_records(stream))
     return pa.concat_tables(
-        [origin.schema.empty_table(), *(worker.iterate(tables) if worker else tables)]
+        [origin.schema.empty_table(), *(worker.iterate(tables) if worker else tables)],
+        promote_options="default",
     )
 
 
@@ -80,7 +81,12 @@ def _build_table(origin: BatchOrigin, records: Sequence[Any]) -> pa.Table:
         [*chain(*scores)],
         *feature_columns,
     )
-    return pa.Table.from_arrays([*map(_build_array, columns, schema.types)], schema=schema)
+    table = pa.Table.from_arrays([*map(_build_array, columns, schema.types)], schema=schema)
+    callers = [each[0].get(CALLER_KEY) if each else None for each in row_lists]
+    if not any(callers) or CALLER_FIELD.name in origin.outputs:
+        return table
+    record_numbers = np.repeat(np.arange(len(sizes)), sizes)
+    return table.append_column(CALLER_FIELD, pa.array(callers, pa.string()).take(record_numbers))
 
 
 def _json_objects(rows: Sequence[Mapping[str, object]], names: Sequence[str]) -> list[str]:

@@ -13,13 +13,21 @@ from functools import lru_cache
 from typing import Protocol
 
 from tondo.serving.admission.admission import TIMEOUT
+from tondo.serving.callers import CALLER_HEADER
 from tondo.serving.inputs.call import Call, Headers, RequestGroup
 from tondo.serving.web.shell import FastPathMiddleware
 
 MAX_GROUPED_BYTES = 2_048
 """A longer body has so many rows that it gains little."""
 _MAX_GROUP = _MAX_ACCEPTS = 64
-_DECIDING_HEADERS = (b"authorization", b"content-encoding", b"content-type", b"host", TIMEOUT)
+_DECIDING_HEADERS = (
+    b"authorization",
+    b"content-encoding",
+    b"content-type",
+    b"host",
+    TIMEOUT,
+    CALLER_HEADER.encode(),
+)
 """All headers that are read once for a whole group."""
 _PREDICTION = (
     b"%bcontent-type: application/json\r\ncontent-length: %d\r\nx-request-id: %b\r\n\r\n%b"

@@ -24,6 +24,11 @@ _LOGGING_ROUTES = re.compile(
     r"|(POST|PUT) /api/2\.0/mlflow(-artifacts|/artifacts)/.*"
 )
 """High-volume writes that are not audited. Any other write is audited by default."""
+_DOWNLOAD_ROUTES = re.compile(
+    r"/api/2\.0/mlflow-artifacts/[\w-]+/.+"
+    r"|/api/2\.0/mlflow/(artifacts/presigned-download-url|logged-models/.+/artifacts/files)"
+)
+_ARTIFACT_OWNER = re.compile(r"/((m-)?[0-9a-f]{32})/artifacts/")
 _NOUN_BY_AREA = {
     "artifacts": "artifact",
     "experiments": "experiment",
@@ -47,6 +52,18 @@ def is_read_request(method: str, path: str) -> bool:
 def is_logging_request(method: str, path: str) -> bool:
     """Checks whether a request only logs data, such as metrics, to an MLflow run."""
     return bool(_LOGGING_ROUTES.fullmatch(f"{method} {path}"))
+
+
+def describe_download(project: str, path: str) -> str:
+    """Returns the subject whose files a read request downloads, or "" if it is no download.
+
+    The file's name is omitted, because users choose it, and may name it after an entity.
+    """
+    if not _DOWNLOAD_ROUTES.fullmatch(path):
+        return ""
+    owner = _ARTIFACT_OWNER.search(path)
+    name = f"{'logged-model' if owner[2] else 'run'}/{owner[1]}" if owner else "artifact"
+    return f"{MLFLOW_KIND}/{project or ALL_PROJECTS}/{name}"
 
 
 def describe_write(

@@ -21,6 +21,7 @@ from tondo.app.api.auth_middleware import AsgiApp, Message, Receive, Scope, Send
 from tondo.app.api.callers import Callers
 from tondo.app.api.refusals import Refusals
 from tondo.app.api.tracking.audit import (
+    describe_download,
     describe_write,
     is_logging_request,
     is_read_request,
@@ -36,6 +37,9 @@ from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.app.installation.audit_log.record import MLFLOW_KIND, audit_attempt
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.permissions import require_role
+from tondo.app.operations.reading import (
+    record_read,
+)
 from tondo.serving.refusals import RejectedRequest, is_denial
 from tondo.serving.web.access import require_local_host
 from tondo.serving.web.problem import error_status, format_error_reason
@@ -120,11 +124,18 @@ class Tracking:
                 mlflow_scope, receive, get_default_id
             )
         if not is_write:
+            if subject := describe_download(project, path):
+                send = partial(self._send_download, subject, send)
             await self._mlflow(mlflow_scope, receive, send)
         elif is_logging_request(scope["method"], path):
             await self._forward_logging(mlflow_scope, receive, send, project, identity.name)
         else:
             await self._forward_write(mlflow_scope, receive, send, project)
+
+    async def _send_download(self, subject: str, send: Send, message: Message) -> None:
+        if message["type"] == "http.response.start" and message["status"] < 400:
+            await run_in_threadpool(record_read, self._platform, "download", subject)
+        await send(message)
 
     async def _handle_lifespan(self, receive: Receive, send: Send) -> None:
         """Handles ASGI lifespan events, flushing buffered audit entries on shutdown."""

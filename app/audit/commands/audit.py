@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from tondo.app.client.session import current_client
-from tondo.app.errors import DamagedData, usage
-from tondo.app.terminal.output import Columns, Output, OutputOption, show_list
-from tondo.app.terminal.text import format_short_time
+from tondo.app.errors import DamagedData, NotFound, usage
+from tondo.app.terminal.output import Columns, Output, OutputOption, echo, show_list
+from tondo.app.terminal.text import format_count, format_short_time
 
 if TYPE_CHECKING:
     from tondo.app.audit.results import AuditLogEntry, AuditLogVerification
@@ -27,17 +28,21 @@ def changes(
             help="Filter by KIND, KIND/NAME, FAMILY, FAMILY:VERSION or FAMILY@ALIAS.",
         ),
     ] = "",
-    actor: Annotated[str, typer.Option(help="Show only changes made by this user.")] = "",
+    actor: Annotated[str, typer.Option(help="Show only the entries of this user.")] = "",
     since: Annotated[
         str, typer.Option(metavar="TIME", help="Start timestamp, or a lookback such as 7d.")
     ] = "",
+    reads: Annotated[
+        bool, typer.Option("--reads", help="List who read which data, instead of the changes.")
+    ] = False,
     output: OutputOption = Output.table,
 ) -> None:
     """List changes and attempted changes with their outcomes, oldest first."""
     if context.invoked_subcommand is not None:
         return
     with usage():
-        rows = current_client().audit(of, actor, since)
+        client = current_client()
+        rows = (client.audit_reads if reads else client.audit)(of, actor, since)
     columns: Columns[AuditLogEntry] = {
         "TIME": lambda row: format_short_time(row["at"]),
         "WHO": lambda row: row["actor"] or "-",
@@ -47,7 +52,12 @@ def changes(
         "WHAT": lambda row: row["what"],
         "REASON": lambda row: row["reason"],
     }
-    show_list(rows, columns, output, none="No matching changes.")
+    show_list(rows, columns, output, none=f"No matching {'reads' if reads else 'changes'}.")
+    if output is Output.table and not (reads or of or actor or since):
+        with suppress(NotFound):  # a platform of an earlier release
+            if readers := {row["actor"] for row in client.audit_reads(since="1d")}:
+                count = format_count(len(readers), "caller")
+                echo(f"\n{count} read data in the last day. Run: tondo audit --reads --since 1d")
 
 
 def format_action(row: AuditLogEntry) -> str:

@@ -9,6 +9,7 @@ from pathlib import Path
 import orjson
 
 from tondo.app.control.client import control
+from tondo.app.installation.audit_log.reads import read_log_files
 from tondo.app.installation.audit_log.record import PLATFORM_KIND
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
@@ -52,7 +53,7 @@ def find_truncated_logs(platform: Platform) -> Iterator[str]:
 
 def _audit_log_paths(home: Home) -> list[str]:
     root = home.root
-    files = [home.changes, *home.gateway.parent.glob("audit/*.jsonl")]
+    files = [home.changes, *read_log_files(home), *home.gateway.parent.glob("audit/*.jsonl")]
     return [str(file.relative_to(root)) for file in files if file.exists()]
 
 

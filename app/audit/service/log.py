@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from heapq import merge
 from itertools import islice, takewhile
@@ -13,6 +13,7 @@ from operator import itemgetter
 from typing import cast
 
 from tondo.app.audit.results import (
+    AuditedAction,
     AuditLogEntry,
     AuditLogVerification,
     ChangeFeedPage,
@@ -34,6 +35,7 @@ from tondo.app.catalog.store import PHASE_ACTION, Catalog, CatalogEvent
 from tondo.app.control.service import KEY_KIND
 from tondo.app.errors import BadInput, Conflict, DamagedData
 from tondo.app.installation.audit_log.entries import ACCESS_KIND, AuditChange
+from tondo.app.installation.audit_log.reads import read_log_files, recorded_reads
 from tondo.app.installation.audit_log.record import (
     MLFLOW_KIND,
     PLATFORM_KIND,
@@ -43,6 +45,9 @@ from tondo.app.installation.audit_log.record import (
 )
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
+from tondo.app.operations.reading import (
+    flush_reads,
+)
 from tondo.app.times import format_time, parse_duration_or_zero, parse_time
 from tondo.genai_gateway.records.chain import last_line, verify_audit
 from tondo.training.gallery import Audit, AuditEntry
@@ -58,9 +63,11 @@ _AUDIT_ONLY_KINDS = (
     KEY_KIND,
     "LlmKey",
     MLFLOW_KIND,
+    "Package",
     PLATFORM_KIND,
     "Prompt",
     "Table",
+    "TrainingSet",
     "Work",
 )
 """The kinds that appear in the audit log but not in the catalog."""
@@ -81,7 +88,6 @@ def list_changes(
     ``since`` is a time or a duration before now. Raises BadInput if either is invalid.
     """
     subject, start = _normalize_subject(target), _parse_since(since, platform.clock.now())
-    prefixes = tuple(f"{subject}{separator}" for separator in "/:@")  # Kind/, family: or family@
     with platform.catalog() as catalog, platform.gallery() as gallery:
         entries = attribute_to_trainers(catalog, cast(Audit, gallery).entries())
         events = catalog.events(since=start)
@@ -90,14 +96,32 @@ def list_changes(
         event_to_row(e, outcomes.get(e.position, "")) for e in events if is_deliberate_change(e)
     ]
     attempts = map(change_to_row, merge_attempts(read_audit_entries(platform)))
-    rows = sorted([*event_rows, *map(registry_entry_to_row, entries), *attempts], key=itemgetter(0))
-    return [
-        {"at": format_time(timestamp), **row}
+    rows = [*event_rows, *map(registry_entry_to_row, entries), *attempts]
+    return _select_rows(rows, subject, actor, start)
+
+
+def list_reads(
+    platform: Platform, target: str = "", actor: str = "", since: str = ""
+) -> list[AuditLogEntry]:
+    """Returns reads of data, oldest first. The filters are those of ``list_changes``."""
+    subject, start = _normalize_subject(target), _parse_since(since, platform.clock.now())
+    flush_reads()
+    rows = map(change_to_row, recorded_reads(platform.home, start))
+    return _select_rows(rows, subject, actor, start)
+
+
+def _select_rows(
+    rows: Iterable[tuple[int, AuditedAction]], subject: str, actor: str, start: int
+) -> list[AuditLogEntry]:
+    prefixes = tuple(f"{subject}{separator}" for separator in "/:@")  # Kind/, family: or family@
+    matches = [
+        (timestamp, row)
         for timestamp, row in rows
         if timestamp >= start
         and actor in ("", row["actor"])
         and (subject in ("", row["subject"]) or row["subject"].startswith(prefixes))
     ]
+    return [{"at": format_time(time), **row} for time, row in sorted(matches, key=itemgetter(0))]
 
 
 def _parse_since(since: str, now: int) -> int:
@@ -133,7 +157,7 @@ def is_deliberate_change(event: CatalogEvent) -> bool:
 
 
 def verify_logs(platform: Platform) -> list[AuditLogVerification]:
-    """Verifies the catalog log, the model registry log and the change log.
+    """Verifies the catalog log, the model registry log, and the logs of changes and reads.
 
     In each result, ``problem`` identifies the first altered entry and is empty if the log is
     intact. ``since`` is the time at which tamper detection started, or None if the whole log is
@@ -143,6 +167,8 @@ def verify_logs(platform: Platform) -> list[AuditLogVerification]:
     checks = {"catalog": _check_catalog, "models": _check_model_registry}
     if platform.home.changes.exists():
         checks["other changes"] = _check_change_log
+    if read_log_files(platform.home):
+        checks["reads"] = _check_read_log
     for log_name, check in checks.items():
         row: AuditLogVerification = {"log": log_name, "entries": None, "since": None, "problem": ""}
         try:
@@ -169,6 +195,14 @@ def _check_catalog(platform: Platform) -> tuple[int, str | None]:
 def _check_model_registry(platform: Platform) -> tuple[int, str | None]:
     with platform.gallery() as gallery:
         return cast(Audit, gallery).verify(), None
+
+
+def _check_read_log(platform: Platform) -> tuple[int, str | None]:
+    verdicts = {path.name: verify_audit(path) for path in read_log_files(platform.home)}
+    for name, verdict in verdicts.items():
+        if not verdict.is_intact:
+            raise DamagedData(f"{name} was changed at entry {verdict.broken_at}")
+    return sum(verdict.records for verdict in verdicts.values()), None
 
 
 def _check_change_log(platform: Platform) -> tuple[int, str | None]:

@@ -60,6 +60,22 @@ def visible_entries(
     return [redact_entry(identity, entry) for entry in entries if is_visible(entry)]
 
 
+def visible_reads(
+    platform: Platform, identity: Identity, entries: list[AuditLogEntry]
+) -> list[AuditLogEntry]:
+    """Filters reads to the data of the projects that the caller owns. Operators see all."""
+    if not entries or identity.may(Role.OPERATOR, ALL_PROJECTS):
+        return entries
+    with platform.catalog() as catalog:
+        history = OwnershipHistory(catalog)
+    return [
+        entry
+        for entry in entries
+        if (project := _owning_project(history, entry["subject"], parse_time(entry["at"])))
+        and identity.may(Role.OWNER, project)
+    ]
+
+
 def redact_entry(identity: Identity, row: Entry) -> Entry:
     """Redacts an entry's error message, which may mention projects hidden from the caller."""
     if row["outcome"] not in UNSUCCESSFUL_OUTCOMES or identity.may(Role.VIEWER, ALL_PROJECTS):

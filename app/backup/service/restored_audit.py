@@ -39,6 +39,7 @@ from tondo.app.installation.audit_log.entries import (
     RUNNING,
     AuditChange,
 )
+from tondo.app.installation.audit_log.reads import read_log_files
 from tondo.app.installation.audit_log.record import PLATFORM_KIND, flush_audit_log
 from tondo.app.installation.compose import Platform
 from tondo.app.times import format_time
@@ -84,7 +85,7 @@ def preserve_audit_log(
     )
     _append_changes(backup.home.changes, [_mark_undone(each, undo_note) for each in entries])
     damaged_logs = [] if is_intact else [platform.home.changes.name]
-    damaged_logs += _copy_gateway_logs(platform, backup)
+    damaged_logs += _copy_chained_logs(platform, backup)
     return list(_summarize_changes(new_changes, damaged_logs))
 
 
@@ -201,13 +202,14 @@ def _append_changes(path: Path, changes: list[AuditChange]) -> None:
         os.fsync(file.fileno())
 
 
-def _copy_gateway_logs(platform: Platform, backup: Platform) -> Iterator[str]:
-    """Copies gateway logs that grew since the backup, and yields the names of damaged logs."""
-    for path in sorted(platform.home.gateway.parent.glob("audit/*.jsonl")):
+def _copy_chained_logs(platform: Platform, backup: Platform) -> Iterator[str]:
+    """Copies the logs of the gateway and of reads that have grown, and yields the damaged ones."""
+    gateway_logs = sorted(platform.home.gateway.parent.glob("audit/*.jsonl"))
+    for path in (*gateway_logs, *read_log_files(platform.home)):
         backup_path = backup.home.root / path.relative_to(platform.home.root)
         verdict = verify_audit(path)
         if not verdict.is_intact:
-            yield f"llm/{path.name}"
+            yield f"{'llm' if path in gateway_logs else 'reads'}/{path.name}"
         elif not backup_path.exists() or verdict.records > verify_audit(backup_path).records:
             backup_path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
             shutil.copy2(path, backup_path)

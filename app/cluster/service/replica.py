@@ -5,14 +5,15 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tondo.app.audit.service.replica_refusals import send_refusals
 from tondo.app.cluster.service.replica_erasures import ReplicaErasures
 from tondo.app.installation.actor_names import EVENT_WRITER_NAME
+from tondo.app.installation.audit_log.from_nodes import create_read_counter, record_on_home_node
+from tondo.app.installation.audit_log.record import record_refusals
 from tondo.app.installation.cluster import NAMESPACE
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.settings import Settings
@@ -36,6 +37,7 @@ from tondo.serving.monitoring.serve_panels import ServeDashboardMetrics
 from tondo.serving.prediction_logs.buffer import BufferedLog
 from tondo.serving.prediction_logs.spool import SpoolSink
 from tondo.serving.predictor import Predictor
+from tondo.serving.reads import ReadCounter, log_reads
 from tondo.serving.refusals import RefusalBuffer, RefusalWriter
 from tondo.serving.replica import Replica
 from tondo.serving.web.access import FileKeyValidator, OpenAccess
@@ -67,6 +69,7 @@ class ReplicaStores:
     keys_file: Path
     spool: SpoolSink
     write_refusals: RefusalWriter
+    read_counter: ReadCounter = field(default_factory=lambda: ReadCounter(log_reads, 3_600))
 
 
 def _platform_stores(platform: Platform) -> ReplicaStores:
@@ -80,7 +83,8 @@ def _platform_stores(platform: Platform) -> ReplicaStores:
         else shared_package_path,
         keys_file=platform.home.keys,
         spool=SpoolSink(platform.home.spool),
-        write_refusals=partial(send_refusals, platform),
+        write_refusals=partial(record_on_home_node, record_refusals, platform),
+        read_counter=create_read_counter(platform),
     )
 
 
@@ -162,6 +166,7 @@ def create_replica(
     predictor = Predictor(
         platform.clock, traces.log(prediction_log) if traces else prediction_log, metrics, cache
     )
+    predictor.reads = stores.read_counter if settings.audit.reads else None
     is_auth_disabled = settings.http.auth == "off"
     file_keys = FileKeyValidator(
         stores.keys_file, platform.clock, lambda: replica.slots.desired.projects

@@ -16,6 +16,10 @@ from tondo.app.data.service.materializing import materialize_with_older_versions
 from tondo.app.errors import usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.reading import (
+    name_features,
+    returns_data,
+)
 from tondo.app.operations.requests import Until, parse_cutoff, parse_optional_time
 from tondo.features.definitions.library import resolve
 from tondo.features.findings import Finding
@@ -89,6 +93,7 @@ def take_snapshot(platform: Platform, advance: ProgressCallback) -> list[OutageS
 
 
 @operation("POST", "/values", Role.VIEWER, Scope.CHOSEN, changes=False)
+@returns_data("look up")
 def read_values(platform: Platform, who: Identity, request: Values) -> OnlineValues:
     """Returns one entity's online feature values and the state of each value."""
     library = platform.library()
@@ -97,6 +102,7 @@ def read_values(platform: Platform, who: Identity, request: Values) -> OnlineVal
         plan = resolve_caller_plan(platform, who, library, request.features)
         parse_row = parse_request_row if request.text else validate_request_row
         row = parse_row(plan, request.keys, request.request)
+    name_features(platform, plan, "", is_service=":" not in request.features)
     values = online.read_online_features(platform, plan, row, timestamp, request.explain)
     remarks = [
         Finding(

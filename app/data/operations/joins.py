@@ -22,6 +22,7 @@ from tondo.app.data.service.caller_features import (
     check_readable,
     resolve_caller_plan,
 )
+from tondo.app.data.service.datasets import name_table
 from tondo.app.data.service.visibility import (
     get_visible_training_set,
     record_training_set_creator,
@@ -31,6 +32,11 @@ from tondo.app.errors import BadInput, Usage, usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import NewFile, Scope, file_field, operation
 from tondo.app.operations.permissions import mask_not_found, scope_to_caller
+from tondo.app.operations.reading import (
+    name_data,
+    name_features,
+    returns_data,
+)
 from tondo.app.operations.requests import DefinitionsField, OutputType, Written, parse_optional_time
 from tondo.app.times import parse_as_of, parse_duration, parse_time
 from tondo.app.user_code.service.storing import store_plan_functions
@@ -101,6 +107,7 @@ class NewSet(Rows):
 
 
 @operation("POST", "/joins", Role.VIEWER, Scope.CHOSEN, changes=False)
+@returns_data("join")
 def join(
     platform: Platform, who: Identity, request: Join, advance: ProgressCallback, out: NewFile
 ) -> JoinSummary:
@@ -109,10 +116,13 @@ def join(
         return _join_drafts(platform, who, request, advance, Path(out))
     with usage():
         plan, options = _plan_join(platform, who, request)
-    return retrieval.join(platform, plan, options, Path(out), advance)
+    summary = retrieval.join(platform, plan, options, Path(out), advance)
+    _name_joined_data(platform, request, plan, options, summary["rows"])
+    return summary
 
 
 @operation("POST", "/sets", Role.DEVELOPER, Scope.CHOSEN)
+@returns_data("join")
 def create_set(
     platform: Platform, who: Identity, request: NewSet, advance: ProgressCallback
 ) -> CreatedTrainingSet:
@@ -125,16 +135,33 @@ def create_set(
     store_plan_functions(platform, [plan])
     training_set = retrieval.create_set(platform, plan, options, splits, advance)
     record_training_set_creator(platform, who, training_set["id"])
+    _name_joined_data(platform, request, plan, options, training_set["rows"])
     return training_set
 
 
 @operation("POST", "/sets/{id}/rebuild", Role.VIEWER, Scope.CHOSEN, changes=False)
+@returns_data("rebuild")
 def rebuild_set(
     platform: Platform, who: Identity, id: str, advance: ProgressCallback, out: NewFile
 ) -> RebuiltTrainingSet:
     """Rebuilds a training set and compares it with the original."""
-    id = get_visible_training_set(platform, who, id).id
-    return retrieval.rebuild_set(platform, id, Path(out) if out else None, advance)
+    training_set = get_visible_training_set(platform, who, id)
+    name_table(platform, training_set)
+    return retrieval.rebuild_set(platform, training_set.id, Path(out) if out else None, advance)
+
+
+def _name_joined_data(
+    platform: Platform, request: Rows, plan: ServicePlan, options: retrieval.JoinOptions, rows: int
+) -> None:
+    what, sources = f"rows={rows}", list[Source]()
+    if request.definitions or not request.features:  # the views' names say nothing about the data
+        what, sources = f"{what}, unapplied definitions", [each.view.source for each in plan.views]
+    is_service = bool(request.features) and ":" not in request.features
+    name_features(platform, plan, what, is_service=is_service)
+    sources += [options.label.source] if options.label else []
+    sources += [options.window_label.label.source] if options.window_label else []
+    for name, table in {source.name: source.table for source in sources}.items():
+        name_data(platform, f"Source/{name}", f"{what}, table={table}")
 
 
 def _plan_join(
@@ -171,6 +198,7 @@ def _join_drafts(
                 scoped_platform, identity, library, drafts.untried, spine, request.time
             )
     summary = retrieval.join(platform, drafts.plan, options, out, advance)
+    _name_joined_data(platform, request, drafts.plan, options, summary["rows"])
     return set_findings(summary, [*remarks, *read_findings(summary)])
 
 

@@ -25,6 +25,10 @@ from tondo.app.installation.other_nodes import home_placement
 from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.app.installation.table_owners import resolve_batch_table
 from tondo.app.operations.permissions import mask_not_found, scope_to_caller
+from tondo.app.operations.reading import (
+    name_data,
+    returns_data,
+)
 from tondo.app.times import parse_as_of, parse_time
 from tondo.features.definitions.facts import VALID_FROM_COLUMN
 from tondo.features.definitions.sources import Source
@@ -41,6 +45,7 @@ from tondo.features.offline.tables.table_scans import (
 from tondo.features.offline.training_set import TrainingSet
 from tondo.features.outside.table import open_external
 from tondo.features.values.naming import did_you_mean
+from tondo.training.package.manifest import parse_stored_plan
 
 _SET_ID_PATTERN = re.compile(r"[0-9a-f]{4,}")
 """A shorter prefix is more likely a misspelled name than an id."""
@@ -81,9 +86,11 @@ class RowSelection:
         )
 
 
+@returns_data("open dataset")
 def open_dataset(platform: Platform, caller: Identity, name: str, selection: RowSelection) -> Any:
     """Returns a lazy ``ray.data.Dataset``, on the platform's cluster if that is running."""
     table = find_table(platform, caller, name)
+    name_table(platform, table)
     scan, options = plan_scan(platform, table, selection), {}
     if cluster := platform.cluster():
         connect(cluster)
@@ -93,6 +100,20 @@ def open_dataset(platform: Platform, caller: Identity, name: str, selection: Row
     from tondo.features.on_ray.datasets import to_dataset
 
     return to_dataset(scan, **options)
+
+
+def name_table(platform: Platform, table: Source | TrainingSet | str) -> None:
+    """Names a source, training set or lake table for the audit of reads."""
+    if isinstance(table, Source):
+        name_data(platform, f"Source/{table.name}")
+    elif isinstance(table, TrainingSet):
+        views = (each.view.name for each in parse_stored_plan(table.plan).views)
+        name_data(platform, f"TrainingSet/{table.id}", views=views)
+    else:
+        name_data(platform, f"Table/{table}")
+        for source in platform.library().sources():
+            if source.table == table:
+                name_table(platform, source)
 
 
 def find_table(platform: Platform, caller: Identity, name: object) -> Source | TrainingSet | str:

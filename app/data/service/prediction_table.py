@@ -15,6 +15,7 @@ import pyarrow.compute as pc
 from tondo.app.errors import NotFound
 from tondo.features.offline.lake import Condition, Lake, TableSpec
 from tondo.serving.prediction_logs.buffer import base_table_name
+from tondo.serving.prediction_logs.records import without_caller
 
 _ROW_KEY = ["logged_at", "request_id", "row", "arm", "entities"]
 
@@ -62,7 +63,8 @@ class LakePredictions:
     def _table_for_schema(self, table: str, schema: pa.Schema) -> str:
         """Finds or creates a prediction table with exactly this schema.
 
-        An exact match ensures that a null is always a logged value, not a missing column.
+        An exact match ensures that a null is always a logged value, not a missing column. Only
+        the callers' column is added to an existing table.
         """
         try:
             schema_matches = _column_types(self.lake.describe(table).schema) == _column_types(
@@ -71,7 +73,7 @@ class LakePredictions:
         except NotFound:
             schema_matches = True
         if not schema_matches:
-            columns = schema.remove_metadata().to_string()
+            columns = without_caller(schema).to_string()
             table = f"{table}_v{hashlib.sha256(columns.encode()).hexdigest()[:8]}"
         self.lake.create(TableSpec(table, schema))
         return table
@@ -97,7 +99,7 @@ class LazyPredictions:
 
 
 def _column_types(schema: pa.Schema) -> dict[str, str]:
-    return {field.name: str(field.type) for field in schema}
+    return {field.name: str(field.type) for field in without_caller(schema)}
 
 
 def prediction_tables(lake: Lake, table: str) -> list[str]:

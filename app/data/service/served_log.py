@@ -23,7 +23,7 @@ from tondo.features.online.consistency import REQUEST_TIME_COLUMN, LoggedRows
 from tondo.features.values.dtypes import to_arrow
 from tondo.serving.arms.split import SHADOW
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, table_name
-from tondo.serving.prediction_logs.records import fixed_columns
+from tondo.serving.prediction_logs.records import feature_columns
 from tondo.training.artifacts import ArtifactStore
 from tondo.training.gallery import Gallery
 from tondo.training.package import Package, load_package
@@ -170,7 +170,7 @@ def _read_log(
 
 def to_logged_rows(rows: pa.Table, plan: ServicePlan) -> LoggedRows:
     """Extracts a plan's spine, served values and positions from prediction log rows."""
-    features = [name for name in rows.column_names if name not in fixed_columns()]
+    features = feature_columns(rows.schema)
     positions = [orjson.loads(text) for text in rows.column("positions").to_pylist()]
     outputs = [output.column for output in plan.outputs]
     return LoggedRows(

@@ -12,6 +12,10 @@ from tondo.app.diagnostics.service.status import status as processes
 from tondo.app.errors import usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.reading import (
+    name_data,
+    returns_data,
+)
 from tondo.app.times import parse_duration
 
 
@@ -41,6 +45,7 @@ def next_step(platform: Platform, who: Identity) -> NextStep:
 
 
 @operation("GET", "/logs", Role.VIEWER, Scope.CHOSEN)
+@returns_data("inspect")
 def read_logs(
     platform: Platform, who: Identity, request: str = "", since: str = "1d"
 ) -> list[LogEntry]:
@@ -50,4 +55,8 @@ def read_logs(
     """
     with usage():
         start = platform.clock.now() - parse_duration(since)
-    return logs(platform, who, request, start)
+    entries = logs(platform, who, request, start)
+    models = {each["about"]["model"] for each in entries if each["source"] == "prediction log"}
+    for model in models or {""}:
+        name_data(platform, model, "prediction log")
+    return entries

@@ -129,6 +129,7 @@ def _prediction_entries(
     """Yields a timestamp and log entry for each prediction logged for a request."""
     # Imported lazily to keep the remote log-reading tasks lightweight.
     from tondo.app.data.service.served_log import find_request_rows
+    from tondo.serving.prediction_logs.records import logged_caller
     from tondo.training.package.answer import PREDICTION
 
     if not platform.has_lake:
@@ -140,6 +141,7 @@ def _prediction_entries(
                 continue
             model, latency_ms = f"{row['family']}:{row['version']}", row["latency_us"] / 1_000
             fields = {name: row[name] for name in ("request_id", "row", "degradation")}
+            fields |= {"model": model, "caller": logged_caller(row)}
             fields |= {name: orjson.loads(row[name]) for name in ("entities", "request")}
             data: LogEntry = {
                 "at": format_time(logged_at),

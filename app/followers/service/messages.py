@@ -36,6 +36,22 @@ class FeatureRequest(BaseModel):
     since: list[Any] | None = None
 
 
+class CountedLookup(BaseModel):
+    """A caller's lookups of one feature service. ``hour`` counts from the epoch."""
+
+    actor: _Text
+    subject: _Text
+    views: Annotated[tuple[_Text, ...], Field(max_length=1_000)]
+    hour: _Count
+    count: Annotated[int, Field(ge=1, lt=2**40)]
+
+
+class LookupReport(BaseModel):
+    """The lookups that a follower has served since its last report."""
+
+    lookups: list[CountedLookup]
+
+
 class RefusedRequest(BaseModel):
     """Identical requests that a follower rejected."""
 

@@ -1,10 +1,10 @@
-"""Sends packages and features to a follower, and receives its predictions and refusals."""
+"""Sends packages and features to a follower, and receives its predictions and reports."""
 
 from __future__ import annotations
 
 import logging
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -17,8 +17,9 @@ from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.erasure.service.followers import ErasedRows
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.followers.results import LogReceipt, RefusalReceipt
-from tondo.app.followers.service.messages import FeatureRequest, RefusalReport
+from tondo.app.followers.service.messages import FeatureRequest, LookupReport, RefusalReport
 from tondo.app.followers.service.served_state import ServedState
+from tondo.app.installation.audit_log.reads import record_reads
 from tondo.app.installation.audit_log.record import record_refusals
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.follower_registry import Follower, FollowerRegistry
@@ -30,6 +31,7 @@ from tondo.features.online.copying.changes import CopyState, Frame, view_changes
 from tondo.serving.errors import Forbidden
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.serving.prediction_logs.tables import read_batch
+from tondo.serving.reads import DataRead
 from tondo.serving.refusals import RejectedRequest
 
 _DIGEST_PATTERN = re.compile(r"[0-9a-f]{64}-[0-9]{1,9}")
@@ -126,6 +128,17 @@ def _decode_upload(table: str, body: bytes) -> tuple[list[pa.Table], int]:
             raise BadInput(f"the upload has predictions that do not belong in {table}")
         by_schema[rows.schema].append(rows)
     return [pa.concat_tables(each).combine_chunks() for each in by_schema.values()], damaged_count
+
+
+def audit_lookups(platform: Platform, follower: Follower, report: LookupReport) -> RefusalReceipt:
+    """Adds the lookups that a follower served to the audit log, marked with its name."""
+    counts, what = Counter[tuple[DataRead, int]](), f"reported by follower {follower.name}"
+    for each in report.lookups:
+        read = DataRead(each.actor, "look up", each.subject, what, each.views)
+        counts[read, each.hour] += each.count
+    if platform.settings.audit.reads:
+        record_reads(platform, counts)
+    return {"requests": counts.total()}
 
 
 def audit_refusals(platform: Platform, follower: Follower, report: RefusalReport) -> RefusalReceipt:

@@ -14,13 +14,14 @@ import os
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from uuid import uuid4
 
 import orjson
 
 from tondo.app.errors import TondoError, Unavailable
+from tondo.app.installation.audit_log.chain_writer import ChainWriter
 from tondo.app.installation.audit_log.entries import (
     ACCESS_KIND,
     CANCELLED,
@@ -34,6 +35,7 @@ from tondo.app.installation.audit_log.entries import (
     failure_outcome,
     failure_reason,
 )
+from tondo.app.installation.audit_log.reads import record_reads
 from tondo.app.installation.audit_log.refusal_limits import RefusalLimits, request_action
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
@@ -41,7 +43,6 @@ from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.work import OperationStore
 from tondo.features.system.file_locks import file_lock, is_locked
 from tondo.features.system.files import atomic_write
-from tondo.genai_gateway.records.chain import encode_chained_line, last_line
 from tondo.serving.refusals import RejectedRequest
 
 PLATFORM_KIND = "Platform"
@@ -184,6 +185,12 @@ def record_refusals(platform: Platform, refusals: Mapping[RejectedRequest, int])
         log.append_rate_limited(changes)
 
 
+def append_entries(platform: Platform, changes: Iterable[AuditChange]) -> None:
+    """Appends entries of another home's log as they are. Raises Unavailable on write errors."""
+    with _translate_os_errors(platform, "entries of another home"), _lock_log(platform) as log:
+        log.append(changes)
+
+
 def mark_recorded(error: BaseException) -> None:
     """Marks an error as audited so that callers do not record it a second time."""
     setattr(error, _RECORDED_ATTRIBUTE, True)
@@ -200,8 +207,11 @@ def flush_audit_log(platform: Platform, *, is_final: bool = False) -> list[Audit
     """Flushes interrupted attempts and repeat counts from previous hours to the audit log.
 
     Returns the entries that are still pending: running attempts and the current hour's repeated
-    refusals. Pass ``is_final`` at shutdown to flush those refusals too.
+    refusals. Pass ``is_final`` at shutdown to flush those, and repeated reads, too.
     """
+    if is_final:
+        with suppress(OSError):
+            record_reads(platform, {}, is_final=True)
     return _flush_and_snapshot(platform, is_final)[1]
 
 
@@ -227,27 +237,12 @@ def read_lines_after(home: Home, position: int) -> Iterator[tuple[int, str, Audi
             yield position, data["hash"], AuditChange(**data["record"])
 
 
-class _AuditWriter:
-    """Writes to the audit log while its lock is held. Methods raise OSError on failure."""
+class _AuditWriter(ChainWriter):
+    """Writes to the log of changes."""
 
     def __init__(self, platform: Platform, descriptor: int) -> None:
-        self._platform, self._descriptor = platform, descriptor
-        self._last_hash, self.end = last_line(descriptor)
-
-    def append(self, changes: Iterable[AuditChange]) -> None:
-        """Appends entries atomically and syncs them to disk."""
-        last_hash, data = self._last_hash, bytearray()
-        for change in changes:
-            last_hash, line = encode_chained_line(last_hash, asdict(change))
-            data += line
-        if not data:
-            return
-        os.ftruncate(self._descriptor, self.end)  # a crash may have left half a line
-        if os.pwrite(self._descriptor, data, self.end) < len(data):
-            os.ftruncate(self._descriptor, self.end)
-            raise OSError("no space left on device")
-        os.fsync(self._descriptor)
-        self._last_hash, self.end = last_hash, self.end + len(data)
+        super().__init__(descriptor)
+        self._platform = platform
 
     def append_rate_limited(
         self, changes: Iterable[tuple[AuditChange, str]], *, is_final: bool = False
@@ -363,10 +358,7 @@ def _write_state(descriptor: int, change: AuditChange) -> None:
 
 
 def _read_limits(home: Home) -> RefusalLimits:
-    try:
-        return RefusalLimits.from_json(_limits_file(home).read_bytes())
-    except (FileNotFoundError, ValueError, KeyError, TypeError):  # e.g. truncated by power loss
-        return RefusalLimits()
+    return RefusalLimits.load(_limits_file(home))
 
 
 def _attempts_dir(home: Home) -> Path:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 
 import orjson
 
@@ -40,13 +41,16 @@ class RefusalLimits:
     repeats: dict[AuditChange, AuditChange] = field(default_factory=dict)
 
     @classmethod
-    def from_json(cls, data: bytes) -> RefusalLimits:
-        """Deserializes the state. Raises ValueError, KeyError or TypeError if it is malformed."""
-        state = orjson.loads(data)
-        repeats = (AuditChange(**each) for each in state["repeats"])
-        return cls(
-            state["hour"], Counter(state["used"]), {_dedup_key(each): each for each in repeats}
-        )
+    def load(cls, path: Path) -> RefusalLimits:
+        """Reads the state from a file, or starts afresh if that is missing or malformed."""
+        try:
+            state = orjson.loads(path.read_bytes())
+            repeats = (AuditChange(**each) for each in state["repeats"])
+            return cls(
+                state["hour"], Counter(state["used"]), {_dedup_key(each): each for each in repeats}
+            )
+        except (FileNotFoundError, ValueError, KeyError, TypeError):  # truncated by power loss
+            return cls()
 
     def to_json(self) -> bytes:
         """Serializes the state."""
@@ -67,6 +71,10 @@ class RefusalLimits:
                 self.used[caller] += 1
             else:
                 change = _strip_details(change, interface)
+        return self.count(change)
+
+    def count(self, change: AuditChange) -> list[AuditChange]:
+        """Counts an entry without any daily limit, and returns it if it is the hour's first."""
         key = _dedup_key(change)
         if key not in self.repeats:
             self.repeats[key] = replace(change, count=0)

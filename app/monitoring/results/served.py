@@ -104,5 +104,6 @@ class PredictionRecord(_LoggedRequest):
 
     service: str
     arm: str
+    caller: str | None
     fields: dict[str, Any]
     features: list[LoggedFeature]

@@ -52,7 +52,7 @@ from tondo.features.online.store import Version
 from tondo.features.online.view_ids import online_views
 from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback
-from tondo.serving.prediction_logs.records import fixed_columns
+from tondo.serving.prediction_logs.records import feature_columns, logged_caller
 
 
 def check_consistency(
@@ -268,8 +268,8 @@ def get_prediction_record(
     """
     lake = platform.lake()
     row = find_logged_row(lake, request, is_visible)
-    entry = row.select([n for n in row.column_names if n in fixed_columns()]).to_pylist()[0]
-    names = [name for name in row.column_names if name not in fixed_columns()]
+    names = feature_columns(row.schema)
+    entry = row.drop_columns(names).to_pylist()[0]
     states = zip(names, entry["states"], entry["substitutes"], strict=True)
     offline_values = _recompute_features(platform, lake, row) if has_recomputed else {}
     return {
@@ -277,6 +277,7 @@ def get_prediction_record(
         "model": f"{entry['family']}:{entry['version']}",
         "service": entry["service"],
         "arm": entry["arm"],
+        "caller": logged_caller(entry),
         "at": format_time(row["at"].cast(pa.int64())[0].as_py()),
         "latencyMs": entry["latency_us"] / 1_000,
         "degradation": entry["degradation"],

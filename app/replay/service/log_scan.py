@@ -15,6 +15,7 @@ from tondo.app.times import parse_duration, parse_time
 from tondo.features.offline.events import match_stored_names
 from tondo.features.offline.lake import Condition, Lake, filter_rows
 from tondo.features.system.lake_files import resolve_file_system
+from tondo.serving.prediction_logs.records import without_caller
 
 STATE_COLUMNS = ("states", "substitutes")
 SUBSTITUTE_LEVEL = 2
@@ -74,10 +75,11 @@ def scan_log(
     """
     file_lake: Any = lake
     schema = lake.describe(table).schema
+    columns = columns or without_caller(schema).names
     ranges = file_lake.ranges(table, period.column, snapshot=snapshot)
     for file, first, last in sorted(ranges, key=lambda file_range: file_range[1]):
         if last >= period.start and (period.end is None or first < period.end):
-            for rows in _read_file(file.path, schema, columns or schema.names):
+            for rows in _read_file(file.path, schema, columns):
                 yield filter_rows(rows, period.conditions)
 
 

@@ -13,6 +13,7 @@ from uvicorn.server import ServerState
 
 from tests.support.features.online_world import COMPUTED, CUT, LIFE, VIEW, World, plan
 from tests.unit.conftest import Bench
+from tondo.app.access.keys import KeyFile
 from tondo.features.durations import HOUR
 from tondo.serving.arms.split import Split, serving_name
 from tondo.serving.capacity.busy import BUSY_LOOP
@@ -21,8 +22,10 @@ from tondo.serving.inputs.plan import request_shape
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.prediction_logs.buffer import BufferedLog
+from tondo.serving.reads import ReadCounter
 from tondo.serving.tracing.replica import TracedApp
 from tondo.serving.web import ready_requests, short_requests
+from tondo.serving.web.access import FileKeyValidator
 from tondo.serving.web.shell import FastPathMiddleware
 from tondo.training.package.columns import matrix_from_rows
 
@@ -103,6 +106,25 @@ def request(keys, limit=10, model="t4", host="localhost", timeout="60", header="
     return (
         f"POST /v1/models/{model}/predict HTTP/1.1\r\n{header}\r\n{headers}\r\n\r\n{body}".encode()
     )
+
+
+@pytest.mark.parametrize("rate", [1.0, 0.6])
+def test_each_row_of_a_shared_pass_has_its_own_caller(server, rate, tmp_path):
+    """Only the operator's key may name another caller."""
+    file = KeyFile(tmp_path / "keys.json", server.clock)
+    keys = {name: file.create(name) for name in ("ann", "bob", "operator")}
+    server.app.handler.keys = FileKeyValidator(tmp_path / "keys.json", server.clock)
+    server.predictor.reads = ReadCounter(print)
+    senders = 3 * [("ann", ""), ("bob", "eve"), ("operator", "cleo"), ("operator", "dan")]
+    requests = [
+        request(rows, header=f"authorization: Bearer {keys[key]}\r\nx-tondo-caller: {user}")
+        for (key, user), rows in zip(senders, 4 * ["a", "bca", "b"], strict=True)
+    ]
+    for _ in range(2):  # alone, and then together
+        _, log = server.exchange(*requests, rate=rate)
+        callers = {(number % 4, row["_caller"]) for (number, _), row in log.items()}
+        assert callers == {*enumerate(["key:ann", "key:bob", "cleo", "dan"])}
+    assert server.calls == 4 * [("t4", 5)]
 
 
 @pytest.mark.parametrize("rate", [1.0, 0.6])

@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.paths import ROOT
 from tondo.app.access.roles import Identity, Role
-from tondo.app.audit.service.log import list_changes
+from tondo.app.audit.service.log import list_changes, list_reads
 from tondo.app.audit.service.visibility import visible_entries
 from tondo.app.installation.compose import open_platform
 
@@ -43,6 +43,7 @@ with on_port(app) as port:
     with suppress(MlflowException):
         client.log_param(run, "eta", "2")
     client.log_text(run, "text", "own/notes.txt")
+    client.download_artifacts(run, "own/notes.txt", str(platform.home.run))
     client.create_registered_model("m")
     client.create_model_version("m", f"runs:/{run}/own", run)
     client.get_latest_versions("m")
@@ -95,6 +96,8 @@ def test_changes_are_recorded_with_their_outcome() -> None:
         ("delete", f"run/{run}", ""),
         ("delete", "experiment/1", ""),
     ]
+    downloads = {(row["actor"], row["subject"]) for row in list_reads(platform)}
+    assert downloads == {("key:mia", f"MLflow/shop/run/{run}")}
     (failure,) = list_changes(platform, "Access")
     assert (failure["outcome"], failure["subject"][-13:]) == ("failed", "log-parameter")
     for project, seen in (("shop", len(rows)), ("bank", 0)):
