@@ -43,6 +43,11 @@ WITHOUT_HAPROXY_ENV: Mapping[str, str] = {
 }
 """Overrides that select Serve's own proxy. Serve does not check whether HAProxy is installed."""
 
+TLS_ENV: Mapping[str, str] = {
+    "RAY_SERVE_HTTP_PROXY_CALLBACK_IMPORT_PATH": "tondo.serving.front_door.on_ray.prepare_replica",
+}
+"""Overrides for a platform with either kind of TLS."""
+
 MULTI_NODE_ENV: Mapping[str, str] = {
     # A lost machine is noticed within fifteen seconds. Ray's own limits add up to a minute.
     "RAY_health_check_period_ms": "1000",
@@ -76,8 +81,8 @@ def serve_environment(
 ) -> dict[str, str]:
     """Returns the environment variables for the Ray head, Serve controller and replicas.
 
-    Set them before the cluster starts. ``run`` is a directory for HAProxy's files. Ray always binds
-    HAProxy's metrics and stats pages to all interfaces. With 0 ``threads``, each node chooses.
+    Set them before the cluster starts. ``run`` is a directory for HAProxy's files. With 0
+    ``threads``, each node chooses.
 
     ``fallback_ports`` (HTTP, gRPC) belong to the proxy that HAProxy uses when no replica is
     registered. Platforms on the same machine must use different ports, or they would receive each

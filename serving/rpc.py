@@ -7,7 +7,7 @@ application it requires metadata that clients of the protocol do not send.
 from __future__ import annotations
 
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 import grpc
@@ -25,6 +25,9 @@ from tondo.serving.inputs.tensors import STRING_DATATYPE, RawBytes, tensor_to_by
 from tondo.serving.predictor import Predictor
 from tondo.serving.web.answers import model_metadata
 from tondo.serving.web.problem import error_status, format_error_reason
+
+if TYPE_CHECKING:
+    from tondo.serving.tls.renewal import RenewedCertificate
 
 MAX_IN_FLIGHT = 512
 _MAX_REASON_LENGTH = 2_000
@@ -91,9 +94,12 @@ OPERATIONS = {
 class RpcServer:
     """A gRPC server for the Open Inference Protocol. ``address`` is ``host:port``."""
 
-    def __init__(self, handler: RequestHandler, address: str) -> None:
+    def __init__(
+        self, handler: RequestHandler, address: str, certificate: RenewedCertificate | None = None
+    ) -> None:
         self._handler = handler
         self._address = address
+        self._certificate = certificate
         self._server: Any = None
 
     async def start(self) -> int:
@@ -115,7 +121,10 @@ class RpcServer:
             (grpc.method_handlers_generic_handler(service, method_handlers),)
         )
         try:
-            port: int = self._server.add_insecure_port(self._address)
+            if self._certificate is None:
+                port: int = self._server.add_insecure_port(self._address)
+            else:
+                port = self._server.add_secure_port(self._address, _credentials(self._certificate))
         except RuntimeError as error:
             raise Unavailable(f"gRPC cannot listen on {self._address}: {error}") from None
         await self._server.start()
@@ -137,6 +146,21 @@ class RpcServer:
             await context.abort(
                 code, format_error_reason(error, call.id)[:_MAX_REASON_LENGTH], (request_id_header,)
             )
+
+
+def _credentials(certificate: RenewedCertificate) -> Any:
+    """Returns credentials that use the current certificate for each new connection."""
+    served = None
+
+    def fetch_if_renewed() -> Any:
+        nonlocal served
+        if (pair := certificate.current().pair) is served:
+            return None
+        served = pair
+        contents = pair.key_pem.encode(), pair.certificates_pem.encode()
+        return grpc.ssl_server_certificate_configuration([contents])
+
+    return grpc.dynamic_ssl_server_credentials(fetch_if_renewed(), fetch_if_renewed)
 
 
 def _to_http_call(operation: ServedOperation, message: Any, context: Any) -> Call:

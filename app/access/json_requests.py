@@ -33,10 +33,22 @@ def request_json(url: str, hint: str, form: Mapping[str, str] | None = None) -> 
         )
         body = response.json()
     except (httpx.HTTPError, httpx.InvalidURL, ValueError) as error:
-        raise Unavailable(f"request to {url} failed: {error}", hint) from None
+        raise Unavailable(f"request to {url} failed: {error}", tls_hint(error) or hint) from None
     if not isinstance(body, dict):
         raise Unavailable(f"{url} did not return a JSON object", hint)
     return response.status_code, body
+
+
+def tls_hint(error: Exception) -> str:
+    """Returns the next step if a request failed because of TLS, or ""."""
+    reason = str(error)
+    if "CERTIFICATE_VERIFY_FAILED" not in reason:
+        return ""
+    if "mismatch" in reason:
+        return "In the URL, use a host name that the server's certificate contains."
+    if "expired" in reason or "not yet valid" in reason:
+        return "Renew the server's certificate, or correct this machine's clock."
+    return "If the server has a private CA, set SSL_CERT_FILE to a file with that CA's certificate."
 
 
 @cache

@@ -11,7 +11,7 @@ from pathlib import Path
 from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any
 
-from tondo.app.access.json_requests import default_ssl_context
+from tondo.app.access.json_requests import default_ssl_context, tls_hint
 from tondo.app.access.private_urls import is_loopback_url
 from tondo.app.access.roles import PROJECT_HEADER
 from tondo.app.errors import BadInput, NotFound, Unavailable
@@ -204,7 +204,7 @@ class Connection:
                 yield response
         except (httpx.HTTPError, httpx.InvalidURL, UnicodeError) as error:
             message = f"{self.url} is not responding: {error or type(error).__name__}"
-            raise Unavailable(message, _CONNECTION_HINT) from error
+            raise Unavailable(message, tls_hint(error) or _CONNECTION_HINT) from error
 
 
 def _login_token(url: str) -> str:

@@ -11,7 +11,7 @@ from pathlib import Path
 import psutil
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
-from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
@@ -19,7 +19,8 @@ from tondo.app.access.keys import write_private_file
 from tondo.app.errors import BadInput
 from tondo.app.installation.settings import TlsSettings
 from tondo.features.system.clock import SystemClock
-from tondo.serving.tls.certificates import KeyPair, read_key_pair
+from tondo.serving.tls.certificates import KeyPair, PrivateKey, read_key_pair
+from tondo.serving.tls.nodes import NodeFiles
 
 _CA_HINT = (
     "Create a CA with: openssl req -x509 -newkey rsa:3072 -nodes -days 3650 "
@@ -39,26 +40,25 @@ def issue_node_certificate(
         return {}
     now = SystemClock().now()
     authority = read_authority(tls, now)
-    certificate_path, key_path = folder / "node.crt", folder / "node.key"
-    key = ec.generate_private_key(ec.SECP256R1())
+    files = node_files(folder)
+    key: PrivateKey = ec.generate_private_key(ec.SECP256R1())
     subjects = [_to_subject(name) for name in (*_machine_names(), *names)]
     # Ray may be running, and its new processes read these files. So the key and the names stay.
     with suppress(BadInput, ValueError, TypeError, InvalidSignature):
-        previous = read_key_pair(certificate_path, key_path, now)
+        previous = read_key_pair(files.certificate, files.key, now)
         previous.certificate.verify_directly_issued_by(authority.certificate)
-        if isinstance(previous.key, ec.EllipticCurvePrivateKey):
-            key, extensions = previous.key, previous.certificate.extensions
-            subjects += extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        key, extensions = previous.key, previous.certificate.extensions
+        subjects += extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     pair = _sign(authority, key, dict.fromkeys(subjects))
-    write_private_file(folder / "ca.crt", authority.certificates_pem)
-    write_private_file(key_path, pair.key_pem)
-    write_private_file(certificate_path, pair.certificates_pem)
-    return {
-        "RAY_USE_TLS": "1",
-        "RAY_TLS_SERVER_CERT": str(certificate_path),
-        "RAY_TLS_SERVER_KEY": str(key_path),
-        "RAY_TLS_CA_CERT": str(folder / "ca.crt"),
-    }
+    write_private_file(Path(files.authorities), authority.certificates_pem)
+    write_private_file(Path(files.key), pair.key_pem)
+    write_private_file(Path(files.certificate), pair.certificates_pem)
+    return files.to_environment()
+
+
+def node_files(folder: Path) -> NodeFiles:
+    """Returns the paths of the files that ``issue_node_certificate`` writes."""
+    return NodeFiles(str(folder / "node.crt"), str(folder / "node.key"), str(folder / "ca.crt"))
 
 
 def read_authority(tls: TlsSettings, now: int) -> KeyPair:
@@ -72,8 +72,6 @@ def read_authority(tls: TlsSettings, now: int) -> KeyPair:
     # With an intermediate CA, the nodes would have to trust everything that its root has signed.
     if not is_ca or certificate.issuer != certificate.subject:
         raise BadInput(f"{tls.node_ca_file} is not the certificate of a root CA", _CA_HINT)
-    if not isinstance(authority.key, rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey):
-        raise BadInput(f"{tls.node_ca_key_file} is not an RSA or ECDSA key", _CA_HINT)
     return authority
 
 
@@ -98,10 +96,7 @@ def _to_subject(name: str) -> x509.GeneralName:
     return x509.DNSName(name)
 
 
-def _sign(
-    authority: KeyPair, key: ec.EllipticCurvePrivateKey, subjects: Iterable[x509.GeneralName]
-) -> KeyPair:
-    assert isinstance(authority.key, rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey)
+def _sign(authority: KeyPair, key: PrivateKey, subjects: Iterable[x509.GeneralName]) -> KeyPair:
     issuer = authority.certificate
     usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
     builder = (

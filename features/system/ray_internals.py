@@ -16,13 +16,17 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from traceback import walk_stack
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
+
+if TYPE_CHECKING:
+    from ssl import SSLContext
 
 _HAPROXY_RULES_PATH = Path(__file__).parents[2] / "configs" / "haproxy.cfg"
 _LOOPBACK_BY_WILDCARD = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
 """Maps wildcard bind addresses to loopback addresses."""
 _HAPROXY_START_S = 0.08
 """The time within which a new HAProxy process usually listens."""
+_HAPROXY_REFRESH_S = 1.0
 
 HEAD_PROGRAM = """
 import gc, sys
@@ -86,30 +90,40 @@ def start_private_ray(**options: Any) -> Any:
     return ray.init(address="local", include_dashboard=False, **options)
 
 
-class HAProxyObserver(Protocol):
-    """Reads the request log that all HAProxy processes of a node write to ``log_fd``."""
+class HAProxyCompanion(Protocol):
+    """Configures a node's HAProxy, and reads the log that all its processes write to ``log_fd``."""
 
     log_fd: int
 
+    def refresh(self) -> None:
+        """Updates what ``configure`` depends on. Called every second, in a thread."""
+        ...
+
+    def configure(self, text: str) -> str:
+        """Returns the final configuration. HAProxy is reloaded whenever the result changes."""
+        ...
+
     def close(self) -> None:
-        """Stops the observer. Called before a planned HAProxy shutdown."""
+        """Stops reading the log. Called before a planned HAProxy shutdown."""
         ...
 
 
-def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None) -> None:
+def prepare_haproxy(accompany: Callable[[str, str, int], HAProxyCompanion] | None = None) -> None:
     """Patches Serve to run HAProxy with configs/haproxy.cfg and restart it on failure.
 
     The Serve controller calls this at startup. Serve does not support custom HAProxy rules, takes
     30 s to detect a dead HAProxy, and starts the replacement without routes. It also leaves HAProxy
     running after ``ray stop``, which blocks the port.
 
-    ``observe`` is called on each node with HAProxy's host and port. It is needed because Serve's
-    own request metrics lack a model label and drop datagrams under load.
+    ``accompany`` is called on each node with its address, and HAProxy's host and port. It is needed
+    because Serve gives HAProxy no certificates and binds its status pages to all interfaces, and
+    because Serve's own request metrics lack a model label and drop datagrams under load.
     """
     import asyncio
 
     from ray._private.utils import get_num_cpus
     from ray.serve._private import haproxy
+    from ray.util import get_node_ip_address
     from ray.util.metrics import Counter
 
     from tondo.features.system.child_process import end_with_parent
@@ -117,6 +131,8 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
 
     class SupervisedHAProxy(haproxy.HAProxyApi):  # type: ignore[misc]
         """Supervises a node's HAProxy process, which is replaced whenever replicas change."""
+
+        config_file_path: str
 
         def __init__(self, *arguments: Any, **options: Any) -> None:
             super().__init__(*arguments, **options)
@@ -129,21 +145,48 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
             self._restart_counter = Counter(
                 "tondo_haproxy_restarts_total", "Number of HAProxy restarts"
             )
-            self._observer: HAProxyObserver | None = None
-            if observe is not None:
+            self._base_config = self._final_config = ""
+            self._companion: HAProxyCompanion | None = None
+            if accompany is not None:
                 host = _LOOPBACK_BY_WILDCARD.get(self.cfg.frontend_host, self.cfg.frontend_host)
-                self._observer = observe(host, self.cfg.frontend_port)
+                self._companion = accompany(get_node_ip_address(), host, self.cfg.frontend_port)
                 # Serve has no option to pass a file to HAProxy, the only program that it runs here.
-                inherited_fds = (self._observer.log_fd,)
+                inherited_fds = (self._companion.log_fd,)
                 spawn = partial(asyncio.create_subprocess_exec, pass_fds=inherited_fds)
                 asyncio.create_subprocess_exec = spawn
 
         def _generate_config_file_internal(self) -> None:
-            super()._generate_config_file_internal()
+            # A process that is starting must never read Serve's version, which has no TLS.
             path = Path(self.config_file_path)
-            log_fd = None if self._observer is None else self._observer.log_fd
+            draft = path.with_suffix(".draft")
+            self.config_file_path = str(draft)
+            try:
+                super()._generate_config_file_internal()
+            finally:
+                self.config_file_path = str(path)
+            log_fd = None if self._companion is None else self._companion.log_fd
+            self._base_config = text = with_rules(draft.read_text(), log_fd)
+            self._final_config = self._companion.configure(text) if self._companion else text
             with atomic_write(path) as temp_path:
-                temp_path.write_text(with_rules(path.read_text(), log_fd))
+                temp_path.write_text(self._final_config)
+
+        async def start(self) -> None:
+            await super().start()
+            if self._companion is not None:
+                self._monitor_tasks.add(asyncio.create_task(self._follow(self._companion)))
+
+        async def _follow(self, companion: HAProxyCompanion) -> None:
+            while True:
+                await asyncio.sleep(_HAPROXY_REFRESH_S)
+                try:
+                    await asyncio.to_thread(companion.refresh)
+                    if companion.configure(self._base_config) != self._final_config:
+                        await self.reload()
+                except OSError as error:
+                    haproxy.logger.error(f"HAProxy's files cannot be updated: {error}")
+                except RuntimeError as error:
+                    haproxy.logger.error(str(error))
+                    self._final_config = ""  # so that the reload is retried
 
         async def _start_and_wait_for_haproxy(self, *arguments: str, **options: Any) -> Any:
             process = await super()._start_and_wait_for_haproxy(*arguments, **options)
@@ -173,8 +216,8 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
         async def stop(self) -> None:
             for task in self._monitor_tasks:
                 task.cancel()
-            if self._observer is not None:
-                await asyncio.to_thread(self._observer.close)
+            if self._companion is not None:
+                await asyncio.to_thread(self._companion.close)
             await super().stop()
 
         async def _watch(self, process: Any) -> None:
@@ -258,6 +301,60 @@ def bind_to_node_address() -> None:
         )
 
     replica.add_port_to_grpc_server = bind_to_node
+
+
+def split_replica_port(context: SSLContext | None) -> None:
+    """Makes Serve's HTTP server listen on loopback, and with ``context`` on the node's address.
+
+    Serve's own TLS options do not check the client's certificate, and would also slow down the
+    requests from the same node.
+    """
+    import socket
+
+    import ray
+    from ray._common.network_utils import get_localhost_ip
+    from ray.serve._private import http_util
+
+    loopback, node_ip = get_localhost_ip(), ray.util.get_node_ip_address()
+
+    async def start_server(app: Any, options: Any, **arguments: Any) -> Any:
+        local_options = options.model_copy(update={"host": loopback})
+        if node_ip == loopback or options.host in (loopback, "localhost"):
+            return await http_util.start_asgi_http_server(app, local_options, **arguments)
+        family = socket.AF_INET6 if ":" in node_ip else socket.AF_INET
+        try:
+            listener = socket.create_server((node_ip, options.port), family=family)
+        except OSError as error:  # Serve then tries another port
+            raise RuntimeError(f"cannot listen on {node_ip}:{options.port}") from error
+        try:
+            task, server = await http_util.start_asgi_http_server(app, local_options, **arguments)
+        except RuntimeError:
+            listener.close()
+            raise
+        listen = server.startup
+
+        async def listen_on_both(sockets: list[socket.socket]) -> None:
+            await listen(sockets)
+            local_servers, server.config.ssl = server.servers, context
+            await listen([listener])
+            server.servers += local_servers
+
+        server.startup = listen_on_both  # the task has not run yet
+        return task, server
+
+    # Patching a module would miss the proxy, whose class is pickled with a copy of its globals.
+    for frame, _ in walk_stack(sys._getframe()):
+        if "start_asgi_http_server" in frame.f_code.co_names:
+            frame.f_globals["start_asgi_http_server"] = start_server
+            return
+    raise RuntimeError("this version of Serve opens its ports in a way that Tondo cannot secure")
+
+
+def draining_node_ids() -> frozenset[str]:
+    """Returns the nodes that are being drained, which ``ray.nodes`` lists as alive."""
+    from ray._private.state import state
+
+    return frozenset(state.get_draining_nodes())
 
 
 def get_serve_applications() -> Mapping[str, Any]:
@@ -412,9 +509,7 @@ def is_draining(node_id: str) -> bool:
     ``ray.train.get_preemption_info`` needs an extra process per training run, which takes seconds
     to start, and all workers must call it together.
     """
-    import ray
-
-    return node_id in ray._private.state.state.get_draining_nodes()
+    return node_id in draining_node_ids()
 
 
 def detached_actor_resources() -> list[tuple[str, dict[str, float]]]:
@@ -576,20 +671,19 @@ def hidden_namespace(namespace: str) -> str:
 
 
 def refresh_auth_mode() -> None:
-    """Applies ``RAY_AUTH_MODE=token`` if Ray was imported before the variable was set.
+    """Applies ``RAY_AUTH_MODE=token`` and TLS if Ray was imported before their variables were set.
 
     Ray reads the mode on import, so a script that begins with ``import ray.data`` could otherwise
     not connect. ``ray.init`` reloads its settings in the same way when it starts a cluster.
     """
     raylet = sys.modules.get("ray._raylet")
-    if raylet is None or os.environ.get("RAY_AUTH_MODE") != "token":
+    uses_tls = "RAY_USE_TLS" in os.environ
+    if raylet is None or not (uses_tls or os.environ.get("RAY_AUTH_MODE") == "token"):
         return
     import ray  # waits if another thread is still importing it
 
-    if (
-        raylet.get_authentication_mode() != raylet.AuthenticationMode.TOKEN
-        and not ray.is_initialized()
-    ):
+    is_outdated = uses_tls or raylet.get_authentication_mode() != raylet.AuthenticationMode.TOKEN
+    if is_outdated and not ray.is_initialized():
         raylet.Config.initialize("")
         raylet.AuthenticationTokenLoader.instance().reset_cache()
 

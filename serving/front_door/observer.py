@@ -103,7 +103,7 @@ class Observer:
                 self._record_probe(self._probe())
                 # The connection stays open until the next probe, to learn at once if HAProxy dies.
                 if connection.sock is None:
-                    self._closed.wait(_RETRY_DELAY_S)
+                    self._closed.wait(_PROBE_INTERVAL_S if self._is_up else _RETRY_DELAY_S)
                 elif select.select([connection.sock], [], [], _PROBE_INTERVAL_S)[0]:
                     self._record_probe(
                         True

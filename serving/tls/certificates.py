@@ -8,7 +8,7 @@ from pathlib import Path
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
-from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import (
     Encoding,
     NoEncryption,
@@ -19,13 +19,17 @@ from cryptography.hazmat.primitives.serialization import (
 from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput
 
+PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey
+_MIN_RSA_BITS, _CURVES = 2048, ("secp256r1", "secp384r1")
+"""The keys that HAProxy, gRPC and browsers all accept."""
+
 
 @dataclass(frozen=True, slots=True)
 class KeyPair:
     """A private key and its certificate. ``others`` are the remaining certificates of the file."""
 
     certificate: x509.Certificate
-    key: PrivateKeyTypes
+    key: PrivateKey
     others: tuple[x509.Certificate, ...] = ()
 
     @property
@@ -33,6 +37,16 @@ class KeyPair:
         """All certificates, starting with that of the key."""
         chain = (self.certificate, *self.others)
         return "".join(certificate.public_bytes(Encoding.PEM).decode() for certificate in chain)
+
+    @property
+    def host_names(self) -> list[str]:
+        """The DNS names for which the certificate is valid."""
+        return [
+            name
+            for extension in self.certificate.extensions
+            if isinstance(extension.value, x509.SubjectAlternativeName)
+            for name in extension.value.get_values_for_type(x509.DNSName)
+        ]
 
     @property
     def key_pem(self) -> str:
@@ -84,14 +98,22 @@ def _read_certificates(path: str | Path) -> list[x509.Certificate]:
     return certificates
 
 
-def _read_key(path: str | Path) -> PrivateKeyTypes:
+def _read_key(path: str | Path) -> PrivateKey:
     try:
-        return load_pem_private_key(_read(path), password=None)
+        key = load_pem_private_key(_read(path), password=None)
     except (ValueError, TypeError, UnsupportedAlgorithm):
         raise BadInput(
             f"{path} is incomplete, has a password or contains no private key",
             "Save the key there in PEM format, without a password.",
         ) from None
+    if isinstance(key, rsa.RSAPrivateKey) and key.key_size >= _MIN_RSA_BITS:
+        return key
+    if isinstance(key, ec.EllipticCurvePrivateKey) and key.curve.name in _CURVES:
+        return key
+    raise BadInput(
+        f"the key in {path} is too short or of an unsupported type",
+        f"Use RSA with at least {_MIN_RSA_BITS} bits, or ECDSA with P-256 or P-384.",
+    )
 
 
 def _read(path: str | Path) -> bytes:

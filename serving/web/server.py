@@ -7,6 +7,7 @@ import signal
 import socket
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 import uvicorn
 
@@ -17,6 +18,9 @@ from tondo.serving.replica import Replica, tune_interpreter
 from tondo.serving.web.access import OpenAccess
 from tondo.serving.web.response_buffering import enable_write_coalescing
 from tondo.serving.web.shell import FastPathMiddleware, Receive, Scope, Send
+
+if TYPE_CHECKING:
+    from tondo.serving.tls.renewal import RenewedCertificate
 
 _METRICS_PATH = "/metrics"
 _KEEP_ALIVE_S = 75
@@ -70,8 +74,10 @@ def bind(host: str, port: int) -> socket.socket:
 class ReplicaServer:
     """Serves a started replica over HTTP and gRPC. Use one per process, in the main thread."""
 
-    def __init__(self, replica: Replica, exporter: PrometheusExporter) -> None:
-        self._replica = replica
+    def __init__(
+        self, replica: Replica, exporter: PrometheusExporter, certificate: RenewedCertificate | None
+    ) -> None:
+        self._replica, self._certificate = replica, certificate
         enable_write_coalescing()
         self._server = uvicorn.Server(
             uvicorn.Config(
@@ -94,6 +100,8 @@ class ReplicaServer:
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(number, lambda *_: self.stop())
         self._server.config.load()
+        if self._certificate is not None:
+            self._server.config.ssl = self._certificate.server_context()
         tune_interpreter()
         FastPathMiddleware.open(self._replica.http)
         listener.listen(self._server.config.backlog)

@@ -222,22 +222,17 @@ def test_the_control_api_answers_beside_predictions(platform: Installation, serv
 @pytest.mark.thorough
 @pytest.mark.newest_ray
 def test_everything_listens_on_loopback(platform: Installation) -> None:
-    """Every socket that listens is on loopback, except those that ``doctor`` names."""
-    told = " ".join(row["found"] for row in platform.data("doctor") if row["check"] == "bindings")
-    named = {int(port) for port in re.findall(r"\((\d+)\)", told)}
-    assert named == {
-        platform.port("TONDO_SERVING_HAPROXY_METRICS_PORT"),
-        platform.port("TONDO_SERVING_HAPROXY_STATS_PORT"),
-    }
+    """All sockets of all its processes, including HAProxy's status pages."""
     pids = {process.pid for process in platform.processes()}
     listening = [
         connection.laddr
         for connection in psutil.net_connections("inet")
         if connection.pid in pids and connection.status == psutil.CONN_LISTEN
     ]
-    assert platform.port("TONDO_HTTP_PORT") in {address.port for address in listening}
+    names = ("HTTP", "RAY", "SERVING_GRPC", "SERVING_HAPROXY_METRICS", "SERVING_HAPROXY_STATS")
+    assert {platform.port(f"TONDO_{name}_PORT") for name in names} <= {a.port for a in listening}
     outside = [a for a in listening if a.ip not in ("127.0.0.1", "::1", "::ffff:127.0.0.1")]
-    assert {address.port for address in outside} <= named
+    assert outside == []
 
 
 def arguments(body: Body) -> list[str]:

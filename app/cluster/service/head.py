@@ -18,10 +18,14 @@ from tondo.app.cluster.service.ports import find_free_port
 from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import LOOPBACK_ONLY_ENV, Cluster, haproxy_binary
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.tls import tls_environment
 from tondo.app.installation.variables import CLUSTER_VARIABLE
 from tondo.features.system.child_process import with_tondo_on_path
 from tondo.features.system.ray_internals import HEAD_PROGRAM
 from tondo.features.system.telemetry import NO_TELEMETRY_ENV
+from tondo.serving.environment import WITHOUT_HAPROXY_ENV, serve_environment
+from tondo.serving.tls.nodes import RAY_TLS_VARIABLES
+from tondo.serving.tls.options import TLS_VARIABLE
 
 _START_SECONDS = 90.0
 _POLL_INTERVAL_S = 0.1
@@ -54,10 +58,8 @@ def haproxy_folder(cluster_id: str) -> Path:
 
 def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
     """Returns the environment variables inherited by all cluster processes and jobs."""
-    from tondo.serving.environment import WITHOUT_HAPROXY_ENV, serve_environment
-
     # Do not inherit another cluster's address.
-    excluded_prefixes = ("TONDO_", "RAY_ADDRESS", "RAY_API_SERVER_ADDRESS")
+    excluded_prefixes = ("TONDO_", "RAY_ADDRESS", "RAY_API_SERVER_ADDRESS", TLS_VARIABLE)
     home, training_settings = platform.home, platform.settings.training
     secrets = save_provider_secrets(home.gateway, home.provider_secrets, os.environ)
     excluded_secrets = secrets - set(training_settings.variables.split(","))
@@ -79,6 +81,7 @@ def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
         **NO_TELEMETRY_ENV,
         **with_tondo_on_path(inherited_variables),
         **serve_variables,
+        **tls_environment(platform.settings.tls, str(haproxy_folder(cluster_id)), is_cluster=False),
         **({} if haproxy_binary() else WITHOUT_HAPROXY_ENV),
         **client_environment(),
         CLUSTER_VARIABLE: cluster_id,
@@ -109,7 +112,7 @@ def client_environment() -> dict[str, str]:
     Unless the user has set a token or token path, Ray's default token file is used, so the Ray CLI
     only needs ``RAY_AUTH_MODE=token``.
     """
-    names = ("RAY_AUTH_TOKEN_PATH", "RAY_AUTH_TOKEN")
+    names = ("RAY_AUTH_TOKEN_PATH", "RAY_AUTH_TOKEN", *RAY_TLS_VARIABLES)
     inherited_variables = {name: os.environ[name] for name in names if name in os.environ}
     auth_mode = os.environ.get("RAY_AUTH_MODE", "token")
     return {**LOOPBACK_ONLY_ENV, "RAY_AUTH_MODE": auth_mode, **inherited_variables}

@@ -26,17 +26,19 @@ class RequiredPort:
 def required_ports(settings: Settings) -> tuple[RequiredPort, ...]:
     """Returns the fixed ports that the platform listens on."""
     serving_settings, host = settings.serving, settings.http.host
-    haproxy_metrics = "TONDO_SERVING_HAPROXY_METRICS_PORT", "0.0.0.0"
-    haproxy_stats = "TONDO_SERVING_HAPROXY_STATS_PORT", "0.0.0.0"
+    haproxy_metrics = "TONDO_SERVING_HAPROXY_METRICS_PORT"
+    haproxy_stats = "TONDO_SERVING_HAPROXY_STATS_PORT"
     grpc_port = RequiredPort(serving_settings.grpc_port, "gRPC", "TONDO_SERVING_GRPC_PORT", host)
+    local_port = RequiredPort(settings.tls.local_port, "local calls", "TONDO_TLS_LOCAL_PORT")
     return (
         RequiredPort(settings.http.port, "predictions", "TONDO_HTTP_PORT", host),
         RequiredPort(settings.ray.port, "the Ray head", "TONDO_RAY_PORT"),
         RequiredPort(settings.dashboard.port, "the Ray dashboard", "TONDO_DASHBOARD_PORT"),
         RequiredPort(settings.metrics.port, "metrics", "TONDO_METRICS_PORT"),
-        RequiredPort(serving_settings.haproxy_metrics_port, "HAProxy metrics", *haproxy_metrics),
-        RequiredPort(serving_settings.haproxy_stats_port, "HAProxy stats", *haproxy_stats),
+        RequiredPort(serving_settings.haproxy_metrics_port, "HAProxy metrics", haproxy_metrics),
+        RequiredPort(serving_settings.haproxy_stats_port, "HAProxy stats", haproxy_stats),
         *((grpc_port,) if serving_settings.grpc_port else ()),
+        *((local_port,) if settings.tls.certificate_file else ()),
     )
 
 

@@ -17,6 +17,7 @@ from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.settings import Settings
+from tondo.app.installation.tls import open_certificate
 from tondo.features.durations import SECOND
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import OnlineReads
@@ -57,6 +58,7 @@ def serve_file(file: ModelFile, name: str, options: ServeOptions) -> None:
     """Serves an exported file until the process is stopped. It logs no predictions."""
     settings, home = options.settings, Home(options.settings.home)
     log_as_json(logging.getLogger("tondo"))
+    certificate = open_certificate(settings.tls)
     with ExitStack() as stack:
         listener = stack.enter_context(bind(settings.http.host, settings.http.port))
         serving = settings.serving.model_copy(update={"log_rate": 0})
@@ -95,13 +97,15 @@ def serve_file(file: ModelFile, name: str, options: ServeOptions) -> None:
         if settings.http.auth == "on":
             ensure_operator_key(KeyFile(home.keys, platform.clock), home.operator_key)
             options.say(f"API key: in {home.operator_key}")
-        ReplicaServer(replica, exporter).run(listener, lambda: announce(replica, listener, options))
+        server = ReplicaServer(replica, exporter, certificate)
+        server.run(listener, lambda: announce(replica, listener, options))
 
 
 def announce(replica: Replica, listener: socket.socket, options: ServeOptions) -> None:
     """Prints the address of each served model."""
     host, port = listener.getsockname()[:2]
-    url = f"http://{f'[{host}]' if ':' in host else host}:{port}"
+    scheme = "https" if options.settings.tls.certificate_file else "http"
+    url = f"{scheme}://{f'[{host}]' if ':' in host else host}:{port}"
     for model in replica.predictor.models():
         name = model["name"]
         options.say(f"serving {name}, version {model['version']}: {url}/v1/models/{name}/predict")

@@ -21,6 +21,7 @@ from tondo.app.errors import Conflict, Usage
 from tondo.app.followers.service.messages import NAME_PATTERN
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
+from tondo.app.installation.tls import open_certificate
 from tondo.features.online.copying.store import FeatureCopy
 from tondo.features.online.store import OnlineReads
 from tondo.serving.logs import log_as_json
@@ -37,6 +38,7 @@ def serve_following(following: FollowOptions, options: ServeOptions) -> None:
     _check_options(following, options)
     log_as_json(logging.getLogger("tondo"))
     platform = standalone_platform(settings, Home(settings.home).follower)
+    certificate = open_certificate(settings.tls)
     with ExitStack() as stack:
         listener = stack.enter_context(bind(settings.http.host, settings.http.port))
         platform.home.make()
@@ -50,7 +52,7 @@ def serve_following(following: FollowOptions, options: ServeOptions) -> None:
         stack.callback(replica.close)  # first, so that the last predictions are on disk
         replica.start()
         follower.first_update()
-        server = ReplicaServer(replica, exporter)
+        server = ReplicaServer(replica, exporter, certificate)
         follower.on_removed = server.stop
         follower.start()
         server.run(listener, lambda: announce(replica, listener, options))

@@ -12,7 +12,7 @@ import httpx
 import msgpack
 import orjson
 
-from tondo.app.access.json_requests import default_ssl_context
+from tondo.app.access.json_requests import default_ssl_context, tls_hint
 from tondo.app.access.private_urls import is_loopback_url
 from tondo.app.errors import BadInput, Conflict, NotFound, TondoError, Unavailable
 from tondo.app.followers.results import FollowerState, LogReceipt
@@ -128,7 +128,8 @@ class PlatformConnection:
                 yield response, request_digest(nonce, path, response.request.content)
         except (httpx.HTTPError, httpx.InvalidURL) as error:
             reason = str(error) or type(error).__name__
-            raise Unavailable(f"{url} is not responding: {reason}", _URL_HINT) from None
+            hint = tls_hint(error) or _URL_HINT
+            raise Unavailable(f"{url} is not responding: {reason}", hint) from None
 
 
 def _response_error(url: str, response: httpx.Response) -> TondoError:
