@@ -23,7 +23,7 @@ _REDIRECT_RULES = (
     " if { res.fhdr(location),word(2,/),strcmp(txn.tondo_host) eq 0 }",
 )
 _OUT_OF_ROTATION_RULES = (
-    "http-after-response set-header connection close",  # so that clients go back to the load balancer
+    "http-after-response set-header connection close",  # clients return to the load balancer
     'http-request return status 503 content-type text/plain string "out of rotation"'
     " if { path -i /-/healthz }",
 )

@@ -34,6 +34,8 @@ OTHER_NODE = "127.0.0.2"
 class Replica(BaseHTTPRequestHandler):
     """Repeats two headers of the request."""
 
+    protocol_version = "HTTP/1.1"
+
     def do_GET(self) -> None:
         self.send_response(200)
         for name in ("location", "x-forwarded-proto"):

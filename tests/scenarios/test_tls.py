@@ -112,7 +112,7 @@ def check_remote_clients(platform: Installation, authority: Authority) -> None:
         link = remote.tondo("console", "--no-browser").strip()
         assert browser.get(link, follow_redirects=True).is_success
         assert [cookie.secure for cookie in browser.cookies.jar] == [True]
-    submitter = with_variables(platform, RAY_AUTH_MODE="token", RAY_AUTH_TOKEN=key)
+    submitter = with_variables(platform, RAY_JOB_HEADERS=f'{{"Authorization": "Bearer {key}"}}')
     options = "--address", url, "--verify", ca_file
     job = submitter.run("ray", "job", "submit", *options, "--", "tondo", "get", "Deployment")
     assert job.returncode == 0, job.stdout + job.stderr

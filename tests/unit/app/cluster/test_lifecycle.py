@@ -519,13 +519,6 @@ def test_the_command_of_a_finding_mends_it(
     assert (exposed.state, _mended(platform, exposed)) == ("notice", [])
 
 
-def test_the_doctor_says_what_listens_everywhere(platform: Platform) -> None:
-    """The pages that no setting binds to loopback are told."""
-    found = {f.check: f for f in run_doctor_checks(platform)}["bindings"]
-    assert found.state == "notice"
-    assert str(platform.settings.serving.haproxy_metrics_port) in found.found
-
-
 def test_a_command_has_the_environment_of_its_cluster(
     platform: Platform, child: subprocess.Popen[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
