@@ -26,22 +26,28 @@ from tondo.app.streams.results import AppendedEvents, StreamWorkerHealth
 from tondo.app.streams.service.processors import start_worker
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Source
-from tondo.features.system.ray_internals import matches_selector
+from tondo.features.system.ray_internals import draining_node_ids, matches_selector
 from tondo.serving.capacity.node_pools import SERVING_NODE_SELECTOR
 
 _CALL_TIMEOUT_S = 2.0
 _HANDOVER_TIMEOUT_S = 30.0
 
 
+def serving_nodes() -> list[str]:
+    """Returns the IDs of the live nodes that may run replicas, and are not being drained."""
+    nodes = {
+        node["NodeID"]
+        for node in ray.nodes()
+        if node["Alive"]
+        and node["Resources"].get("CPU")
+        and matches_selector(node, SERVING_NODE_SELECTOR)
+    }
+    return sorted(nodes - draining_node_ids())
+
+
 def eligible_nodes() -> list[str]:
-    """Returns the IDs of the live serving nodes, falling back to all live nodes."""
-    live_nodes = [node for node in ray.nodes() if node["Alive"]]
-    serving_nodes = [
-        node
-        for node in live_nodes
-        if node["Resources"].get("CPU") and matches_selector(node, SERVING_NODE_SELECTOR)
-    ]
-    return sorted(node["NodeID"] for node in serving_nodes or live_nodes)
+    """Returns the IDs of the serving nodes, falling back to all live nodes."""
+    return serving_nodes() or sorted(node["NodeID"] for node in ray.nodes() if node["Alive"])
 
 
 class StreamWorkers:
