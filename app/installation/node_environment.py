@@ -9,6 +9,7 @@ from urllib.parse import unquote, urlsplit
 
 from tondo.app.errors import SettingsError
 from tondo.app.installation.settings import Settings
+from tondo.app.installation.tls import tls_environment
 from tondo.app.installation.variables import CONFIG_VARIABLE
 from tondo.features.system.telemetry import NO_RAY_REPORTS_ENV, NO_TELEMETRY_ENV
 
@@ -30,6 +31,7 @@ def node_environment(settings: Settings) -> dict[str, str]:
         threads=serving_settings.haproxy_threads,
         ports=(serving_settings.first_replica_port, serving_settings.last_replica_port),
     )
+    serve_variables |= tls_environment(settings.tls, LOCAL)
     return {**MULTI_NODE_ENV, **serve_variables, **NO_TELEMETRY_ENV, **NO_RAY_REPORTS_ENV}
 
 

@@ -23,6 +23,7 @@ from tondo.app.cluster.service.head import (
     start_head,
 )
 from tondo.app.cluster.service.ports import check_ports
+from tondo.app.cluster.service.tls import check_cluster_tls, prepare_tls
 from tondo.app.errors import Conflict, TondoError, Unavailable
 from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt
 from tondo.app.installation.cluster import (
@@ -53,6 +54,7 @@ from tondo.app.installation.settings import (
     single_node_settings,
 )
 from tondo.app.installation.store_owner import check_online_stores, claim_online_stores
+from tondo.app.installation.tls import local_url, public_url
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.ray_internals import disconnect
 from tondo.training.gallery.lock import WriterLock
@@ -86,13 +88,15 @@ def up(
         cluster = running_cluster(platform.home.cluster)
         if cluster.is_managed if cluster else not address:
             _check_single_machine(platform.settings)
+        else:
+            prepare_tls(platform.settings.tls, is_cluster=True)
         if platform.home.copied.exists() or not platform.home.keys.exists():
             _take_over_home(platform, address)
         claim_online_stores(platform)  # after a takeover, which brings the installation's id
         ensure_operator_key(platform.keys(), platform.home.operator_key)
         cluster = running_cluster(platform.home.cluster)
         if cluster is not None and _is_fully_up(platform.home, platform.settings, cluster):
-            return f"{NOTHING_TO_DO}: {_describe_endpoints(cluster)}"
+            return f"{NOTHING_TO_DO}: {_describe_endpoints(platform, cluster)}"
         if missing_client := next(missing_client_errors(platform.settings), None):
             raise missing_client
         for message, hint in deprecation_warnings(platform.settings):
@@ -114,7 +118,8 @@ def up(
                     disconnect()
                 tear_down_cluster(platform.home, cluster)
             raise
-        return f"up in {time.monotonic() - start_time:.1f} s: {_describe_endpoints(cluster)}"
+        endpoints = _describe_endpoints(platform, cluster)
+        return f"up in {time.monotonic() - start_time:.1f} s: {endpoints}"
 
 
 def restart(platform: Platform, report: ProgressCallback, also: StartHook) -> str:
@@ -137,7 +142,7 @@ def restart(platform: Platform, report: ProgressCallback, also: StartHook) -> st
             prepare_restart(ray, platform)
             _bring_up(platform, cluster, report)
             also(platform, cluster)
-    return f"restarted: predictions at {cluster.http}{changes}"
+    return f"restarted: predictions at {public_url(platform.settings)}{changes}"
 
 
 def _check_single_machine(settings: Settings) -> None:
@@ -205,7 +210,10 @@ def connect_on_head(platform: Platform, address: str) -> None:
     """Connects to a Ray cluster. Raises a TondoError if the platform could not start here."""
     if missing_client := next(missing_client_errors(platform.settings), None):
         raise missing_client
-    _check_home_node(platform.home, _new_cluster(platform, address))
+    prepare_tls(platform.settings.tls, is_cluster=True)
+    cluster = _new_cluster(platform, address)
+    _check_home_node(platform.home, cluster)
+    check_cluster_tls(platform.settings.tls, cluster)
 
 
 def _check_home_node(home: Home, cluster: Cluster) -> None:
@@ -223,6 +231,7 @@ def _start_cluster(platform: Platform, report_progress: ProgressCallback) -> Clu
     if old_cluster is not None and old_cluster.is_managed:
         # Processes left over from a crashed cluster may still hold its ports.
         tear_down_cluster(platform.home, old_cluster)
+    prepare_tls(platform.settings.tls, is_cluster=False)
     check_ports(platform.settings)
     report_progress("starting Ray", 0, _STEP_COUNT)
     ensure_token()
@@ -244,6 +253,7 @@ def _join_cluster(platform: Platform, address: str) -> Cluster:
     cluster, has_standby = _new_cluster(platform, address), is_standby_enabled(platform.settings)
     if has_standby:
         _check_home_node(platform.home, cluster)
+    check_cluster_tls(platform.settings.tls, cluster)
     check_nodes(platform.settings, len([n for n in connect(cluster).nodes() if n["Alive"]]))
     with home_ownership_lock(platform.home):
         if has_standby:  # without object storage, all nodes share the home
@@ -267,7 +277,6 @@ def check_nodes(settings: Settings, node_count: int) -> None:
 
 def _new_cluster(platform: Platform, address: str) -> Cluster:
     settings = platform.settings
-    host = "127.0.0.1" if settings.http.host == "0.0.0.0" else settings.http.host
     return Cluster(
         id=uuid4().hex[:8],
         address=address,
@@ -275,7 +284,7 @@ def _new_cluster(platform: Platform, address: str) -> Cluster:
         home=str(settings.home),
         settings=settings.model_dump(mode="json"),
         environment=client_environment(),
-        http=f"http://{host}:{settings.http.port}",
+        http=local_url(settings),
         haproxy=haproxy_binary() is not None,
         config=platform.config,
     )
@@ -362,7 +371,8 @@ def _is_fully_up(home: Home, settings: Settings, cluster: Cluster) -> bool:
     return is_serving_up(settings.serving.places)
 
 
-def _describe_endpoints(cluster: Cluster) -> str:
+def _describe_endpoints(platform: Platform, cluster: Cluster) -> str:
     warning = " (without HAProxy: slower, and failed requests are not retried)"
     suffix = "" if cluster.haproxy else warning
-    return f"predictions at {cluster.http}, dashboard at {cluster.dashboard}{suffix}"
+    url = public_url(platform.settings) if platform.settings.tls.certificate_file else cluster.http
+    return f"predictions at {url}, dashboard at {cluster.dashboard}{suffix}"

@@ -28,6 +28,7 @@ from tondo.app.cluster.service.ports import (
 from tondo.app.data.service.foreign_versions import find_foreign_version, foreign_version_error
 from tondo.app.data.service.placement import placement_problems
 from tondo.app.diagnostics.results.status import DoctorFinding
+from tondo.app.diagnostics.service.certificates import check_certificates
 from tondo.app.diagnostics.service.ray_state import (
     check_ray_redis,
     find_control_store,
@@ -190,14 +191,14 @@ def _ports(platform: Platform) -> Iterator[CheckOutcome]:
             )
 
 
+def _certificates(platform: Platform) -> Iterator[CheckOutcome]:
+    for check in check_certificates(platform.settings.tls, platform.clock.now()):
+        yield CheckOutcome(*check)
+
+
 def _bindings(platform: Platform) -> Iterator[CheckOutcome]:
-    settings, serving = platform.settings, platform.settings.serving
-    pages = f"metrics ({serving.haproxy_metrics_port}) and stats ({serving.haproxy_stats_port})"
-    message = f"HAProxy's {pages} pages listen on every interface; this is not configurable"
-    hint = "Close these ports in the firewall if other machines can reach this one."
-    if haproxy_binary():
-        yield CheckOutcome("bindings", NOTICE, message, hint)
-    if settings.http.host not in ("127.0.0.1", "localhost"):
+    settings = platform.settings
+    if not settings.http.is_local and not settings.tls.certificate_file:
         message = f"the prediction service listens on {settings.http.host}"
         hint = f"{_BEFORE_START_HINT}export TONDO_HTTP_HOST=127.0.0.1"
         yield CheckOutcome("predictions", NOTICE, message, hint)
@@ -391,5 +392,5 @@ def _ray_token(platform: Platform) -> Iterator[CheckOutcome]:
 _CHECKS = (
     *(_python, _packages, _extras, _settings, _home, _disk, _shared_memory, _ports, _bindings),
     *(_single_sign_on, _haproxy, _online_store, _data_centres, _shared_cache, _lake, _writers),
-    *(_head, _placement, _code, _alerts, _keys, _ray_token, _compiled_module),
+    *(_head, _placement, _code, _alerts, _keys, _ray_token, _certificates, _compiled_module),
 )
