@@ -72,6 +72,10 @@ setup_commands:
   - |
     grep -qs tondo.yaml ~/.bashrc ||
     echo 'export PATH=~/tondo/.venv/bin:$PATH TONDO_CONFIG=~/tondo.yaml RAY_AUTH_MODE=token' >> ~/.bashrc
+  # vLLM, for hosted language models, on machines with a GPU.
+  - |
+    ! nvidia-smi >/dev/null 2>&1 || { ~/.local/bin/uv venv --quiet --allow-existing --python 3.13.18 ~/vllm &&
+    ~/.local/bin/uv pip install --quiet --python ~/vllm 'vllm==0.33.*' && ln -sf ~/vllm/bin/vllm ~/tondo/.venv/bin/; }
 
 head_start_ray_commands:
   - ray stop
