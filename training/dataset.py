@@ -401,10 +401,6 @@ class TrainingRows:
         )
 
 
-ReadParts = Callable[[Path, int, int], Iterator[TrainingRows]]
-"""A function that reads one shard of a split file in batches, like ``read_parts``."""
-
-
 def write_split(path: Path, split: Split, weight: Floats | None = None) -> Path:
     """Writes a split, with the weight of each row, to a Parquet file for a trainer."""
     rows = TrainingRows(split.matrix, split.label, split.group, weight)

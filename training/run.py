@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import math
+import shutil
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
+from typing import Protocol, TypeVar
 
 import numpy as np
 import orjson
@@ -43,7 +45,7 @@ from tondo.training.gates.import_leakage import (
 from tondo.training.gates.learned_rows import SeenRows, training_cutoff_override
 from tondo.training.gates.naive import check_against_rules
 from tondo.training.gates.promotion import Decision, Hold, Promote, decide
-from tondo.training.package import Package, validate_in_child
+from tondo.training.package import Package, load_package, validate_in_child
 from tondo.training.package.arrays import Floats, Ints, Matrix
 from tondo.training.package.child import with_retries
 from tondo.training.package.memory import profile_package
@@ -65,6 +67,8 @@ from tondo.training.scoring.segments import segment_rows, small_segment_remarks
 from tondo.training.stepping import CacheContext, CompletedStep, RemoteStepRunner, Stepper
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import FittedModel, Trainer
+
+_PAGE_DATA_FILE, _PLOT_FILE = "evaluation.json", "evaluation.png"
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -160,12 +164,64 @@ class RunResult:
     naive: NaiveScore | None = None
 
 
-def run_model(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunResult:
+Result = TypeVar("Result")
+RunWork = Callable[[CanvasModel, RunInputs, RunPorts], Result]
+"""A part of a run that reads its rows. It writes only to the run's folder and the step cache."""
+
+
+class RunExecutor(Protocol):
+    """Decides in which process a part of a run is executed."""
+
+    def __call__(
+        self, work: RunWork[Result], model: CanvasModel, inputs: RunInputs, ports: RunPorts
+    ) -> Result:
+        """Returns the result of ``work``, which must not refer to the paths that it was given."""
+        ...
+
+
+def execute_here(
+    work: RunWork[Result], model: CanvasModel, inputs: RunInputs, ports: RunPorts
+) -> Result:
+    """A ``RunExecutor`` that stays in this process."""
+    return work(model, inputs, ports)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _Evaluated:
+    """A model that is ready to be registered. ``package`` is relative to the run's folder."""
+
+    draft: ModelVersion
+    package: Path
+    has_plot: bool
+    build_result: Callable[..., RunResult]
+
+
+def run_model(
+    model: CanvasModel, inputs: RunInputs, ports: RunPorts, execute: RunExecutor = execute_here
+) -> RunResult:
     """Trains and registers a model version, and evaluates the gates without promoting it.
 
     The package is validated in a child process and stored before the version is registered.
     """
-    context = _create_context(model, inputs, ports)
+    evaluated, folder = execute(_train_and_evaluate, model, inputs, ports), inputs.folder
+    ports.report(Progress("register"))
+    ports.commit()
+    package = load_package(folder / evaluated.package, evaluated.draft.digest)
+    digest, page_digest = map(ports.artifacts.put, (package.path, folder / _PAGE_DATA_FILE))
+    version = ports.gallery.create(replace(evaluated.draft, digest=digest, evaluation=page_digest))
+    result = evaluated.build_result(
+        version=version,
+        package=package,
+        report=folder / "report.json",
+        page=write_page(folder / "evaluation.html", folder / _PAGE_DATA_FILE, version),
+        plot=folder / _PLOT_FILE if evaluated.has_plot else None,
+    )
+    _write_report(result)
+    return result
+
+
+def _train_and_evaluate(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> _Evaluated:
+    context = create_context(model, inputs, ports)
     frames = {
         name: frame_for_service(name, inputs.frames, inputs.plans) for name in model.baselines
     }
@@ -183,12 +239,10 @@ def run_model(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunResu
     with ExitStack() as stack:
         for each in dict.fromkeys([package, served]):
             stack.enter_context(each.share_runtime(with_retries(each.open_runtime)))
-        return _evaluate_and_register(
-            stepper, frames, inputs, ports, validation.resident_bytes, refit, segments
-        )
+        return _evaluate(stepper, frames, inputs, ports, validation.resident_bytes, refit, segments)
 
 
-def _evaluate_and_register(
+def _evaluate(
     stepper: Stepper,
     frames: Mapping[str, TrainingFrame],
     inputs: RunInputs,
@@ -196,8 +250,8 @@ def _evaluate_and_register(
     resident_bytes: int,
     refit: Refit | None,
     joined_segments: Mapping[str, Ints],
-) -> RunResult:
-    """Evaluates and registers a validated package. ``frames`` are for the baselines."""
+) -> _Evaluated:
+    """Evaluates a validated package. ``frames`` are for the baselines."""
     context, model = stepper.context, stepper.context.model
     stepper.run_until("evaluate")
     dataset, fitted_model, package, evaluation = (stepper.outputs[name].value for name in STEPS)
@@ -228,26 +282,20 @@ def _evaluate_and_register(
         [*notes, *context.frame.record.get("notes", ())],
         naive,
     )
-    page_data_path = write_numbers(inputs.folder / "evaluation.json", page_data)
-    context.report(Progress("register"))
-    ports.commit()
+    write_numbers(inputs.folder / _PAGE_DATA_FILE, page_data)
     draft = _build_draft(context, inputs, dataset, package, resident_bytes)
     if refit:
         draft = replace(draft, inputs=draft.inputs | refit_record(model, dataset, refit))
-    version = _register(ports, draft, package, page_data_path, evaluation, baselines, popularity)
+    draft = _with_metrics(draft, evaluation, baselines, popularity)
     plot, no_plot_reason = _plot_curves(stepper, evaluation, baselines)
-    result = RunResult(
-        version=version,
+    build_result = partial(
+        RunResult,
         decision=decision,
         evaluation=evaluation,
         baselines=baselines,
         champion=comparison.champion,
         not_compared=comparison.problem,
         fitted=fitted_model,
-        package=package,
-        report=inputs.folder / "report.json",
-        page=write_page(inputs.folder / "evaluation.html", page_data_path, version),
-        plot=plot,
         no_plot=no_plot_reason,
         steps=tuple(stepper.done),
         remarks=(*read_findings(measurements), *stepper.remarks),
@@ -255,8 +303,11 @@ def _evaluate_and_register(
         notes=tuple(notes),
         naive=naive,
     )
-    _write_report(result)
-    return result
+    path, folder = package.path.absolute(), inputs.folder.absolute()
+    if not path.is_relative_to(folder):  # a custom step wrote it elsewhere
+        shutil.rmtree(folder / "package", ignore_errors=True)
+        path = Path(shutil.copytree(path, folder / "package"))
+    return _Evaluated(draft, path.relative_to(folder), plot is not None, build_result)
 
 
 def _evaluate_baselines(
@@ -299,32 +350,18 @@ def _measure(
     return evaluation, measurements, popularity
 
 
-def _register(
-    ports: RunPorts,
+def _with_metrics(
     draft: ModelVersion,
-    package: Package,
-    page_data_path: Path,
     evaluation: Evaluation,
     baselines: Mapping[str, Evaluation],
     popularity: Mapping[str, float | None],
 ) -> ModelVersion:
-    """Stores the package and its evaluation, and creates the version."""
     baseline_metrics = [
         Metric(f"{draft.primary_metric}_of_{name}", baseline.value(draft.primary_metric))
         for name, baseline in baselines.items()
     ]
     baseline_metrics += [Metric(f"{name}_by_popularity", v) for name, v in popularity.items()]
-    digest, evaluation_digest = (
-        ports.artifacts.put(path) for path in (package.path, page_data_path)
-    )
-    return ports.gallery.create(
-        replace(
-            draft,
-            metrics=(*evaluation.metrics, *baseline_metrics),
-            digest=digest,
-            evaluation=evaluation_digest,
-        )
-    )
+    return replace(draft, metrics=(*evaluation.metrics, *baseline_metrics))
 
 
 def _notes(
@@ -507,7 +544,7 @@ def _plot_curves(
     If Matplotlib is missing, the returned string explains how to install it. The plot is cached,
     because drawing it takes longer than loading all cached steps.
     """
-    path = stepper.context.folder / "evaluation.png"
+    path = stepper.context.folder / _PLOT_FILE
     evaluations = [evaluation, *baselines.values()]
 
     def draw() -> tuple[bytes, str]:
@@ -562,12 +599,13 @@ def _write_report(result: RunResult) -> None:
 
 def run_steps(model: CanvasModel, inputs: RunInputs, ports: RunPorts, last_step: str) -> Stepper:
     """Runs a model's steps up to and including ``last_step``, without registering a version."""
-    stepper = Stepper(_create_context(model, inputs, ports), inputs.caching, ports.elsewhere)
+    stepper = Stepper(create_context(model, inputs, ports), inputs.caching, ports.elsewhere)
     stepper.run_until(last_step)
     return stepper
 
 
-def _create_context(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunContext:
+def create_context(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunContext:
+    """Returns the context of a run's steps, and creates its folder."""
     inputs.folder.mkdir(parents=True, exist_ok=True)
     return RunContext(
         model=model,

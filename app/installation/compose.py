@@ -29,7 +29,7 @@ from tondo.app.catalog.view_versions import (
 from tondo.app.installation.cluster import Cluster, running_cluster
 from tondo.app.installation.disks import is_shared
 from tondo.app.installation.home import Home
-from tondo.app.installation.other_nodes import nodes_without_home, sync_home
+from tondo.app.installation.other_nodes import home_placement, sync_home
 from tondo.app.installation.settings import (
     OnlineSettings,
     Settings,
@@ -347,18 +347,27 @@ class Platform:
             shutil.rmtree(folder, ignore_errors=True)  # another process may be doing the same
         return remote_store
 
-    def exchange(self) -> str:
+    def exchange(self, run_id: str = "") -> str:
         """Returns the URL through which tasks exchange files, or "" if all nodes share a disk."""
-        if not self.settings.storage.url or not nodes_without_home(self.home):
+        if not self.settings.storage.url or not home_placement(self.home):
             return ""
-        return f"{self.settings.storage.url.rstrip('/')}/{_EXCHANGE_DIR}"
+        url = f"{self.settings.storage.url.rstrip('/')}/{_EXCHANGE_DIR}"
+        return f"{url}/runs/{run_id}" if run_id else url
 
-    def clear_exchange(self, older_than: int = 0) -> None:
+    def clear_exchange(
+        self, older_than: int = 0, keep_run: Callable[[str], bool] = lambda run_id: False
+    ) -> None:
         """Deletes exchange files older than ``older_than`` µs, or all of them by default."""
-        if self.settings.storage.url:
-            cutoff = datetime.fromtimestamp((self.clock.now() - older_than) / SECOND, UTC)
-            exchange_storage = self._object_storage(self.home.root / _EXCHANGE_DIR)
-            exchange_storage.clear(cutoff if older_than else None)
+        if not self.settings.storage.url:
+            return
+        storage = self._object_storage(self.home.root / _EXCHANGE_DIR)
+        if older_than:
+            storage.clear(datetime.fromtimestamp((self.clock.now() - older_than) / SECOND, UTC))
+            return
+        paths = (file.path.removeprefix(f"{storage.root}/").split("/") for file in storage.found())
+        for parts in {tuple(path[: 2 if path[0] == "runs" else 1]) for path in paths}:
+            if not (parts[0] == "runs" and keep_run(parts[-1])):
+                storage.remove("/".join(parts))
 
     def traces(self) -> RequestTracer | None:
         """Returns this process's tracer, or None if no collector is configured."""

@@ -31,7 +31,7 @@ class Select(ByValue):
             input row that affects it, in either direction. With it, only the days around changed
             rows are recomputed. Without it, any change recomputes the whole table.
         time_limit: The time limit for running the query once. Defaults to six hours.
-        memory: The bytes to use before spilling to disk. Defaults to 40% of the machine's memory.
+        memory: The bytes to use before spilling to disk. Defaults to about 40% of a node's.
     """
 
     sql: str

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any
+from contextvars import ContextVar
+from typing import Any, NamedTuple
 
 import duckdb
 
@@ -20,11 +21,23 @@ _SQL_TYPES = {
 }
 
 
-def connect(paths: Sequence[str], folders: Sequence[str], memory: str | None = None) -> Any:
+class Limits(NamedTuple):
+    """DuckDB's threads and bytes of memory. By default, all cores and 40% of the memory."""
+
+    threads: int | None = None
+    memory: float | None = None
+
+
+RESERVED = ContextVar("tondo_sql_limits", default=Limits())  # noqa: B039
+"""What the running task has reserved on its node."""
+
+
+def connect(paths: Sequence[str], folders: Sequence[str], limits: Limits | None = None) -> Any:
     """Returns a connection in UTC that can use only these files and folders.
 
-    It spills into the first folder. ``memory`` defaults to 40% of the machine's or container's.
+    It spills into the first folder. ``limits`` defaults to what the running task has reserved.
     """
+    limits = limits or RESERVED.get()
     connection: Any = duckdb.connect(
         config={
             "autoinstall_known_extensions": False,
@@ -33,13 +46,15 @@ def connect(paths: Sequence[str], folders: Sequence[str], memory: str | None = N
             "python_enable_replacements": False,
             "preserve_insertion_order": False,
             "temp_directory": f"{folders[0]}/spill",
+            **({"threads": limits.threads} if limits.threads else {}),
         }
     )
     if any("://" in path for path in paths):
         from tondo.features.derived.remote_files import RemoteFiles
 
         connection.register_filesystem(RemoteFiles())
-    if memory is None:
+    memory = f"{limits.memory}B"
+    if limits.memory is None:
         (default,) = connection.execute("SELECT current_setting('memory_limit')").fetchone()
         amount, unit = default.split()
         memory = f"{float(amount) / 2}{unit}"

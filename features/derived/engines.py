@@ -33,8 +33,10 @@ class Engine(Protocol):
 class Cluster(Protocol):
     """A Ray cluster whose nodes can all reach the lake."""
 
-    def run(self, job: str, stage: str, task: Callable[[], Result]) -> Result:
-        """Runs Tondo code as a task named ``job:stage``."""
+    def run(
+        self, job: str, stage: str, task: Callable[[], Result], memory: float | None = None
+    ) -> Result:
+        """Runs Tondo code as a task named ``job:stage``, whose queries use ``memory`` bytes."""
         ...
 
     def driver_options(self) -> dict[str, Any]:

@@ -20,7 +20,7 @@ class Step(NamedTuple):
 
     Attributes:
         request: The resources of one task or actor.
-        nodes: The total resources of each node that matches ``labels``.
+        nodes: The resources of each node that matches ``labels``, without its replicas' CPUs.
         actors: The number of running actors that it keeps until its input has ended.
         consumers: The positions of the steps that depend on its rows.
     """
@@ -47,7 +47,9 @@ class ResourceWatch:
         """Checks the steps, none of which has produced rows for ``idle_s``."""
         shortage = _missing_node(steps) or _held_by_actors(steps, total)
         if shortage and not self._may_scale_up:
-            raise DefinitionError(shortage, f"{_REQUEST_LESS}, or use a cluster that has them.")
+            raise DefinitionError(
+                shortage, f"{_REQUEST_LESS}, or use nodes that have them beside their replicas."
+            )
         if shortage and idle_s > _SCALE_UP_TIMEOUT_S:
             raise Unavailable(
                 f"{shortage}, and no node was added in {_SCALE_UP_TIMEOUT_S // 60} minutes",

@@ -16,7 +16,7 @@ from tondo.features.definitions.derivations import Select
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.child import Child
 from tondo.features.derived.columns import ResultColumn, result_schema
-from tondo.features.derived.connection import quote
+from tondo.features.derived.connection import RESERVED, quote
 from tondo.features.derived.database import column_list, open_database, select_rows
 from tondo.features.derived.engines import Cluster
 from tondo.features.derived.output import Output, WrittenRows
@@ -94,10 +94,11 @@ class SqlEngine:
         views = {name: select_rows(rows) for name, rows in inputs.items()}
         for name, rows in () if shuffle is None else inputs.items():
             views[name] += f" ORDER BY hash(hash({shuffle}, {column_list(rows.source.columns)}))"
+        reserved = RESERVED.get()
         with TemporaryDirectory(prefix="tondo-sql-") as spill_folder:
             request = {
                 "sql": self._select.sql,
-                "memory": None if self._select.memory is None else f"{self._select.memory}B",
+                "limits": (reserved.threads, reserved.memory or self._select.memory),
                 "views": views,
                 "input_columns": [name for rows in inputs.values() for name in rows.source.columns],
                 "paths": [path for rows in inputs.values() for path in rows.paths],
@@ -124,7 +125,8 @@ class ClusterSqlEngine:
     ) -> WrittenRows:
         """Runs the query and writes its rows."""
         task = partial(_compute, inputs, output, shuffle)
-        return self._cluster.run(f"derive:{self._source.name}", "select", task)
+        memory = cast(Select, self._source.derived).memory
+        return self._cluster.run(f"derive:{self._source.name}", "select", task, memory)
 
     def close(self) -> None:
         """Does nothing, because each task stops its process."""

@@ -10,6 +10,7 @@ import duckdb
 
 from tondo.features.derived.child import serve
 from tondo.features.derived.connection import (
+    Limits,
     connect,
     in_ranges,
     literal,
@@ -33,8 +34,9 @@ _DTYPES = {
 
 def handle(request: Mapping[str, Any]) -> list[tuple[str, str | None, str]]:
     """Returns each result column's name, logical type and SQL type. May also write the rows."""
+    limits = Limits(*request["limits"])
     try:
-        with closing(connect(request["paths"], request["folders"], request["memory"])) as db:
+        with closing(connect(request["paths"], request["folders"], limits)) as db:
             check_syntax_tree(db, request["sql"], request["views"], request["input_columns"])
             for name, query in request["views"].items():
                 db.execute(f"CREATE VIEW {quote(name)} AS {query}")

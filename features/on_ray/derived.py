@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-import operator
 from collections.abc import Callable
+from functools import partial
 from typing import Any, TypeVar
 
 import ray
 
+from tondo.features.derived.connection import RESERVED, Limits
+from tondo.features.on_ray.capacity import read_capacity
 from tondo.features.on_ray.task_runner import TaskRunner
 
 Result = TypeVar("Result")
@@ -19,9 +21,18 @@ class RayCluster:
     def __init__(self, *, may_scale_up: bool = False) -> None:
         self._may_scale_up = may_scale_up
 
-    def run(self, job: str, stage: str, task: Callable[[], Result]) -> Result:
-        """Runs Tondo code as a task named ``job:stage``."""
-        results: list[Result] = TaskRunner(job)(stage, operator.call, [task])
+    def run(
+        self, job: str, stage: str, task: Callable[[], Result], memory: float | None = None
+    ) -> Result:
+        """Runs Tondo code as a task named ``job:stage``, whose queries use ``memory`` bytes."""
+        capacity = read_capacity()
+        options = capacity.query_options(ray.available_resources().get("CPU", 0), memory)
+        # A single machine has more logical CPUs than cores, and the job's low priority shares them.
+        threads = (
+            None if len(capacity.nodes) == 1 and not capacity.may_grow else options["num_cpus"]
+        )
+        run = partial(_run_with_limits, Limits(threads, options["memory"]))
+        results: list[Result] = TaskRunner(job, options=options)(stage, run, [task])
         return results[0]
 
     def driver_options(self) -> dict[str, Any]:
@@ -32,3 +43,11 @@ class RayCluster:
             "env_vars": context.runtime_env.get("env_vars", {}),
             "may_scale_up": self._may_scale_up,
         }
+
+
+def _run_with_limits(limits: Limits, task: Callable[[], Result]) -> Result:
+    token = RESERVED.set(limits)
+    try:
+        return task()
+    finally:
+        RESERVED.reset(token)

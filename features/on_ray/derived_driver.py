@@ -25,11 +25,13 @@ with fast_imports():
     from tondo.features.derived.recomputation import RowFiles
     from tondo.features.derived.resource_watch import ResourceWatch, Step
     from tondo.features.errors import BadInput, DefinitionError, TondoError, Unavailable
+    from tondo.features.on_ray.capacity import read_capacity
     from tondo.features.on_ray.derived_datasets import (
         InputDatasource,
         OutputDatasink,
         infer_columns,
     )
+    from tondo.features.system.capacity import requested_amounts
     from tondo.features.system.ray_internals import matches_selector, watch_datasets
 
 _MIN_PRIVATE_CPUS = 8
@@ -119,25 +121,20 @@ def _connect(options: Mapping[str, Any]) -> None:
 
 
 def _check_resources(watch: ResourceWatch, operators: list[dict[str, Any]], idle_s: float) -> None:
-    nodes, steps = [node for node in ray.nodes() if node["Alive"]], []
+    capacity, steps = read_capacity(), []
     for operator in operators:
         options = operator.pop("options")
-        labels = options.get("label_selector") or {}
-        capacities = [node["Resources"] for node in nodes if matches_selector(node, labels)]
-        steps.append(Step(request=_request(options), labels=labels, nodes=capacities, **operator))
-    watch.check(steps, ray.cluster_resources(), ray.available_resources(), idle_s)
-
-
-def _request(options: Mapping[str, Any]) -> dict[str, float]:
-    amounts = {
-        "CPU": options.get("num_cpus"),
-        "GPU": options.get("num_gpus"),
-        "memory": options.get("memory"),
-        **(options.get("resources") or {}),
-    }
-    if accelerator := options.get("accelerator_type"):
-        amounts[f"accelerator_type:{accelerator}"] = 0.001  # the amount that Ray requests
-    return {name: amount for name, amount in amounts.items() if amount}
+        labels, request = options.get("label_selector") or {}, requested_amounts(options)
+        if capacity.node_types:  # there is no point in waiting for a node that none of them fits
+            capacity.fit(f"the step {operator['name']}", {"resources": request})
+        nodes = [
+            {**node.resources, "CPU": node.spare("CPU")}
+            for node in capacity.nodes
+            if matches_selector({"Labels": node.labels}, labels)
+        ]
+        steps.append(Step(request=request, labels=labels, nodes=nodes, **operator))
+    total = ray.cluster_resources() | {"CPU": sum(node.spare("CPU") for node in capacity.nodes)}
+    watch.check(steps, total, ray.available_resources(), idle_s)
 
 
 def _block_count(rows: int) -> int | None:

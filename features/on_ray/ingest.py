@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import uuid
 from collections import Counter
-from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from copy import deepcopy
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
@@ -27,13 +27,16 @@ from tondo.features.offline.loading.known_rows import Ints, open_duplicate_check
 from tondo.features.offline.loading.open_schema import RequiredColumns
 from tondo.features.offline.tables.lake_location import LakeLocation
 from tondo.features.on_ray.runner import RayRunner
+from tondo.features.on_ray.task_runner import TaskRunner
 from tondo.features.reading.arrow_files import ParquetRows
 from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import TypedRows
 from tondo.features.system.clock import Clock, SystemClock
+from tondo.features.system.lake_files import resolve_file_system
 from tondo.features.system.progress import ProgressCallback
+from tondo.features.system.shared_files import FileShare, SharedFiles, open_share
 from tondo.features.values.timestamps import FUTURE_TOLERANCE
 
 
@@ -42,11 +45,23 @@ class FileChunk:
     """A chunk of a file to ingest, with the write IDs for its rows and dead letters."""
 
     file: DataFile
+    shared: SharedFiles
     format: Format
     row_groups: list[int] | None
     duplicates: Ints | None = None
     rows_id: uuid.UUID = field(default_factory=uuid.uuid4)
     letters_id: uuid.UUID = field(default_factory=uuid.uuid4)
+
+    @contextmanager
+    def open(self, source: Source) -> Iterator[TypedRows]:
+        """Opens the file on any node. Of a Parquet file, only the chunk's rows are fetched."""
+        if self.shared.url and self.row_groups is not None:
+            storage, path = resolve_file_system(f"{self.shared.url}/{self.file.name}")
+            file = replace(self.file, path=Path(path), storage=storage)
+            yield TypedRows.from_file(file, source.columns, self.format)
+            return
+        with self.shared.local_file() as copy:
+            yield TypedRows.from_file(replace(self.file, path=copy), source.columns, self.format)
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,12 +86,12 @@ def ingest_on_ray(
     future_tolerance: int = FUTURE_TOLERANCE,
     format: Format | None = None,
     needed: RequiredColumns | None = None,
-    is_here: bool = False,
+    exchange: str = "",
 ) -> IngestReport:
     """Adds files to the source's table in one atomic snapshot, like ``ingest``, but on Ray.
 
-    Set ``is_here`` if only this node can read the files. Raises the same errors as ``ingest``, in
-    which case nothing is added and no files are left behind.
+    If other nodes cannot read the files, ``exchange`` is the URL for temporary copies. Raises the
+    same errors as ``ingest``, in which case nothing is added and no files are left behind.
     """
     lake, paths = IcebergLake(lake_root), [Path(file).absolute() for file in files]
     ingest_plan = plan_ingest(lake, source, paths, again=again, format=format, needed=needed)
@@ -85,23 +100,16 @@ def ingest_on_ray(
         return noop_report(lake, ingest_plan)
     max_timestamp = (clock or SystemClock()).now() + future_tolerance
     validator = RowValidator(source, max_timestamp, future_tolerance, ingest_plan.is_first)
-    file_parts = [
-        (rows, groups)
-        for rows in ingest_plan.todo
-        for groups in (rows.reader.groups() if isinstance(rows.reader, ParquetRows) else [None])
-    ]
-    # No task sees the rows of the others, so uniqueness is decided here.
-    duplicates = find_duplicates(lake, validator, [[part] for part in file_parts], again=again)
-    chunks = [
-        FileChunk(rows.file, rows.format, groups, positions)
-        for (rows, groups), positions in zip(file_parts, duplicates, strict=True)
-    ]
     stage_task = partial(stage_chunk, lake.place, validator, again)
     dead_letters = dead_letter_spec(source).name
-    with lake.writing(source.table), lake.writing(dead_letters):
+    job = f"ingest:{source.name}"
+    with lake.writing(source.table), lake.writing(dead_letters), open_share(exchange) as share:
+        chunks = [chunk for rows in ingest_plan.todo for chunk in _split_file(rows, share)]
+        if source.unique_columns:  # no task sees the rows of the others, so one decides for all
+            mark = partial(_mark_duplicates, lake.place, validator, again)
+            chunks = TaskRunner(job)("duplicates", mark, [chunks])[0] if exchange else mark(chunks)
         try:
-            runner = RayRunner(f"ingest:{source.name}", progress, is_here=is_here)
-            staged_chunks = runner("stage", stage_task, chunks)
+            staged_chunks = RayRunner(job, progress)("stage", stage_task, chunks)
             if staged_letters := [
                 result.letters for result in staged_chunks if result.letters is not None
             ]:
@@ -130,6 +138,21 @@ def ingest_on_ray(
     )
 
 
+def _split_file(rows: TypedRows, share: FileShare) -> list[FileChunk]:
+    shared = share.add_file(rows.file.path)
+    parts = rows.reader.groups() if isinstance(rows.reader, ParquetRows) else [None]
+    return [FileChunk(rows.file, shared, rows.format, groups) for groups in parts]
+
+
+def _mark_duplicates(
+    location: LakeLocation, validator: RowValidator, again: bool, chunks: Sequence[FileChunk]
+) -> list[FileChunk]:
+    with ExitStack() as stack:
+        shards = [[(stack.enter_context(c.open(validator.source)), c.row_groups)] for c in chunks]
+        duplicates = find_duplicates(IcebergLake(location), validator, shards, again=again)
+    return [replace(c, duplicates=each) for c, each in zip(chunks, duplicates, strict=True)]
+
+
 def stage_chunk(
     location: LakeLocation, shared_validator: RowValidator, reingest: bool, chunk: FileChunk
 ) -> StagedChunk:
@@ -143,8 +166,10 @@ def stage_chunk(
         shared_validator.source,
     )
     validator.duplicates = chunk.duplicates
-    file = TypedRows.from_file(chunk.file, source.columns, chunk.format)
-    with open_duplicate_checker(lake, source, reingest) as existing_rows:
+    with (
+        chunk.open(source) as file,
+        open_duplicate_checker(lake, source, reingest) as existing_rows,
+    ):
         new_rows = (
             validator.accept(t, file.file.name, existing_rows)
             for t in file.tables(chunk.row_groups)

@@ -19,6 +19,8 @@ from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.join import JoinReport, run_join
 from tondo.features.offline.joining.spine import EVENT_TIME
 from tondo.features.offline.tables.lake_location import LakeLocation
+from tondo.features.on_ray.capacity import read_capacity
+from tondo.features.on_ray.task_runner import TaskRunner
 from tondo.features.system.compute_time import count, with_compute_time
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.user_code.locations import with_stores
@@ -30,19 +32,12 @@ Result = TypeVar("Result")
 class RayRunner:
     """Runs each job stage as a Ray dataset, with one task per work item.
 
-    A TondoError raised by a task propagates unwrapped. ``job`` is the dataset name prefix, and
-    ``is_here`` pins the tasks to the current node.
+    A TondoError raised by a task propagates unwrapped. ``job`` is the dataset name prefix.
     """
 
-    def __init__(
-        self, job: str, progress: ProgressCallback | None = None, *, is_here: bool = False
-    ) -> None:
+    def __init__(self, job: str, progress: ProgressCallback | None = None) -> None:
         self._job = job
         self._progress = progress
-        self._options: dict[str, Any] = {}
-        if is_here:
-            node_id = ray.get_runtime_context().get_node_id()
-            self._options = {"label_selector": {"ray.io/node-id": node_id}}
         silence_ray_data()
 
     def __call__(
@@ -55,9 +50,11 @@ class RayRunner:
         if not work:
             return []
         name = f"{self._job}:{stage}".replace(" ", "-")
+        if read_capacity().fit(name, {"num_cpus": 1})["num_cpus"] < 1:  # too little for a dataset
+            return TaskRunner(self._job, self._progress)(stage, task, work)
         dataset = ray.data.range(len(work), override_num_blocks=len(work))
         run_batch = _batch_function(name, with_stores(task), list(work))
-        dataset = dataset.map_batches(run_batch, batch_size=None, **self._options)
+        dataset = dataset.map_batches(run_batch, batch_size=None)
         dataset.set_name(name)
         indexed_results = sorted(self._iter_results(stage, dataset, len(work)), key=itemgetter(0))
         results = [result for _, result in indexed_results]

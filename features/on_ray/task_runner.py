@@ -14,6 +14,8 @@ import ray
 
 from tondo.features.errors import TondoError
 from tondo.features.offline.joining.staged_join import Result, Work
+from tondo.features.on_ray.capacity import read_capacity
+from tondo.features.system.capacity import TaskOptions
 from tondo.features.system.compute_time import ComputeTime, count, with_compute_time
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.user_code.locations import with_stores
@@ -25,19 +27,24 @@ _TASKS_PER_CPU = 2
 class TaskRunner:
     """A ``StageRunner`` whose tasks appear in the Ray dashboard as ``job:stage``.
 
-    Ray retries a task if its worker or node dies. A TondoError propagates unwrapped.
+    Ray retries a task if its worker or node dies. A TondoError propagates unwrapped. Each task
+    reserves the resources in ``options``, by default one CPU.
     """
 
-    def __init__(self, job: str, progress: ProgressCallback | None = None) -> None:
+    def __init__(
+        self, job: str, progress: ProgressCallback | None = None, options: TaskOptions | None = None
+    ) -> None:
         self._job = job
         self._progress = progress
+        self._options = options or {"num_cpus": 1}
 
     def __call__(
         self, stage: str, task: Callable[[Work], Result], work: Sequence[Work]
     ) -> list[Result]:
         """Runs ``task`` on each work item and returns the results in order."""
         name = f"{self._job}:{stage}".replace(" ", "-")
-        submit = ray.remote(_run_task).options(name=name, scheduling_strategy="SPREAD").remote
+        options = read_capacity().fit(name, self._options) | {"scheduling_strategy": "SPREAD"}
+        submit = ray.remote(_run_task).options(name=name, **options).remote
         task_ref, remaining_work = ray.put(with_stores(task)), enumerate(work)
         running: dict[Any, int] = {}
         results: dict[int, Result] = {}

@@ -162,5 +162,9 @@ def test_what_killed_tasks_left_for_each_other_is_removed(enter: Enter) -> None:
     exchange.write("join/part", b"rows")
     platform.clear_exchange(older_than=HOUR)
     assert exchange.read("join/part") == b"rows"
+    for run in ("a-1", "a-10"):
+        exchange.write(f"runs/{run}/share/{run}", b"rows")
+    platform.clear_exchange(keep_run="a-1".__eq__)
+    assert [*exchange.object_sizes()] == ["a-1"]
     platform.clear_exchange()
     assert exchange.found() == []

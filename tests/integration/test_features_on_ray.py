@@ -143,9 +143,9 @@ def calls_spine(rows: int) -> pa.Table:
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("is_here", [False, True])
+@pytest.mark.parametrize("has_exchange", [False, True])
 def test_ingest_on_ray_adds_what_ingest_adds(
-    lake: IcebergLake, tmp_path: Path, is_here: bool
+    lake: IcebergLake, tmp_path: Path, has_exchange: bool
 ) -> None:
     """Row groups and files are staged in parallel, committed once, and known the next time."""
     files = sorted(lake.root.parent.glob("*.parquet"))
@@ -156,7 +156,7 @@ def test_ingest_on_ray_adds_what_ingest_adds(
         files,
         clock=CLOCK,
         progress=lambda *step: told.append(step),
-        is_here=is_here,
+        exchange=str(tmp_path / "exchange") if has_exchange else "",
     )
     assert (report.rows, report.refused) == (6_000, 2)
     added = IcebergLake(tmp_path)

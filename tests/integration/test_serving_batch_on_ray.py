@@ -52,7 +52,6 @@ def test_a_cluster_does_what_one_process_does(
     assert "join:late join bucket" not in told
     write_cluster(platform.home.cluster, Cluster("here", "auto", "", str(platform.home.root), {}))
     monkeypatch.setattr(large_work, "LARGE_ROWS", 0)
-    monkeypatch.setattr(large_work, "nodes_without_home", lambda _: exchange)
     monkeypatch.setattr(Platform, "exchange", lambda _: exchange.format(tmp_path))
     # An object storage needs no folders, but this disk does: the same one each time.
     monkeypatch.setattr(outputs, "uuid", SimpleNamespace(uuid4=lambda: UUID(int=0)))

@@ -106,7 +106,7 @@ def test_a_notice_costs_no_round(job: TrainingJob, tmp_path: Path) -> None:
 
 @pytest.mark.thorough
 def test_a_worker_without_our_disk_gets_its_rows(job: TrainingJob, tmp_path: Path) -> None:
-    """Through Ray, and onto its own disk if its memory is too small; the model is the same."""
+    """Through the storage, and kept on disk if its memory is too small; the model is the same."""
     fitted = RayTrainer(str(tmp_path)).fit(replace(job, memory=1_000), ignore_progress)
     assert fitted.from_disk
     assert fitted.model == LocalTrainer().fit(job, ignore_progress).model

@@ -38,7 +38,7 @@ def states_of(trials: Trials) -> list[str]:
 def test_trials_on_a_cluster_are_those_of_one_process(tmp_path: Path) -> None:
     """Several at a time, on nodes with disks of their own, and some that fail."""
     job, before = made_job(tmp_path), total_worker_time()
-    workers = Workers(PlacementGroupFactory([{"CPU": 1}]), own_disks=True)
+    workers = Workers(PlacementGroupFactory([{"CPU": 1}]), str(tmp_path / "exchange"))
     spread = searched(job, tmp_path / "spread", workers, trials=6, method="random")
     assert total_worker_time().cpu > before.cpu
     alone = searched(job, tmp_path / "alone", None, trials=6, method="random")

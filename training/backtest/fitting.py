@@ -7,7 +7,6 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from functools import partial
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -15,7 +14,7 @@ import pyarrow.parquet as pq
 from tondo.features.errors import BadInput, DamagedData
 from tondo.features.findings import Finding
 from tondo.features.system.project_folders import find_import_roots
-from tondo.training.backtest.fold_model import FoldModel, train_fold
+from tondo.training.backtest.fold_model import FoldModel
 from tondo.training.backtest.folds import Fold, select_rows
 from tondo.training.caching.keys import (
     digest_with_environment,
@@ -25,7 +24,7 @@ from tondo.training.caching.keys import (
 )
 from tondo.training.canvas import STEPS
 from tondo.training.progress import ignore_progress
-from tondo.training.stepping import CacheContext, RemoteStepRunner
+from tondo.training.stepping import CacheContext
 from tondo.training.steps import RunContext
 
 _ROW_GROUP_ROWS = 1 << 14
@@ -38,11 +37,6 @@ class FoldWorkers:
 
     submit: Callable[[RunContext], Callable[[], FoldModel]]
     capacity: int = 1
-
-
-def sequential_workers(elsewhere: RemoteStepRunner | None = None) -> FoldWorkers:
-    """Trains one fold at a time, with the trainer of its context."""
-    return FoldWorkers(lambda context: partial(train_fold, context, elsewhere))
 
 
 @dataclass(slots=True, eq=False)

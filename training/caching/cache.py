@@ -6,6 +6,8 @@ import hashlib
 import os
 import shutil
 import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -46,11 +48,10 @@ class StepCache:
         A cached model package is copied to ``packages``. If the entry is corrupt, it is evicted and
         DamagedData is raised.
         """
-        entry = self._folder / key
-        if not entry.is_dir():
+        if (entry := self.find_entry(key)) is None:
             return None
-        os.utime(entry)
         try:
+            (entry / "files").mkdir(exist_ok=True)  # a copy from another node has no empty folders
             record = orjson.loads((entry / _RECORD_FILE).read_bytes())
             if _entry_digest(entry, record["value"]) != record["digest"]:
                 raise DamagedData("its digest has changed")
@@ -69,18 +70,31 @@ class StepCache:
         Raises BadInput if the value cannot be serialized, or OSError if the disk is full. Nothing
         is cached in either case.
         """
-        self._folder.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(prefix=".making-", dir=self._folder) as folder:
-            entry = Path(folder) / key
-            (entry / "files").mkdir(parents=True)
+        with self.new_entry(key) as entry:
             data = ValueWriter(entry / "files").data(value)
             digest = _entry_digest(entry, data)
             record = {"digest": digest, "value": data, "family": family}
             (entry / _RECORD_FILE).write_bytes(orjson.dumps(record))
+        return digest
+
+    def find_entry(self, key: str) -> Path | None:
+        """Returns an entry's folder and marks it as used, or returns None on a cache miss."""
+        if key not in self:
+            return None
+        os.utime(self._folder / key)
+        return self._folder / key
+
+    @contextmanager
+    def new_entry(self, key: str) -> Iterator[Path]:
+        """Yields a folder, which becomes the entry for ``key`` unless the block fails."""
+        self._folder.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(prefix=".making-", dir=self._folder) as folder:
+            entry = Path(folder) / key
+            (entry / "files").mkdir(parents=True)
+            yield entry
             shutil.rmtree(self._folder / key, ignore_errors=True)
             entry.rename(self._folder / key)
         self._evict()
-        return digest
 
     def _evict(self) -> None:
         """Evicts the least recently used entries until the cache fits its size limit."""

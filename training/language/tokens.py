@@ -10,7 +10,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.errors import BadInput
-from tondo.training.dataset import ReadParts, Split, write_split
+from tondo.training.dataset import Split, read_parts, write_split
 from tondo.training.package.reasons import summarize_error
 
 Messages = Sequence[Mapping[str, str]]
@@ -113,10 +113,10 @@ def write_examples(path: Path, examples: Sequence[Example]) -> Path:
     return write_split(path, Split(pa.table({}), matrix, lengths))
 
 
-def read_examples(path: Path, read: ReadParts) -> list[Example]:
+def read_examples(path: Path) -> list[Example]:
     """Reads all examples that ``write_examples`` wrote."""
     examples = []
-    for part in read(path, 0, 1):
+    for part in read_parts(path, 0, 1):
         for row, length in zip(part.matrix, map(int, part.label), strict=True):
             tokens = row[row != _PADDING].astype(np.int64).tolist()
             examples.append(Example(tokens[:length], tokens[length:]))

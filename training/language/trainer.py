@@ -12,7 +12,6 @@ import peft
 import safetensors.torch
 import torch
 
-from tondo.training.dataset import ReadParts, read_parts
 from tondo.training.errors import TrainingError
 from tondo.training.language.network import AdaptedModel
 from tondo.training.language.settings import FRAMEWORK, language_settings
@@ -47,12 +46,10 @@ class LanguageTrainer(ResumableTrainer):
             )
         return self.device
 
-    def load_rows(
-        self, job: TrainingJob, shard: int = 0, shards: int = 1, read: ReadParts = read_parts
-    ) -> LoadedRows:
+    def load_rows(self, job: TrainingJob, shard: int = 0, shards: int = 1) -> LoadedRows:
         self.select_device(job.parameters)
         self._shard = slice(shard, None, shards)
-        return LoadedRows(read_examples(job.train, read), read_examples(job.validate, read), False)
+        return LoadedRows(read_examples(job.train), read_examples(job.validate), False)
 
     def train(
         self,

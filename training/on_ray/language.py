@@ -6,7 +6,9 @@ import ray
 from ray.exceptions import RayError, RayTaskError
 
 from tondo.features.errors import TondoError
+from tondo.features.on_ray.capacity import read_capacity
 from tondo.training.canvas import Resources
+from tondo.training.definition.task_options import task_options
 from tondo.training.errors import TrainingError
 from tondo.training.language.scoring import Scores, ScoringJob, score_adapter
 from tondo.training.package.devices import CPU, GPU
@@ -15,13 +17,9 @@ from tondo.training.package.reasons import summarize_error
 
 def score_on_worker(job: ScoringJob, resources: Resources) -> list[Scores]:
     """Runs a job in a task with the resources of one training worker."""
-    task = ray.remote(max_calls=1)(score_adapter).options(  # the process ends, and frees the model
-        num_cpus=resources.cpus,
-        num_gpus=resources.gpus,
-        memory=resources.memory or None,
-        accelerator_type=resources.gpu_type or None,
-        label_selector=resources.labels or None,
-    )
+    options = read_capacity().fit("the evaluation", task_options(resources))
+    # The process ends with the task, and frees the model.
+    task = ray.remote(max_calls=1)(score_adapter).options(**options)
     try:
         scores: list[Scores] = ray.get(task.remote(job, GPU if resources.gpus else CPU))
     except RayError as error:

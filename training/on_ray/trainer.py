@@ -8,9 +8,10 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict, replace
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from typing import Any
@@ -21,14 +22,16 @@ from ray.exceptions import RayActorError
 from ray.train import TrainingFailedError
 
 from tondo.features.errors import TondoError, Unavailable, is_transient
+from tondo.features.on_ray.capacity import read_capacity
+from tondo.features.system.capacity import requested_amounts
 from tondo.features.system.compute_time import ComputeMeter, ComputeTime, count
 from tondo.features.system.lake_files import resolve_file_system
 from tondo.features.system.ray_internals import create_trainer_class, is_draining
+from tondo.features.system.shared_files import open_share
 from tondo.features.system.storage import copy_recursive
-from tondo.training.dataset import ReadParts, read_parts
+from tondo.training.definition.task_options import minimum_workers
 from tondo.training.errors import TrainingError
 from tondo.training.on_ray.checkpoint_index import CheckpointIndex
-from tondo.training.on_ray.remote_rows import RemoteRows
 from tondo.training.on_ray.worker_store import (
     FileWorkerStore,
     PreemptionNotice,
@@ -44,6 +47,7 @@ from tondo.training.trainers.resumable import (
     read_checkpoint,
     write_checkpoint,
 )
+from tondo.training.trainers.shared_job import SharedJob, share_job
 
 _PROGRESS_KEY, _ERROR_KEY, _ATTEMPTS_KEY, _USAGE_KEY = "progress", "error", "attempts", "taken"
 _FROM_DISK_KEY = "from-disk"
@@ -68,7 +72,8 @@ class RayTrainer(Trainer):
     folder per job name, so a job restarted under the same name resumes from its last checkpoint.
     ``workers`` is a count or a (min, max) range. Each worker gets ``cpus`` CPUs on a node with the
     given ``labels`` and trains on its own shard, from disk if the shard does not fit in ``memory``.
-    ``framework`` is a CanvasModel framework name.
+    ``framework`` is a CanvasModel framework name. Without a shared disk, the workers get their rows
+    through ``exchange``, which defaults to ``storage``.
     """
 
     def __init__(
@@ -83,28 +88,33 @@ class RayTrainer(Trainer):
         memory: int = 0,
         labels: Mapping[str, str] | None = None,
         framework: str = "xgboost",
+        exchange: str = "",
     ) -> None:
         self._has_shared_disk = isinstance(storage, Path)
         self._storage = str(storage.absolute() if isinstance(storage, Path) else storage)
         self._workers = workers
-        resources = {"CPU": cpus, "GPU": gpus, "memory": memory}
-        self._resources = {name: amount for name, amount in resources.items() if amount}
-        self._gpu_type = gpu_type or None
-        self._labels = dict(labels) if labels else None
+        self._exchange = "" if self._has_shared_disk else exchange or self._storage
+        self._options: dict[str, Any] = {"num_cpus": cpus, "num_gpus": gpus, "memory": memory}
+        self._placement: dict[str, Any] = {
+            "accelerator_type": gpu_type or None,
+            "label_selector": dict(labels) if labels else None,
+        }
         self._failures = failures
         self._framework = framework
 
     def fit(self, job: TrainingJob, report: ProgressReporter) -> FittedModel:
         start_time, store = time.perf_counter(), self._open_store(job)
         store.remove(_ERROR_KEY)
-        job = replace(
-            job,
-            train=job.train.absolute(),
-            validate=job.validate.absolute(),
-            memory=job.memory or int(self._resources.get("memory", 0)),
-        )
-        with _ray_train_environment(), _forward_progress(store, report), _record_usage(store):
-            result = self._fit_with_retries(job, store, self._failures)
+        job = replace(job, memory=job.memory or int(self._options["memory"]))
+        scaling = self._scaling_config(job)
+        with (
+            open_share(self._exchange) as share,
+            _ray_train_environment(),
+            _forward_progress(store, report),
+            _record_usage(store),
+        ):
+            build = partial(self._build_trainer, share_job(share, job), store, scaling)
+            result = self._fit_with_retries(job, build, self._failures)
         if error := store.read(_ERROR_KEY):
             message, hint, is_transient = error
             raise (Unavailable if is_transient else TrainingError)(message, hint)
@@ -125,27 +135,36 @@ class RayTrainer(Trainer):
         folder.mkdir(parents=True, exist_ok=True)
         return FileWorkerStore(folder)
 
-    def _fit_with_retries(self, job: TrainingJob, store: WorkerStore, retries: int) -> Any:
+    def _scaling_config(self, job: TrainingJob) -> Any:
+        options, count = self._options | self._placement, minimum_workers(self._workers)
+        cpus = read_capacity().fit(job.name, options, count)["num_cpus"]
+        return ray.train.ScalingConfig(
+            num_workers=self._workers,
+            resources_per_worker=requested_amounts(self._options | {"num_cpus": cpus}),
+            use_gpu=bool(options["num_gpus"]),
+            **self._placement,
+        )
+
+    def _fit_with_retries(self, job: TrainingJob, build: Callable[[], Any], retries: int) -> Any:
         try:
-            result = self._build_trainer(job, store).fit()
+            result = build().fit()
             # Preempted workers return True. Resume the run on new workers.
-            return self._fit_with_retries(job, store, retries) if result.return_value else result
+            return self._fit_with_retries(job, build, retries) if result.return_value else result
         except TrainingFailedError as error:
             raise _to_training_error(job, error) from error
         except RayActorError as error:
             # Ray restarts dead workers, but not their controller.
             if not retries:
                 raise _to_training_error(job, error) from error
-        return self._fit_with_retries(job, store, retries - 1)
+        return self._fit_with_retries(job, build, retries - 1)
 
-    def _build_trainer(self, job: TrainingJob, store: WorkerStore) -> Any:
-        node_id = ray.get_runtime_context().get_node_id()
+    def _build_trainer(self, shared: SharedJob, store: WorkerStore, scaling: Any) -> Any:
+        job = shared.job
         config = {
-            "job": job,
-            "read": read_parts if self._has_shared_disk else RemoteRows(node_id),
+            "job": shared,
             "notes": store,
             "framework": self._framework,
-            "gpus": self._resources.get("GPU", 0),
+            "gpus": self._options["num_gpus"],
         }
         storage, path = resolve_file_system(self._storage)
         index = CheckpointIndex(storage, f"{path}/{job.name}")
@@ -155,13 +174,7 @@ class RayTrainer(Trainer):
         )(
             _train_worker,
             train_loop_config=config,
-            scaling_config=ray.train.ScalingConfig(
-                num_workers=self._workers,
-                resources_per_worker=self._resources,
-                use_gpu="GPU" in self._resources,
-                accelerator_type=self._gpu_type,
-                label_selector=self._labels,
-            ),
+            scaling_config=scaling,
             run_config=ray.train.RunConfig(
                 name=job.name,
                 storage_path=path,
@@ -229,7 +242,7 @@ def _train_worker(config: dict[str, Any]) -> bool:
     A model error would recur on every retry, so it is recorded in the store. The next attempt then
     exits immediately, and the driver raises the error.
     """
-    job, store, meter = config["job"], config["notes"], ComputeMeter(config["gpus"])
+    job, store, meter = config["job"].job, config["notes"], ComputeMeter(config["gpus"])
     context = ray.train.get_context()
     rank, world_size = context.get_world_rank(), context.get_world_size()
     if store.read(_ERROR_KEY):
@@ -256,11 +269,11 @@ def _train_worker(config: dict[str, Any]) -> bool:
             raise _Preempted
 
     try:
-        read_shard: ReadParts = config["read"]
-        rows = trainer.load_rows(job, rank, world_size, read_shard)
-        if rows.from_disk:
-            store.write(_FROM_DISK_KEY, True)
-        trainer.train(rows, job, start, save_checkpoint, notice.should_stop_after)
+        with replace(config["job"], job=job).local_job() as local_job:
+            rows = trainer.load_rows(local_job, rank, world_size)
+            if rows.from_disk:
+                store.write(_FROM_DISK_KEY, True)
+            trainer.train(rows, local_job, start, save_checkpoint, notice.should_stop_after)
     except _Preempted:
         return True
     except TondoError as error:

@@ -17,7 +17,7 @@ import lightgbm
 import numpy as np
 import orjson
 
-from tondo.training.dataset import ReadParts, TrainingRows, read_parts
+from tondo.training.dataset import TrainingRows, read_parts
 from tondo.training.definition.kinds import OUTPUT_KINDS
 from tondo.training.errors import TrainingError
 from tondo.training.package.devices import CPU, GPU, training_refusal
@@ -101,17 +101,15 @@ class LightGBMTrainer(ResumableTrainer):
         others = {name: v for name, v in job.parameters.items() if name not in _DEVICE_ALIASES}
         return replace(job, parameters={**others, "device_type": device})
 
-    def load_rows(
-        self, job: TrainingJob, shard: int = 0, shards: int = 1, read: ReadParts = read_parts
-    ) -> LoadedRows:
+    def load_rows(self, job: TrainingJob, shard: int = 0, shards: int = 1) -> LoadedRows:
         job = self._with_device(job)
         parameters = _build_parameters(job, 0)
         train_rows = collect_rows(
-            job, mask_categories(read(job.train, shard, shards), job.categories)
+            job, mask_categories(read_parts(job.train, shard, shards), job.categories)
         )
         train_set = _build_dataset(job, train_rows, parameters)
         validation_set = _build_dataset(
-            job, collect_rows(job, read(job.validate, 0, 1)), parameters, train_set
+            job, collect_rows(job, read_parts(job.validate, 0, 1)), parameters, train_set
         )
         return LoadedRows(train_set, validation_set, is_on_disk(train_rows.matrix))
 

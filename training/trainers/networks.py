@@ -14,7 +14,7 @@ import torch
 from safetensors.torch import save
 
 from tondo.features.errors import BadInput
-from tondo.training.dataset import ReadParts, TrainingRows, read_parts, read_rows
+from tondo.training.dataset import TrainingRows, read_parts, read_rows
 from tondo.training.errors import TrainingError
 from tondo.training.package.answer import Answer
 from tondo.training.package.devices import CPU, training_refusal
@@ -80,13 +80,11 @@ class NetworkTrainer(ResumableTrainer):
         """Returns a hint about outliers that may have made the network diverge, or ""."""
         return ""
 
-    def load_rows(
-        self, job: TrainingJob, shard: int = 0, shards: int = 1, read: ReadParts = read_parts
-    ) -> LoadedRows:
+    def load_rows(self, job: TrainingJob, shard: int = 0, shards: int = 1) -> LoadedRows:
         """Loads all rows on every worker, because a shuffled batch can include any row."""
         self.select_device(job.parameters)
         train_rows, validation_rows = (
-            collect_rows(job, read(file, 0, 1)) for file in (job.train, job.validate)
+            collect_rows(job, read_parts(file, 0, 1)) for file in (job.train, job.validate)
         )
         return LoadedRows(train_rows, validation_rows, is_on_disk(train_rows.matrix))
 

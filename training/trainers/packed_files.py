@@ -31,6 +31,8 @@ class PackedFiles:
 def pack_files(path: Path, project: Path) -> tuple[Mapping[str, Path], PackedFiles]:
     """Returns the files at a path by name, and a record of their digest. Raises BadInput."""
     location = resolve_project_path(path, project)
+    if path.is_relative_to(project):  # the next run may have another copy of the project
+        path = path.relative_to(project)
     return files_by_name(location), PackedFiles(str(path), _compute_digest(location))
 
 

@@ -14,7 +14,6 @@ import numpy as np
 import orjson
 
 from tondo.features.errors import DamagedData
-from tondo.training.dataset import ReadParts, read_parts
 from tondo.training.package.devices import CPU
 from tondo.training.progress import Progress, ProgressReporter
 from tondo.training.scoring.metrics import HIGHER_IS_BETTER
@@ -100,10 +99,8 @@ class ResumableTrainer(Trainer, ABC):
         """
 
     @abstractmethod
-    def load_rows(
-        self, job: TrainingJob, shard: int = 0, shards: int = 1, read: ReadParts = read_parts
-    ) -> LoadedRows:
-        """Loads one worker's shard, using ``read`` to read the job's files."""
+    def load_rows(self, job: TrainingJob, shard: int = 0, shards: int = 1) -> LoadedRows:
+        """Loads one worker's shard."""
 
     @abstractmethod
     def train(

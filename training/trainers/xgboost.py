@@ -25,8 +25,9 @@ import orjson
 import xgboost
 
 from tondo.features.errors import BadInput
+from tondo.features.system.scratch_folder import scratch_folder
 from tondo.features.values.naming import did_you_mean
-from tondo.training.dataset import ReadParts, TrainingRows, read_parts
+from tondo.training.dataset import TrainingRows, read_parts
 from tondo.training.errors import TrainingError
 from tondo.training.package.devices import CPU, training_refusal
 from tondo.training.progress import ProgressReporter
@@ -50,7 +51,6 @@ from tondo.training.trainers.resumable import (
     should_stop,
     write_checkpoint,
 )
-from tondo.training.trainers.scratch_folder import scratch_folder
 from tondo.training.trainers.settings import parameters_at_round
 
 _METRIC_NAMES = {
@@ -140,16 +140,14 @@ class LocalTrainer(ResumableTrainer):
             self._loaded = cache_key, rows
         return rows
 
-    def load_rows(
-        self, job: TrainingJob, shard: int = 0, shards: int = 1, read: ReadParts = read_parts
-    ) -> LoadedRows:
+    def load_rows(self, job: TrainingJob, shard: int = 0, shards: int = 1) -> LoadedRows:
         job = self._with_device(job)
         with _translate_xgboost_errors(job):
-            parts = mask_categories(read(job.train, shard, shards), job.categories)
+            parts = mask_categories(read_parts(job.train, shard, shards), job.categories)
             train_rows = collect_rows(job, parts)
             train_matrix = _build_dmatrix(job, train_rows, is_training=True)
             validation_matrix = _build_dmatrix(
-                job, collect_rows(job, read(job.validate, shard, shards))
+                job, collect_rows(job, read_parts(job.validate, shard, shards))
             )
             return LoadedRows(train_matrix, validation_matrix, is_on_disk(train_rows.matrix))
 

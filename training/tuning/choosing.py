@@ -15,9 +15,8 @@ from tondo.training import steps
 from tondo.training.canvas import CanvasModel
 from tondo.training.gates.comparison import frame_for_service
 from tondo.training.progress import Progress, ProgressReporter, ignore_progress
-from tondo.training.run import RunInputs
+from tondo.training.run import RunExecutor, RunInputs, RunPorts, create_context
 from tondo.training.scoring.plots import plot_search
-from tondo.training.steps import RunContext
 from tondo.training.trainers.port import Trainer, TrainingJob
 from tondo.training.tuning.on_ray import Ports, search
 from tondo.training.tuning.search import SearchPlan
@@ -27,7 +26,12 @@ SEARCH_FOLDER, PLOT_FILE = "search", "trials.png"
 
 
 def select_hyperparameters(
-    model: CanvasModel, inputs: RunInputs, plan: SearchPlan, ports: Ports
+    model: CanvasModel,
+    inputs: RunInputs,
+    plan: SearchPlan,
+    ports: Ports,
+    run_ports: RunPorts,
+    execute: RunExecutor,
 ) -> CanvasModel:
     """Runs a search and returns the model with the best trial's settings.
 
@@ -36,17 +40,14 @@ def select_hyperparameters(
     """
     folder, recorder = inputs.folder / SEARCH_FOLDER, _JobRecorder()
     frame = frame_for_service(model.service, inputs.frames, inputs.plans)
-    context = RunContext(
-        model=model,
-        frame=frame,
-        run_id=inputs.run_id,
-        folder=folder / "new",
-        trainer=recorder,
-        clock=ports.clock,
-        report=ignore_progress,
-    )
     ports.report(Progress("prepare"))
-    job = _pin_data_files(_capture_job(context, recorder), folder)
+    execute(
+        _run_until_fit,
+        model,
+        replace(inputs, folder=folder / "new"),
+        replace(run_ports, trainer=recorder, report=ignore_progress),
+    )
+    job = _pin_data_files(recorder.job, folder)
     trials = search(plan, job, folder, ports, {"features": frame.plan.fingerprint})
     data = summarize_trials(trials, plan.metric)
     try:
@@ -73,14 +74,14 @@ class _JobRecorder(Trainer):
         raise _JobCaptured
 
 
-def _capture_job(context: RunContext, recorder: _JobRecorder) -> TrainingJob:
-    """Returns the job that the model's train step submits to its trainer."""
-    model = context.model
+def _run_until_fit(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> None:
+    """Runs the model's steps until they submit a job to the trainer, a ``_JobRecorder``."""
+    context = create_context(model, inputs, ports)
     dataset = (model.prepare or steps.prepare)(context)
     try:
         (model.train or steps.train)(context, dataset)
     except _JobCaptured:
-        return recorder.job
+        return
     raise BadInput(
         f"the train step of {model.family} does not use the run's trainer",
         "Call context.trainer.fit in the train step, so that its parameters can be searched.",

@@ -10,7 +10,6 @@ import pyarrow as pa
 
 from tondo.app.installation.cluster import Cluster, connect
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.other_nodes import nodes_without_home
 from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
@@ -49,9 +48,8 @@ def ingest_files(
     connect(cluster)
     from tondo.features.on_ray.ingest import ingest_on_ray
 
-    must_read_locally = bool(nodes_without_home(platform.home))  # some nodes cannot read the files
     return ingest_on_ray(
-        platform.lake_location, source, files, is_here=must_read_locally, **options
+        platform.lake_location, source, files, exchange=platform.exchange(), **options
     )
 
 

@@ -118,9 +118,10 @@ def _connect(platform: Platform) -> Cluster | None:
     if (cluster := platform.cluster()) is None:
         return None
     connect(cluster)
+    from tondo.features.on_ray.capacity import read_capacity
     from tondo.features.on_ray.derived import RayCluster
 
-    return RayCluster(may_scale_up=not cluster.is_managed)
+    return RayCluster(may_scale_up=not cluster.is_managed and read_capacity().may_grow)
 
 
 def _check_not_held(platform: Platform, source: Source) -> None:

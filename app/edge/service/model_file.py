@@ -22,12 +22,12 @@ from tondo.app.models.service.bundle import (
 )
 from tondo.app.models.service.package_plans import package_plans, stored_views
 from tondo.features.online.copying.store import FeatureCopy
+from tondo.features.system.scratch_folder import scratch_folder
 from tondo.features.user_code.locations import register_store
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.models.slots import with_memory_estimate
 from tondo.training.package.runtimes import FILES
-from tondo.training.trainers.scratch_folder import scratch_folder
 
 
 class ModelFile:

@@ -33,7 +33,7 @@ from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.erasable_folders import delete_erasable_folders
 from tondo.app.runs.service.backtesting.files import remove_backtest_leftovers
-from tondo.app.runs.service.run_folder import SERVED_FEATURES_FILE
+from tondo.app.runs.service.run_folder import SERVED_FEATURES_FILE, is_run_active
 from tondo.app.streams.service.processors import checkpoint_folder
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.subject import Subject
@@ -59,6 +59,7 @@ from tondo.features.stream.latest_events import owning_key
 from tondo.features.stream.message_letters import BINARY_COLUMNS, VALUE_COLUMN
 from tondo.features.stream.snapshots import CheckpointSnapshots
 from tondo.features.stream.tail_ids import remove_id_indexes
+from tondo.features.system.scratch_folder import remove_abandoned_folders
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.serving.prediction_logs.spool import SpoolCommitter, is_abandoned
 
@@ -178,9 +179,15 @@ def erase_from_outage_snapshots(survey: Survey) -> Iterator[LocationResult]:
 
 
 def remove_exchange_files(survey: Survey) -> Iterator[LocationResult]:
-    """Removes exchange files that killed tasks left in shared storage."""
+    """Removes the files that tasks exchange, and the copies that killed tasks left on nodes.
+
+    Active runs keep theirs, since an erasure is incomplete until those that it affects have ended.
+    """
     if survey.platform.settings.storage.url and not survey.scope.is_backup:
-        survey.platform.clear_exchange()
+        runs = survey.platform.home.training
+        survey.platform.clear_exchange(keep_run=lambda run_id: is_run_active(runs / run_id))
+        remove_abandoned_folders()
+        survey.scope.runtime.run_on_other_nodes(remove_abandoned_folders)
         yield LocationResult("exchange", "between nodes", "removed", 1, 0)
 
 
@@ -282,6 +289,8 @@ def describe_retained_data(scope: ErasureScope) -> list[str]:
     platform = scope.platform
     messages = list(platform.online().remains())
     settings = platform.settings
+    if settings.storage.url:
+        messages.append("old versions of objects, if the bucket keeps any: until they expire")
     if scope.runtime.is_live:
         if is_standby_enabled(settings):
             messages.append("the standby copy of the home: replaced within a minute")

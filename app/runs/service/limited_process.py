@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -19,7 +19,11 @@ _POLL_INTERVAL_S = 0.2
 
 
 def run_with_limits(
-    command: Sequence[str], log_path: Path, time_limit: int = 0, memory_limit: int = 0
+    command: Sequence[str],
+    log_path: Path,
+    time_limit: int = 0,
+    memory_limit: int = 0,
+    on_poll: Callable[[], None] = lambda: None,
 ) -> tuple[int, str]:
     """Runs a command; returns its exit status and the exceeded limit, or "" if none.
 
@@ -35,6 +39,7 @@ def run_with_limits(
         while True:
             with suppress(subprocess.TimeoutExpired):
                 return process.wait(_POLL_INTERVAL_S), ""
+            on_poll()
             if time_limit and time.monotonic() - start_time > time_limit / SECOND:
                 return 1, f"exceeded its time limit of {duration(time_limit)}"
             if memory_limit and tree_resident_bytes(psutil.Process(process.pid)) > memory_limit:

@@ -29,11 +29,14 @@ from tondo.app.installation.jobs.files import write_error, write_progress, write
 from tondo.app.installation.jobs.submitters import current_job_id
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service import run_folder, run_result
-from tondo.app.runs.service.cluster_fit import check_schedulable, live_nodes
+from tondo.app.runs.service.cluster_fit import check_schedulable
 from tondo.app.runs.service.compute_usage import USAGE_FILE, Usage, track_usage
 from tondo.app.runs.service.constant_remarks import model_constant_remarks
 from tondo.app.runs.service.costs import run_costs
 from tondo.app.runs.service.isolated_steps import IsolatedStepRunner
+from tondo.app.runs.service.on_workers.files import (
+    run_exchange,
+)
 from tondo.app.runs.service.project_edits import ProjectEdits, find_project_edits
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.rows import RowSource
@@ -60,6 +63,7 @@ from tondo.features.offline.training_set import load_training_set, read_bad_valu
 from tondo.features.outside.table import open_external
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.project_folders import find_import_roots
+from tondo.features.system.storage import open_storage
 from tondo.features.values.number_text import format_score
 from tondo.training.caching.cache import StepCache
 from tondo.training.caching.keys import Project
@@ -83,7 +87,7 @@ from tondo.training.rows.label_gaps import split_gaps, split_with_gaps
 from tondo.training.rows.labeled_spine import LabeledSpine
 from tondo.training.rows.learnable_rows import check_excluded_columns, with_fixed_split
 from tondo.training.rows.spine import spine_columns
-from tondo.training.run import RunInputs, RunPorts, run_model, run_steps
+from tondo.training.run import RunExecutor, RunInputs, RunPorts, execute_here, run_model
 from tondo.training.stepping import CacheContext
 from tondo.training.trainers.port import LazyTrainer, Trainer
 from tondo.training.tuning.trial import add_to_report
@@ -199,6 +203,8 @@ class Run:
 
     def _check_edits_and_execute(self) -> TrainingResult:
         """Says which definitions are used before the work starts, which can take hours."""
+        if exchange := self._exchange:  # erasures would spare what a killed attempt left there
+            open_storage(exchange).clear()
         if self.recorded_inputs is not None:
             return self._execute()
         run = replace(self, edits=find_project_edits(self.platform, self.model, self.file))
@@ -218,8 +224,11 @@ class Run:
             check_excluded_columns(model, self._row_source.resolve_plans()[model.service])
         if self.request.search is not None:
             check_search(self.request.search, model, self.platform.settings)
-        if self.cluster is not None and self.cluster.is_managed:  # an external one may scale up
-            check_schedulable(model, live_nodes(connect(self.cluster)))
+        if self.cluster is not None:
+            connect(self.cluster)
+            from tondo.features.on_ray.capacity import read_capacity
+
+            check_schedulable(model, read_capacity())
         check_gpu_requests(model)
         if self.cluster is None and self.request.last != "prepare":
             check_local_gpu(model)
@@ -273,17 +282,20 @@ class Run:
         ports = self._build_ports(gallery)
         model, inputs = self.model, self._build_inputs(gallery)
         if self.request.is_trial:
-            stepper = run_steps(model, inputs, ports, self.request.last or STEPS[-1])
-            return run_result.partial_result(model, stepper, self.request.sample)
+            work = partial(
+                run_result.run_trial, self.request.last or STEPS[-1], self.request.sample
+            )
+            return self._executor(work, model, inputs, ports)
         if self.request.search is not None:
             model = tune_model(
                 self.request.search,
                 model,
-                self.platform.home,
                 self.platform.settings,
                 inputs,
                 ports,
                 self.cluster,
+                self._exchange,
+                self._executor,
             )
         digest = run_result.inputs_digest(model, inputs)
         if self.request.if_new and (
@@ -297,7 +309,7 @@ class Run:
             segment_plan=self._row_source.resolve_segment_plan(inputs.plans),
             labeled_rows=self._rows_for_naive_rules(inputs),
         )
-        result = run_model(model, inputs, ports)
+        result = run_model(model, inputs, ports, self._executor)
         result = replace(result, remarks=(*result.remarks, *data_remarks))
         if self.request.search is not None:
             add_to_report(result.report)
@@ -388,10 +400,23 @@ class Run:
             self.spine,
         )
 
+    @property
+    def _exchange(self) -> str:
+        return run_exchange(self.platform, self.cluster, self.request.run_id)
+
+    @property
+    def _executor(self) -> RunExecutor:
+        # The train step of an import or a compression is not in the project, so it cannot be sent.
+        if not self._exchange or self.request.file or self.recorded_inputs:
+            return execute_here
+        from tondo.app.runs.service.on_workers.driver import WorkerExecutor
+
+        return WorkerExecutor(self.platform.home.root, self.file, self._exchange)
+
     def _build_ports(self, gallery: Gallery) -> RunPorts:
         connect_ray = partial(connect, self.cluster) if self.cluster else None
         trainer: Trainer = LazyTrainer(
-            partial(create_trainer, self.platform, self.model, self.cluster)
+            partial(create_trainer, self.platform, self.model, self.cluster, self._exchange)
         )
         return RunPorts(
             gallery,
@@ -403,7 +428,9 @@ class Run:
                 partial(create_baseline_trainer, self.platform, self.model, self.cluster)
             ),
             commit=partial(run_folder.commit, self.folder),
-            elsewhere=IsolatedStepRunner(self.platform.home.root, self.file, connect_ray).run,
+            elsewhere=IsolatedStepRunner(
+                self.platform.home.root, self.file, connect_ray, self._exchange
+            ).run,
         )
 
     def _build_inputs(self, gallery: Gallery) -> RunInputs:

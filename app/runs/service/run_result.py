@@ -15,8 +15,7 @@ from tondo.features.findings.results import with_findings
 from tondo.training.caching.keys import frame_digest, model_for_step, serialize_definition
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.gates.promotion import Hold, Promote
-from tondo.training.run import RunInputs, RunResult
-from tondo.training.stepping import Stepper
+from tondo.training.run import RunInputs, RunPorts, RunResult, run_steps
 
 
 def registered_result(
@@ -68,8 +67,11 @@ def registered_result(
     return with_findings(data, result.remarks)
 
 
-def partial_result(model: CanvasModel, stepper: Stepper, sample: str) -> TrainingResult:
-    """Builds the result of a partial or sampled run, with metrics if ``evaluate`` ran."""
+def run_trial(
+    last_step: str, sample: str, model: CanvasModel, inputs: RunInputs, ports: RunPorts
+) -> TrainingResult:
+    """Executes a partial or sampled run. Its result has metrics if ``evaluate`` ran."""
+    stepper = run_steps(model, inputs, ports, last_step)
     reason = (
         f"trained on a sample of {sample}" if sample else f"stopped after {stepper.done[-1].name}"
     )

@@ -50,7 +50,9 @@ def check_local_gpu(model: CanvasModel) -> None:
         in_process_trainer(model, has_gpu=True).select_device(model.parameters)
 
 
-def create_trainer(platform: Platform, model: CanvasModel, cluster: Cluster | None) -> Trainer:
+def create_trainer(
+    platform: Platform, model: CanvasModel, cluster: Cluster | None, run_exchange: str = ""
+) -> Trainer:
     """Returns a Ray trainer if a cluster is up, otherwise an in-process trainer."""
     if cluster is None:
         return in_process_trainer(model)
@@ -67,6 +69,7 @@ def create_trainer(platform: Platform, model: CanvasModel, cluster: Cluster | No
         memory=resources.memory,
         labels=resources.labels,
         framework=model.framework,
+        exchange=run_exchange,
     )
 
 

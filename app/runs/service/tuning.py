@@ -11,17 +11,16 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.app.errors import BadInput
 from tondo.app.installation.cluster import LOOPBACK_ONLY_ENV, Cluster, connect, silence_ray_logs
-from tondo.app.installation.home import Home
-from tondo.app.installation.other_nodes import nodes_without_home, pin_to_home
 from tondo.app.installation.settings import Settings
-from tondo.app.runs.service.isolated_steps import task_options
 from tondo.app.runs.service.request import TuningOptions
 from tondo.app.runs.service.trainers import in_process_trainer
 from tondo.features.durations import SECOND
+from tondo.features.system.capacity import requested_amounts
 from tondo.features.system.ray_internals import start_private_ray
 from tondo.training.canvas import CanvasModel, Resources
 from tondo.training.definition.parameters import check_parameters
-from tondo.training.run import RunInputs, RunPorts
+from tondo.training.definition.task_options import task_options
+from tondo.training.run import RunExecutor, RunInputs, RunPorts
 from tondo.training.tuning.search import SearchPlan, check_plan
 from tondo.training.tuning.space import boundary_settings, read_space
 
@@ -63,23 +62,27 @@ def check_search(search: TuningOptions, model: CanvasModel, settings: Settings) 
 def tune_model(
     search: TuningOptions,
     model: CanvasModel,
-    home: Home,
     settings: Settings,
     inputs: RunInputs,
     ports: RunPorts,
     cluster: Cluster | None,
+    exchange: str,
+    execute: RunExecutor,
 ) -> CanvasModel:
     """Runs the search and returns the model with the best hyperparameters."""
     options = task_options(_trial_resources(model))
 
     def select_workers(seconds: float) -> Workers | None:
-        """Returns cluster workers if the search is long or needs a GPU."""
-        if cluster is None or (seconds < _MIN_DISTRIBUTED_S and not options["num_gpus"]):
+        """Returns cluster workers if the search is long, needs a GPU, or would load the head."""
+        if cluster is None or not (
+            seconds >= _MIN_DISTRIBUTED_S or options["num_gpus"] or exchange
+        ):
             return None
         connect(cluster)
-        if search.method == "pbt":  # PBT trials resume from each other's checkpoints
-            return Workers(_placement_group(pin_to_home(home, options)))
-        return Workers(_placement_group(options), own_disks=bool(nodes_without_home(home)))
+        from tondo.features.on_ray.capacity import read_capacity
+
+        trial_options = read_capacity().fit(f"{model.family}: a trial", options)
+        return Workers(_placement_group(trial_options), exchange)
 
     with _local_ray() if search.method == "pbt" and cluster is None else nullcontext():
         from tondo.training.tuning.choosing import select_hyperparameters
@@ -88,7 +91,7 @@ def tune_model(
         trainer = in_process_trainer(model, has_gpu=bool(options["num_gpus"]))
         search_ports = Ports(trainer, ports.clock, ports.report, select_workers)
         return select_hyperparameters(
-            model, inputs, _build_search_plan(search, model, settings), search_ports
+            model, inputs, _build_search_plan(search, model, settings), search_ports, ports, execute
         )
 
 
@@ -111,12 +114,8 @@ def _placement_group(options: Mapping[str, Any]) -> PlacementGroupFactory:
     """Converts Ray task options to a Ray Tune placement group."""
     from ray.tune import PlacementGroupFactory
 
-    resources = {"CPU": options["num_cpus"], "GPU": options["num_gpus"]}
-    resources |= {"memory": options.get("memory", 0), **options.get("resources", {})}
-    if kind := options.get("accelerator_type"):
-        resources[f"accelerator_type:{kind}"] = 0.001  # the amount that Ray itself requests
     labels = [options["label_selector"]] if "label_selector" in options else None
-    return PlacementGroupFactory([resources], bundle_label_selector=labels)
+    return PlacementGroupFactory([requested_amounts(options)], bundle_label_selector=labels)
 
 
 def _build_search_plan(search: TuningOptions, model: CanvasModel, settings: Settings) -> SearchPlan:

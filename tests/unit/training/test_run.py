@@ -125,7 +125,7 @@ def test_progress_names_every_step(runner: Runner, result: RunResult) -> None:
     """Whoever watches is told each step in order."""
     steps_seen = list(dict.fromkeys(p.step for p in runner.seen))
     expected = ["prepare", "train", "assemble", "validate", "evaluate"]
-    assert steps_seen[:8] == [*expected, "baseline late_request_only", "page", "register"]
+    assert steps_seen[:9] == [*expected, "baseline late_request_only", "page", "plot", "register"]
 
 
 def test_a_candidate_is_compared_with_the_champion_on_the_same_rows(

@@ -8,11 +8,12 @@ training run.
 from __future__ import annotations
 
 import random
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Mapping
+from contextlib import nullcontext, suppress
 from dataclasses import asdict, replace
 from hashlib import sha256
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import numpy as np
@@ -20,13 +21,16 @@ import orjson
 from ray import tune
 from ray.tune.schedulers import PopulationBasedTraining
 
+from tondo.features.system.compute_time import ComputeMeter
+from tondo.features.system.scratch_folder import scratch_folder
 from tondo.training.package.devices import CPU
 from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 from tondo.training.trainers.settings import parameters_at_round
+from tondo.training.trainers.shared_job import SharedJob
 from tondo.training.trainers.xgboost import LocalTrainer
 from tondo.training.tuning.fitting import SearchTask, run_trial
 from tondo.training.tuning.on_ray.trials import JournaledSearch
-from tondo.training.tuning.on_ray.workers import Workers, run_tuner, start_meter
+from tondo.training.tuning.on_ray.workers import Workers, local_task, run_tuner, start_meter
 from tondo.training.tuning.search import generation_ends
 from tondo.training.tuning.trial import DONE, Trial
 
@@ -48,28 +52,45 @@ def run_generations(
         log_config=False,
         synch=True,
     )
-    trainable = tune.with_parameters(
-        search_member, task=task, ends=end_rounds, models=folder / "models"
-    )
     population_size = searcher.plan.trials // len(end_rounds)
     run_tuner(
-        searcher, trainable, folder, workers, scheduler=scheduler, num_samples=population_size
+        searcher,
+        search_member,
+        task,
+        folder,
+        workers,
+        scheduler=scheduler,
+        num_samples=population_size,
     )
 
 
-def search_member(
-    config: Mapping[str, Any], task: SearchTask, ends: Sequence[int], models: Path
-) -> None:
-    """Trains a population member for one generation, or reuses its saved result."""
+def search_member(config: Mapping[str, Any], task: SearchTask, job: SharedJob) -> None:
+    """Trains a population member for one generation.
+
+    On a shared disk, models are kept, so that a resumed search need not train them again.
+    """
     meter, parent = start_meter(), tune.get_checkpoint()
-    parent_trial = _read_trial(Path(parent.path)) if parent else None
+    with TemporaryDirectory(dir=scratch_folder()) as scratch:
+        models = Path(scratch) if job.train.url else task.folds.with_name("models")
+        with (
+            local_task(task, job) as member_task,
+            parent.as_directory() if parent else nullcontext() as start,
+        ):
+            model = _train_generation(config, member_task, Path(start) if start else None, models)
+        _report(task, model, meter)
+
+
+def _train_generation(
+    config: Mapping[str, Any], task: SearchTask, parent: Path | None, models: Path
+) -> Path:
+    ends, parent_trial = generation_ends(task.job), _read_trial(parent) if parent else None
     generation = ends.index(parent_trial.parameters["rounds"]) + 1 if parent_trial else 0
     parameters = {**_extend_schedule(parent_trial, config), "rounds": ends[generation]}
     digest = sha256(orjson.dumps(parameters, option=orjson.OPT_SORT_KEYS)).hexdigest()
     model = models / digest[:20]
     if not model.exists():
         staging_dir = models / tune.get_context().get_trial_id()
-        start = Path(parent.path) if parent_trial and parent_trial.state == DONE else None
+        start = parent if parent_trial and parent_trial.state == DONE else None
         device = task.trainer.device if isinstance(task.trainer, LocalTrainer) else CPU
         trainer = LocalTrainer(start, staging_dir, device)
         trial = run_trial(replace(task, trainer=trainer), Trial(0, parameters), lambda trial: None)
@@ -77,7 +98,12 @@ def search_member(
         (staging_dir / _TRIAL_FILE).write_bytes(orjson.dumps(asdict(trial)))
         with suppress(OSError):  # another member with the same parameters was first
             staging_dir.rename(model)
-    trial = _read_trial(model)
+    return model
+
+
+def _report(task: SearchTask, model: Path, meter: ComputeMeter) -> None:
+    trial, ends = _read_trial(model), generation_ends(task.job)
+    generation = ends.index(trial.parameters["rounds"])
     worst_value = -np.inf if task.metric in HIGHER_IS_BETTER else np.inf
     result = {
         "trial": trial,

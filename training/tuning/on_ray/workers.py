@@ -5,8 +5,9 @@ from __future__ import annotations
 import math
 import os
 import shutil
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -15,7 +16,9 @@ from ray import tune
 from ray.tune.schedulers import TrialScheduler
 
 from tondo.features.system.compute_time import ComputeMeter
-from tondo.training.on_ray.shared_files import SharedFile, share_file, with_local_files
+from tondo.features.system.lake_files import resolve_file_system
+from tondo.features.system.shared_files import open_share
+from tondo.training.trainers.shared_job import SharedJob, share_job
 from tondo.training.tuning.fitting import SearchTask, run_trial
 from tondo.training.tuning.on_ray.trials import JournaledSearch
 from tondo.training.tuning.trial import STOPPED, Trial
@@ -28,11 +31,11 @@ _MAX_RETRIES = 3
 class Workers:
     """The resources that each trial needs on the connected cluster.
 
-    If ``own_disks`` is set, nodes share no disk and get copies of the job's files.
+    If nodes share no disk, ``exchange`` is the URL for the job's files and for checkpoints.
     """
 
     needed: tune.PlacementGroupFactory
-    own_disks: bool = False
+    exchange: str = ""
 
 
 def to_tune_result(trial: Trial) -> dict[str, Any]:
@@ -54,13 +57,10 @@ def run_on_cluster(
     workers: Workers,
 ) -> None:
     """Runs the remaining trials in parallel, up to the cluster's capacity."""
-    paths = (task.job.train, task.job.validate) if workers.own_disks else ()
-    trainable = tune.with_parameters(
-        search_trial, task=task, files=[share_file(path) for path in paths]
-    )
     run_tuner(
         searcher,
-        trainable,
+        search_trial,
+        task,
         folder,
         workers,
         search_alg=searcher,
@@ -70,24 +70,35 @@ def run_on_cluster(
 
 
 def run_tuner(
-    searcher: JournaledSearch, trial: Any, folder: Path, workers: Workers | None, **options: Any
+    searcher: JournaledSearch,
+    trial: Any,
+    task: SearchTask,
+    folder: Path,
+    workers: Workers | None,
+    **options: Any,
 ) -> None:
     """Runs Ray Tune in a thread, so that it cannot replace the cancellation signal handlers."""
     # The journal has all results, and the run reports its progress itself.
     os.environ.update({"TUNE_DISABLE_AUTO_CALLBACK_LOGGERS": "1", "RAY_AIR_NEW_OUTPUT": "0"})
     shutil.rmtree(folder / "tune", ignore_errors=True)
-    tuner = tune.Tuner(
-        tune.with_resources(trial, workers.needed if workers else {"cpu": 1}),
-        tune_config=tune.TuneConfig(reuse_actors=True, **options),
-        run_config=tune.RunConfig(
-            name="tune",
-            storage_path=str(folder.absolute()),
-            stop=searcher,
-            failure_config=tune.FailureConfig(max_failures=_MAX_RETRIES),
-            verbose=0,
-        ),
-    )
-    with ThreadPoolExecutor(1) as executor:
+    with (
+        open_share(workers.exchange if workers else "") as share,
+        ThreadPoolExecutor(1) as executor,
+    ):
+        storage, path = resolve_file_system(share.url) if share.url else (None, folder.absolute())
+        trainable = tune.with_parameters(trial, task=task, job=share_job(share, task.job))
+        tuner = tune.Tuner(
+            tune.with_resources(trainable, workers.needed if workers else {"cpu": 1}),
+            tune_config=tune.TuneConfig(reuse_actors=True, **options),
+            run_config=tune.RunConfig(
+                name="tune",
+                storage_path=str(path),
+                storage_filesystem=storage,
+                stop=searcher,
+                failure_config=tune.FailureConfig(max_failures=_MAX_RETRIES),
+                verbose=0,
+            ),
+        )
         try:
             executor.submit(tuner.fit).result()
         except BaseException:
@@ -95,11 +106,16 @@ def run_tuner(
             raise
 
 
-def search_trial(config: Mapping[str, Any], task: SearchTask, files: Sequence[SharedFile]) -> None:
+@contextmanager
+def local_task(task: SearchTask, job: SharedJob) -> Iterator[SearchTask]:
+    """Yields the task with paths on this node. Copies last only as long as the trial."""
+    with job.local_job() as local_job:
+        folds = local_job.train.parent / "folds" if job.train.url else task.folds
+        yield replace(task, job=local_job, folds=folds)
+
+
+def search_trial(config: Mapping[str, Any], task: SearchTask, job: SharedJob) -> None:
     """Runs one trial on a worker."""
-    if files:
-        job = with_local_files(task.job, files)
-        task = replace(task, job=job, folds=job.train.parent)
     meter = start_meter()
 
     def report(trial: Trial) -> None:
@@ -107,7 +123,9 @@ def search_trial(config: Mapping[str, Any], task: SearchTask, files: Sequence[Sh
         usage, meter = meter.elapsed(), start_meter()
         tune.report({**to_tune_result(trial), "compute_time": usage})
 
-    report(run_trial(task, Trial(**config), report))
+    with local_task(task, job) as trial_task:
+        trial = run_trial(trial_task, Trial(**config), report)
+    report(trial)
 
 
 def start_meter() -> ComputeMeter:

@@ -15,7 +15,10 @@ from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service import run_folder
 from tondo.app.runs.service.backtesting.files import PREDICTIONS_FILE, work_folder
 from tondo.app.runs.service.backtesting.rows import BacktestRowSource
-from tondo.app.runs.service.isolated_steps import IsolatedStepRunner
+from tondo.app.runs.service.on_workers.files import (
+    has_custom_steps,
+    share_project,
+)
 from tondo.app.runs.service.request import BacktestOptions
 from tondo.app.runs.service.run import Run
 from tondo.app.runs.service.spine_origins import spine_origins
@@ -26,9 +29,11 @@ from tondo.features.durations import duration
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
 from tondo.features.language.zones import utc_time
+from tondo.features.system.shared_files import open_share
 from tondo.training.backtest.dates import Calendar
 from tondo.training.backtest.engine import run_backtest
-from tondo.training.backtest.fitting import FoldFitter, FoldWorkers, sequential_workers
+from tondo.training.backtest.fitting import FoldFitter, FoldWorkers
+from tondo.training.backtest.fold_model import FoldModel, train_fold
 from tondo.training.backtest.folds import plan_folds
 from tondo.training.backtest.hindsight import hindsight_warnings, with_label_delay
 from tondo.training.backtest.prediction_file import open_prediction_file
@@ -36,7 +41,9 @@ from tondo.training.backtest.results import BacktestResult
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import TrainingFrame
 from tondo.training.definition.spine_checks import row_source
+from tondo.training.gallery import MemoryGallery
 from tondo.training.progress import Progress
+from tondo.training.run import RunInputs, RunPorts, create_context
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import LazyTrainer
 
@@ -82,7 +89,7 @@ class BacktestRun(Run):
             path = folder / PREDICTIONS_FILE
             write = stack.enter_context(open_prediction_file(path, model, rows.schema))
         context = self._create_context(service, folder)
-        fitter = FoldFitter(context, rows, self._open_workers(stack), caching)
+        fitter = FoldFitter(context, rows, self._open_workers(folder, stack), caching)
         result = run_backtest(plan, fitter, options.every, write)
         stack.close()
         if options.predictions:
@@ -127,16 +134,26 @@ class BacktestRun(Run):
             report=self._report_progress,
         )
 
-    def _open_workers(self, stack: ExitStack) -> FoldWorkers:
-        connect_ray = partial(connect, self.cluster) if self.cluster else None
+    def _open_workers(self, folder: Path, stack: ExitStack) -> FoldWorkers:
         # Such a model places its own steps and workers, which could wait forever for other folds.
-        if connect_ray is None or self.model.step_resources or self.model.resources.workers != 1:
-            runner = IsolatedStepRunner(self.platform.home.root, self.file, connect_ray)
-            return sequential_workers(runner.run)
-        connect_ray()
+        if self.cluster is None or self.model.step_resources or self.model.resources.workers != 1:
+            return FoldWorkers(lambda context: partial(self._train_fold, context))
+        connect(self.cluster)
         from tondo.app.runs.service.backtesting.ray_folds import ray_workers
 
-        return stack.enter_context(ray_workers(self.model, self.file))
+        # Nodes that share the home may still lack the project.
+        code_exchange = "" if self.cluster.is_managed else self._exchange or str(folder.absolute())
+        share = stack.enter_context(open_share(code_exchange))
+        project = None
+        if has_custom_steps(self.model):
+            project = share_project(share, self.file, self.platform.home.root)
+        return stack.enter_context(ray_workers(self.model, project, self._exchange))
+
+    def _train_fold(self, context: RunContext) -> FoldModel:
+        frames = {context.model.service: context.frame}
+        inputs = RunInputs(context.run_id, frames, context.folder, self.code)
+        ports = replace(self._build_ports(MemoryGallery(context.clock)), report=context.report)
+        return self._executor(_run_fold, context.model, inputs, ports)
 
     def _source_warnings(self, service: ServicePlan, first_date: int) -> list[Finding]:
         spine = self.model.spine
@@ -147,6 +164,10 @@ class BacktestRun(Run):
             *hindsight_warnings(sources, spine.place, self.platform.lake(), first_date),
             *derived_table_warnings(self.platform, sources, {}),
         ]
+
+
+def _run_fold(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> FoldModel:
+    return train_fold(create_context(model, inputs, ports), ports.elsewhere)
 
 
 def _calendar(model: CanvasModel, options: BacktestOptions) -> Calendar:

@@ -116,7 +116,7 @@ class LanguageRun(Run):
         with work_folder(self.folder) as work:
             job = self._build_job(work, examples, settings, base.name)
             self._report_progress(Progress("train", 0, job.rounds, rows=settings.batch_size))
-            trainer = create_trainer(self.platform, model, self.cluster)
+            trainer = create_trainer(self.platform, model, self.cluster, self._exchange)
             fitted, package = trainer.fit(job, self._report_progress), work / "package"
             config = adapter_config(settings.rank, settings.alpha, _adapted_modules(fitted.model))
             write_adapter(package, manifest, fitted.model, config)

@@ -10,12 +10,14 @@ import pytest
 from tests.support.training.learnable_flights import flights_model, flights_plan, write_flights
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.projects.service.loading.paths import load_model
-from tondo.app.runs.service.cluster_fit import NodeCapacity, check_schedulable
-from tondo.app.runs.service.isolated_steps import IsolatedStepRunner, task_options
+from tondo.app.runs.service.cluster_fit import check_schedulable
+from tondo.app.runs.service.isolated_steps import IsolatedStepRunner
 from tondo.features import seconds
+from tondo.features.system.capacity import Capacity, Node
 from tondo.features.testing import ManualClock
 from tondo.training.canvas import Resources
 from tondo.training.dataset import TrainingFrame
+from tondo.training.definition.task_options import task_options
 from tondo.training.errors import TrainingError
 from tondo.training.progress import ignore_progress
 from tondo.training.stepping import Stepper
@@ -23,9 +25,9 @@ from tondo.training.steps import RunContext, prepare
 from tondo.training.trainers.xgboost import LocalTrainer
 
 GB = 1_000_000_000
-SMALL = NodeCapacity({"CPU": 8, "memory": 32 * GB})
-LARGE = NodeCapacity({"CPU": 4, "memory": 64 * GB, "GPU": 1, "accelerator_type:A10G": 1})
-SPOT = NodeCapacity({"CPU": 16, "memory": 64 * GB}, {"tondo-spot": "true"})
+SMALL = Node({"CPU": 8, "memory": 32 * GB})
+LARGE = Node({"CPU": 4, "memory": 64 * GB, "GPU": 1, "accelerator_type:A10G": 1})
+SPOT = Node({"CPU": 16, "memory": 64 * GB}, {"tondo-spot": "true"})
 MODEL = """
 import os
 from pathlib import Path
@@ -95,22 +97,24 @@ def test_a_step_past_its_limit_is_ended(stepper: Stepper, limit: Resources, what
         (Resources(gpus=1, gpu_type="H100"), r"1 GPU \(H100\)"),
         (Resources(cpus=8, gpus=0.5), "0.5 GPU"),
         (Resources(memory=65 * GB), "65 GB"),
-        (Resources(gpus=1, spot=True), "a spot node"),
-        (Resources(cpus=16, spot=False), "a non-spot node"),
+        (Resources(gpus=1, spot=True), "tondo-spot=true"),
+        (Resources(cpus=16, spot=False), "tondo-spot=!true"),
     ],
 )
 def test_what_no_node_has_is_refused(needed: Resources, what: str) -> None:
     """The error names the step, what it asks for, and what the nodes have."""
     model = flights_model(step_resources={"evaluate": needed})
     with pytest.raises(BadInput, match=f"the step evaluate requires .*{what}") as caught:
-        check_schedulable(model, [SMALL, LARGE, SPOT])
+        check_schedulable(model, Capacity([SMALL, LARGE, SPOT]))
     assert "1 GPU (A10G), 64 GB; 8 CPUs, 32 GB" in caught.value.hint
 
 
 def test_what_a_node_has_is_asked_of_ray() -> None:
     """A request that fits passes, and becomes the options of a task."""
     needed = Resources(cpus=2, gpus=0.5, gpu_type="A10G", memory=GB, spot=False)
-    check_schedulable(flights_model(step_resources={"evaluate": needed}), [SMALL, LARGE, SPOT])
+    check_schedulable(
+        flights_model(step_resources={"evaluate": needed}), Capacity([SMALL, LARGE, SPOT])
+    )
     assert task_options(needed) == {
         "num_cpus": 2,
         "num_gpus": 0.5,

@@ -22,18 +22,23 @@ def scratch_folder() -> Path:
     processes.
     """
     if not _folder:
-        for old_folder in Path(tempfile.gettempdir()).glob(f"{_FOLDER_PREFIX}*"):
-            _remove_if_abandoned(old_folder)
+        remove_abandoned_folders()
         _folder.append(Path(tempfile.mkdtemp(prefix=_FOLDER_PREFIX)))
         # The OS releases this lock when the process exits, even after a crash.
         open_locked(_folder[0], shared=True, create=False)
     return _folder[0]
 
 
+def remove_abandoned_folders() -> None:
+    """Removes the scratch folders of this node's dead processes."""
+    for folder in Path(tempfile.gettempdir()).glob(f"{_FOLDER_PREFIX}*"):
+        _remove_if_abandoned(folder)
+
+
 def _remove_if_abandoned(folder: Path) -> None:
-    """Removes a dead process's folder. Skips new folders, which may not be locked yet."""
+    """Removes a dead process's folder. Skips a new, empty one, which may not be locked yet."""
     with suppress(OSError):  # still in use, already removed, or owned by another user
-        if folder.stat().st_mtime > time.time() - _GRACE_PERIOD_S:
+        if folder.stat().st_mtime > time.time() - _GRACE_PERIOD_S and not any(folder.iterdir()):
             return
         with file_lock(folder, wait=False, create=False):
             shutil.rmtree(folder)

@@ -9,21 +9,20 @@ from pathlib import Path
 
 import pytest
 
-from tondo.training.trainers import scratch_folder
+from tondo.features.system import scratch_folder
 
 
 def test_what_killed_processes_left_is_removed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The folders of living processes stay, and so do new ones, which may not be locked yet."""
+    """The folders of living processes stay, and so do empty ones, which may be locked next."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     monkeypatch.setattr(scratch_folder, "_folder", [])
     for name in ("left", "used", "new"):
         folder = tmp_path / f"tondo-own-{name}"
         folder.mkdir()
-        (folder / "train.parquet").touch()
         if name != "new":
-            os.utime(folder, (0, 0))
+            (folder / "train.parquet").touch()
     used = os.open(tmp_path / "tondo-own-used", os.O_RDONLY)
     try:
         fcntl.flock(used, fcntl.LOCK_SH)

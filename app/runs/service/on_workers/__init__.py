@@ -1,0 +1,1 @@
+"""Runs the parts of a training that read its rows on nodes that do not have the home."""
