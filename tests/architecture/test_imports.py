@@ -140,7 +140,7 @@ ONLY_HERE_MAY = {
     "app/api/": {"anyio", "fastapi", "starlette"},
     "app/api/recent_metrics": {"prometheus_client"},
     "app/catalog/cron": {"cronsim"},
-    "app/cluster/service/kubernetes/export": {"jinja2"},
+    "app/cluster/service/kubernetes/chart": {"jsonschema"},
     "app/reports/pages": {"jinja2"},
     "app/api/agents/server": {"anyio", "mcp"},
     "app/installation/node_certificate": {"cryptography"},
