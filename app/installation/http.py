@@ -69,10 +69,12 @@ def post_to_service(platform: Platform, path: str, body: Any) -> Any:
     """
     import httpx
 
+    from tondo.app.installation.current_user import reader_header
+
     payload = json.dumps(body).encode()  # httpx would refuse NaN
     with open_client(platform) as client:
         try:
-            response = client.post(path, content=payload, headers=_JSON_HEADERS)
+            response = client.post(path, content=payload, headers=_JSON_HEADERS | reader_header())
         except httpx.HTTPError as error:
             raise Unavailable(
                 f"{client.base_url} is not responding: {error}", "Run: tondo status"

@@ -27,6 +27,7 @@ from tondo.features.online.store import OnlineReads
 from tondo.serving.logs import log_as_json
 from tondo.serving.monitoring.prometheus import PrometheusExporter
 from tondo.serving.prediction_logs.outbox import Outbox
+from tondo.serving.reads import ReadCounter
 from tondo.serving.replica import Replica
 from tondo.serving.web.server import ReplicaServer, bind
 from tondo.training.gallery.lock import WriterLock
@@ -92,6 +93,7 @@ def create_follower(
         keys_file=home.keys,
         spool=outbox,
         write_refusals=connection.report_refusals,
+        read_counter=ReadCounter(connection.report_lookups),
     )
     replica = create_replica(platform, exporter, stores=stores)
     follower = Follower(

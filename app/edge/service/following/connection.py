@@ -27,6 +27,7 @@ from tondo.app.followers.service.signatures import (
 from tondo.app.models.service.bundle import MAX_BUNDLE_BYTES
 from tondo.features.online.copying.changes import CopyState, Frame
 from tondo.serving.errors import Forbidden, Unauthorized
+from tondo.serving.reads import ReadCounts
 from tondo.serving.refusals import RejectedRequest
 
 _HEARTBEAT_TIMEOUT = httpx.Timeout(10, connect=3)
@@ -105,6 +106,14 @@ class PlatformConnection:
             for r, count in refusals.items()
         ]
         self._call("POST", "/refusals", json={"requests": requests}, timeout=_HEARTBEAT_TIMEOUT)
+
+    def report_lookups(self, counts: ReadCounts) -> None:
+        """Returns once the audit log has the feature lookups."""
+        lookups = [
+            {"actor": r.actor, "subject": r.subject, "views": r.views, "hour": hour, "count": count}
+            for (r, hour), count in counts.items()
+        ]
+        self._call("POST", "/lookups", json={"lookups": lookups}, timeout=_HEARTBEAT_TIMEOUT)
 
     def _call(self, method: str, path: str, url: str = "", **options: Any) -> Any:
         with self._request(method, path, url, **options) as (response, asked):
