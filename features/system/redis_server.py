@@ -1,7 +1,11 @@
 """Redis helpers shared by the online store and the event log.
 
 A deletion removes a key from memory only. The append-only file (AOF) and the snapshot (RDB) keep it
-until Redis rewrites them, so an erasure has to request that and wait for it.
+until Redis rewrites them, so an erasure has to request that and wait for it. Managed servers do
+not allow that, and often deny INFO and CONFIG as well, so nothing may depend on those commands.
+
+A full Redis refuses a script only if its first write could use memory. Scripts that must work then,
+such as those that delete data, begin with a write that changes nothing, usually ``PERSIST``.
 """
 
 from __future__ import annotations
@@ -11,8 +15,17 @@ import time
 from typing import Any
 
 import redis
+from redis.exceptions import NoPermissionError
 
 from tondo.features.errors import Unavailable
+
+PERMISSION_HINT = "Allow this command and Tondo's keys in the ACL of the Redis user."
+FILES_NOT_REWRITTEN = (
+    "Redis's own files, if it has any: erased data remains until the server rewrites them, "
+    "because it does not allow INFO, CONFIG GET, BGREWRITEAOF or BGSAVE"
+)
+RECONNECT_ERRORS = (redis.ConnectionError, redis.ReadOnlyError)
+"""After a managed failover, the address leads to the new primary, but open connections do not."""
 
 _POLL_INTERVAL_S = 0.02
 _REPLICATION_TIMEOUT_S = 30
@@ -37,35 +50,56 @@ def tls_hint(error: Exception) -> str | None:
     return next((hint for marker, hint in _TLS_HINTS.items() if marker in text), None)
 
 
+def read_info(server: Any, section: str) -> dict[str, Any]:
+    """Returns a section of INFO, which is empty if the server does not allow that."""
+    return _unless_forbidden(server.info, section)
+
+
+def read_config(server: Any, name: str) -> dict[str, str]:
+    """Returns a setting by its name, or nothing if the server does not allow CONFIG GET."""
+    return _unless_forbidden(server.config_get, name)
+
+
 def is_in_cluster(server: Any) -> bool:
     """Whether a server belongs to a Redis Cluster."""
     try:
-        return bool(server.info("cluster").get("cluster_enabled"))
-    except redis.ResponseError:  # the user lacks permission to run INFO
+        info = read_info(server, "cluster")
+        if not info:
+            server.cluster("slots")  # only a cluster answers
+    except redis.ResponseError:
         return False
+    return bool(info.get("cluster_enabled", True))
 
 
-def rewrite_persistence_files(client: redis.Redis) -> None:
-    """Rewrites Redis's AOF and RDB files and waits for completion.
+def rewrite_persistence_files(client: redis.Redis) -> bool:
+    """Rewrites Redis's AOF and RDB files. Returns False if a managed server does not allow it.
 
     This can be slow because Redis writes the entire dataset. Raises Unavailable if a rewrite fails.
     Errors from redis-py propagate.
     """
-    if client.info("persistence")["aof_enabled"]:
-        _run_job(client, "aof_rewrite", "aof_last_bgrewrite_status", client.bgrewriteaof)
+    has_aof = read_info(client, "persistence").get("aof_enabled")
+    if has_aof is None:
+        return False
+    snapshot_schedule = read_config(client, "save").get("save")
+    is_managed = snapshot_schedule is None
     try:
-        if client.config_get("save").get("save"):
+        if has_aof:
+            _run_job(client, "aof_rewrite", "aof_last_bgrewrite_status", client.bgrewriteaof)
+        if snapshot_schedule:
             _run_job(client, "rdb_bgsave", "rdb_last_bgsave_status", client.bgsave)
     except redis.ResponseError as error:
-        if not is_unknown_command(
-            error
-        ):  # managed servers have neither; their snapshots are backups
-            raise
+        # On a server of their own, users can grant a missing permission.
+        if is_unknown_command(error) or (is_managed and isinstance(error, NoPermissionError)):
+            return False
+        raise
+    return not is_managed
 
 
-def rewrite_replica_files(replica: redis.Redis, primary: redis.Redis) -> None:
-    """Rewrites a replica's files once it has applied everything that its primary has deleted."""
-    target = primary.info("replication")
+def rewrite_replica_files(replica: redis.Redis, primary: redis.Redis) -> bool:
+    """Like ``rewrite_persistence_files``, once a replica has all of its primary's deletions."""
+    target = read_info(primary, "replication")
+    if "master_replid" not in target:
+        return False
     deadline = time.monotonic() + _REPLICATION_TIMEOUT_S
     while True:
         state = replica.info("replication")
@@ -78,12 +112,21 @@ def rewrite_replica_files(replica: redis.Redis, primary: redis.Redis) -> None:
                 "Wait for it to catch up with its primary, then erase again.",
             )
         threading.Event().wait(_POLL_INTERVAL_S)
-    rewrite_persistence_files(replica)
+    return rewrite_persistence_files(replica)
 
 
 def is_unknown_command(error: redis.ResponseError) -> bool:
     """Whether the error reports an unknown command, such as CONFIG on a managed server."""
     return str(error).lower().startswith(("unknown command", "unknown subcommand"))
+
+
+def _unless_forbidden(command: Any, argument: str) -> dict[str, Any]:
+    try:
+        return dict(command(argument))
+    except redis.ResponseError as error:
+        if is_unknown_command(error) or isinstance(error, NoPermissionError):
+            return {}
+        raise
 
 
 def _run_job(client: redis.Redis, job: str, status: str, start_job: Any) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 import redis
@@ -12,7 +12,7 @@ from redis.cluster import RedisCluster
 from tondo.features.online.redis.connection import translate_errors
 from tondo.features.online.redis.erasure import keys_with_prefix
 from tondo.features.online.tiers.cached import CacheItem, CacheTier
-from tondo.features.system.redis_server import is_in_cluster
+from tondo.features.system.redis_server import is_in_cluster, read_info
 
 _US_PER_MS = 1_000
 _BATCH_SIZE = 1_000
@@ -53,7 +53,8 @@ class RedisTier(CacheTier):
                 with server.pipeline(transaction=False) as pipe:
                     for name, raw, ttl_us in (items[index] for index in indexes):
                         pipe.set(self._prefix + name, raw, px=max(ttl_us // _US_PER_MS, 1))
-                    pipe.execute()
+                    with suppress(redis.OutOfMemoryError):  # a full cache must not be bypassed
+                        pipe.execute()
 
     def clear(self) -> int:
         """Deletes all cached items and returns their count."""
@@ -73,10 +74,10 @@ class RedisTier(CacheTier):
             return len(names)
 
     def may_evict(self) -> bool:
-        """Whether the server uses an ``allkeys-*`` eviction policy, as a cache should."""
+        """Whether the server reports an ``allkeys-*`` eviction policy, as a cache should."""
         with self._track_failures():
-            memory_info: Any = self._client.info("memory")
-            return str(memory_info["maxmemory_policy"]).startswith("allkeys")
+            policy = read_info(self._client, "memory").get("maxmemory_policy", "")
+            return str(policy).startswith("allkeys")
 
     def _read(self, server: Any, keys: list[bytes]) -> list[bytes | None]:
         if self._cluster is None:

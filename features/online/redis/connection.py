@@ -15,7 +15,12 @@ from redis.retry import Retry
 
 from tondo.features.errors import BadInput, Unavailable
 from tondo.features.system.files import read_password
-from tondo.features.system.redis_server import is_unknown_command, tls_hint
+from tondo.features.system.redis_server import (
+    PERMISSION_HINT,
+    RECONNECT_ERRORS,
+    is_unknown_command,
+    tls_hint,
+)
 
 Address = tuple[str, int]
 
@@ -79,10 +84,10 @@ class RedisClient(redis.Redis):
 def connect(options: RedisOptions) -> RedisClient:
     """Creates a thread-safe client that connects lazily.
 
-    It reconnects once if the connection was lost. Commands that time out are not retried.
-    Raises BadInput for an invalid URL.
+    It reconnects once if the connection was lost or leads to a former primary. Commands that time
+    out are not retried. Raises BadInput for an invalid URL.
     """
-    retry = Retry(NoBackoff(), 1, supported_errors=(redis.ConnectionError,))
+    retry = Retry(NoBackoff(), 1, supported_errors=RECONNECT_ERRORS)
     try:
         options.addresses()
         client = RedisClient.from_url(
@@ -133,10 +138,12 @@ def _error_hint(error: Exception) -> str:
         return "Add ?sentinel=NAME to the URL of a Sentinel, and omit it for other servers."
     if "No such master" in message:
         return "Set ?sentinel= in the URL to the name after `sentinel monitor` in sentinel.conf."
-    if isinstance(error, redis.AuthenticationError) or message.startswith(("NOAUTH", "NOPERM")):
+    if isinstance(error, redis.exceptions.NoPermissionError):
+        return PERMISSION_HINT
+    if isinstance(error, redis.AuthenticationError):
         return "Check the Redis user and password."
     if message.startswith("OOM") or isinstance(error, redis.OutOfMemoryError):
-        return "Increase maxmemory or drop old versions: Redis is full."
+        return "Increase maxmemory: Redis is full. It needs room for three versions of each view."
     if isinstance(error, redis.ReadOnlyError):
         return "Use the primary's address: this server is a read-only replica."
     if message.startswith("MISCONF"):

@@ -1,7 +1,8 @@
 """Erases entities from a view's data in Redis, including the persistence files.
 
 Cells are removed from tails and heads atomically, and the cell counts are updated. Redis then
-rewrites its files. A marker key records the pending rewrite, in case the erasure is interrupted.
+rewrites its files. A marker key records the pending rewrite, in case the erasure is interrupted
+or the server does not allow rewrites.
 """
 
 from __future__ import annotations
@@ -21,9 +22,9 @@ from tondo.features.online.catalog import (
 )
 from tondo.features.online.redis.scripts import CELL_FIELD_PREFIX, DISCARD_SCRIPT, ERASE_SCRIPT
 from tondo.features.online.redis.versions import HEAD, TAIL, StoredVersions, VersionCatalog
-from tondo.features.system.redis_server import rewrite_persistence_files
+from tondo.features.system.redis_server import FILES_NOT_REWRITTEN, rewrite_persistence_files
 
-UNREACHABLE_COPIES = ("Redis replicas and backups: erased data remains until they are replaced",)
+_UNREACHABLE_COPIES = "Redis replicas and backups: erased data remains until they are replaced"
 
 
 class CellEraser:
@@ -42,7 +43,7 @@ class CellEraser:
             return entries, 0
         fields = [CELL_FIELD_PREFIX + key for key in keys]
         names = sorted(referenced_files(entries))
-        with self._client.pipeline(transaction=True) as pipe:
+        with self._client.pipeline(transaction=False) as pipe:  # ``apply`` detects changes
             for name in names:
                 pipe.hmget(self._versions.piece_key(name), fields)
             counts = [sum(cell is not None for cell in row) for row in pipe.execute()]
@@ -81,10 +82,19 @@ class CellEraser:
             prefix = self._versions.piece_key(f"{kind}:")
             for name in keys_with_prefix(self._client, prefix):
                 self._discard_script(keys=[prefix + name, self._marker_key])
-        if self._client.exists(self._marker_key):
-            rewrite_persistence_files(self._client)
-            self._versions.replication.purge_replicas()
-            self._client.delete(self._marker_key)
+        if self.is_rewrite_pending():
+            is_rewritten = rewrite_persistence_files(self._client)
+            if self._versions.replication.purge_replicas() and is_rewritten:
+                self._client.delete(self._marker_key)
+
+    def is_rewrite_pending(self) -> bool:
+        """Whether Redis's files may still contain erased cells."""
+        return bool(self._client.exists(self._marker_key))
+
+
+def describe_remains(is_rewrite_pending: bool) -> tuple[str, ...]:
+    """Describes where Redis may still have erased data."""
+    return (_UNREACHABLE_COPIES, *([FILES_NOT_REWRITTEN] if is_rewrite_pending else []))
 
 
 def keys_with_prefix(client: redis.Redis, prefix: bytes) -> list[bytes]:

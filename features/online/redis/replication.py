@@ -12,8 +12,8 @@ class Replication(Protocol):
         """Returns once a failover cannot undo the primary's writes. Raises Unavailable."""
         ...
 
-    def purge_replicas(self) -> None:
-        """Removes deleted data from the replicas' files."""
+    def purge_replicas(self) -> bool:
+        """Removes deleted data from the replicas' files. Returns False if that is not allowed."""
         ...
 
 
@@ -23,5 +23,5 @@ class NoReplication(Replication):
     def confirm_writes(self) -> None:
         pass
 
-    def purge_replicas(self) -> None:
-        pass
+    def purge_replicas(self) -> bool:
+        return True

@@ -14,10 +14,28 @@ STATUS_STALE = -1
 STATUS_DATA_LOST = -2
 """Status code: Redis lost data because it restarted empty or reverted to an older state."""
 
+READ_SCRIPT = """
+-- KEYS: strings, then hashes. ARGV: the number of strings, then for each hash its number of fields
+-- and these fields.
+local strings, at, replies = tonumber(ARGV[1]), 2, {{}}
+for i = 1, strings do replies[1][i] = redis.call('GET', KEYS[i]) end
+for i = strings + 1, #KEYS do
+    local count, values = tonumber(ARGV[at]), {}
+    for j = 1, count do values[j] = redis.call('HGET', KEYS[i], ARGV[at + j]) end
+    replies[#replies + 1], at = values, at + count + 1
+end
+return replies
+"""
+"""Replies like a transaction of one MGET and an HMGET for each hash."""
+
+SET_MARKER_SCRIPT = "redis.call('PERSIST', KEYS[1]) redis.call('SET', KEYS[1], '1')"
+"""Sets a marker key, even in a full Redis."""
+
 UPDATE_VERSIONS_SCRIPT = """
 -- KEYS: the view's versions, the new piece, then the pieces to remove.
 -- ARGV: the expected and the new versions, the kind of the new piece, its mark.
 if (redis.call('GET', KEYS[1]) or '') ~= ARGV[1] then return -1 end
+redis.call('PERSIST', KEYS[1]) -- lets a full Redis run the rest
 if ARGV[3] == 'tail' then
     if redis.call('HGET', KEYS[2], 'p') ~= ARGV[4] then return -2 end
     redis.call('PERSIST', KEYS[2])
@@ -94,6 +112,7 @@ MERGE_OVERLAY_SCRIPT = f"""{_MARK_LOST}
 -- KEYS: the view's versions, the piece over a head, the head. ARGV: the expected versions, where
 -- to go on, how many cells to copy.
 if (redis.call('GET', KEYS[1]) or '') ~= ARGV[1] then return -1 end
+redis.call('PERSIST', KEYS[1]) -- lets a full Redis run the rest
 if redis.call('EXISTS', KEYS[2], KEYS[3]) < 2 then
     mark_lost(KEYS[2])
     mark_lost(KEYS[3])
@@ -112,6 +131,7 @@ ERASE_SCRIPT = """
 -- KEYS: the view's versions, the mark of an erasure, the view's tails, its heads. ARGV: the
 -- expected and the new versions, the number of tails, the mark of each, then the fields to remove.
 if (redis.call('GET', KEYS[1]) or '') ~= ARGV[1] then return 0 end
+redis.call('PERSIST', KEYS[1]) -- lets a full Redis run the rest
 local tails = tonumber(ARGV[3])
 redis.call('SET', KEYS[2], '1')
 for i = 3, #KEYS do
@@ -129,8 +149,8 @@ return 1
 DISCARD_SCRIPT = """
 -- KEYS: a piece, the mark of an erasure. Only unfinished pieces have a time to live.
 if redis.call('TTL', KEYS[1]) < 0 then return 0 end
+redis.call('UNLINK', KEYS[1]) -- first, so that a full Redis runs the rest
 redis.call('SET', KEYS[2], '1')
-redis.call('UNLINK', KEYS[1])
 return 1
 """
 """Deletes an unfinished piece and flags the persistence files for a rewrite."""

@@ -19,6 +19,7 @@ import redis
 from tondo.features.errors import Unavailable
 from tondo.features.online.redis.connection import Address, RedisClient, RedisOptions, connect
 from tondo.features.online.redis.replication import Replication
+from tondo.features.online.redis.scripts import SET_MARKER_SCRIPT
 from tondo.features.system.redis_server import rewrite_replica_files
 
 _CHECK_INTERVAL_S = 0.25
@@ -66,7 +67,7 @@ class Sentinels:
         primary = self._primary
         if primary is None or primary.options != options:
             primary = connect(options)
-            if primary.info("replication")["role"] != "master":
+            if _is_replica(primary):
                 raise redis.ConnectionError("the primary that Sentinel names is now a replica")
         self._next_check = asked_at + _CHECK_INTERVAL_S
         return primary
@@ -118,7 +119,7 @@ class SentinelReplication(Replication):
             required = max(1, sum(replica["master-link-status"] == "ok" for replica in replicas))
             with self.primary.pipeline(transaction=False) as pipe:
                 # WAIT only covers the writes up to the last one on its own connection.
-                pipe.set(f"{self.prefix}:replicated", b"")
+                pipe.eval(SET_MARKER_SCRIPT, 1, f"{self.prefix}:replicated")
                 pipe.wait(required, timeout_ms)
                 confirmed = pipe.execute()[-1]
             if confirmed >= required:
@@ -128,11 +129,24 @@ class SentinelReplication(Replication):
             "Check that the replicas are running. Behind Sentinel, writes need at least one.",
         )
 
-    def purge_replicas(self) -> None:
+    def purge_replicas(self) -> bool:
         self.confirm_writes()
+        is_rewritten = True
         for state in self.sentinels.replicas_of(self.primary):
             with connect(self.primary.options.for_server(_address(state))) as replica:
-                rewrite_replica_files(replica, self.primary)
+                is_rewritten &= rewrite_replica_files(replica, self.primary)
+        return is_rewritten
+
+
+def _is_replica(server: RedisClient) -> bool:
+    """Tells by WAIT, which replicas reject, since common ACLs deny INFO and ROLE."""
+    try:
+        server.wait(0, 1)
+    except redis.ResponseError as error:
+        if "replica instances" not in str(error):
+            raise
+        return True
+    return False
 
 
 def _address(state: dict[str, Any]) -> Address:

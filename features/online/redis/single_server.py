@@ -5,9 +5,8 @@ so that no search for leftovers is needed. A read fetches the versions, the cell
 in one transaction, and uses the cells only if the versions are as expected. So versions, cells and
 positions form a consistent snapshot.
 
-Redis must neither evict nor expire these keys (``maxmemory-policy noeviction``), and acknowledged
-writes must survive a crash (``appendonly yes``, ``appendfsync always``). Data that is lost
-anyway is detected as damage, never read as "no events".
+Redis must neither evict nor expire these keys (``maxmemory-policy noeviction``). Cells that it
+loses in a crash are detected as damage, never read as "no events".
 """
 
 from __future__ import annotations
@@ -27,12 +26,12 @@ from tondo.features.online.loading.tail_layers import TailUpdate
 from tondo.features.online.loading.tail_parts import PartWriter, TailPart
 from tondo.features.online.redis import versions
 from tondo.features.online.redis.connection import RedisClient, translate_errors
-from tondo.features.online.redis.erasure import UNREACHABLE_COPIES, CellEraser, keys_with_prefix
+from tondo.features.online.redis.erasure import CellEraser, describe_remains, keys_with_prefix
 from tondo.features.online.redis.heads import RedisHeadWriter
 from tondo.features.online.redis.parts import ServerPartWriter, check_cell_count
 from tondo.features.online.redis.queries import ViewQuery, entry_at
 from tondo.features.online.redis.replication import Replication
-from tondo.features.online.redis.scripts import CELL_FIELD_PREFIX, MARKER_FIELD
+from tondo.features.online.redis.scripts import CELL_FIELD_PREFIX, MARKER_FIELD, READ_SCRIPT
 from tondo.features.online.redis.versions import (
     BatchLimits,
     PendingPiece,
@@ -77,6 +76,7 @@ class SingleServerStore(OnlineStore, ScannableStore):
         self._versions = VersionCatalog(client, prefix.encode(), replication)
         self._heads = RedisHeadWriter(client, self._versions, limits, written_offsets)
         self._erasure = CellEraser(client, self._versions)
+        self._read_script = client.register_script(READ_SCRIPT)
 
     def write_tail(self, version: Version, cells: Iterable[Cell]) -> int:
         return self._write_layer(TailUpdate(version, cells))
@@ -249,7 +249,8 @@ class SingleServerStore(OnlineStore, ScannableStore):
         raise versions.contention_error(view)
 
     def remains(self) -> tuple[str, ...]:
-        return UNREACHABLE_COPIES
+        with translate_errors("the online store"):
+            return describe_remains(self._erasure.is_rewrite_pending())
 
     def drop(self, version: Version) -> None:
         with translate_errors(f"version {version.number} of view {version.view}"):
@@ -258,13 +259,24 @@ class SingleServerStore(OnlineStore, ScannableStore):
             )
 
     def _execute_queries(self, queries: list[ViewQuery]) -> list[Any]:
-        with self._client.pipeline(transaction=True) as pipe:
-            pipe.mget([self._versions.key(query.view) for query in queries])
-            for query in queries:
-                fields = [MARKER_FIELD, *(CELL_FIELD_PREFIX + key for key in query.keys)]
-                for name in query.hash_names:
-                    pipe.hmget(self._versions.piece_key(name), fields)
-            return pipe.execute()
+        version_keys = [self._versions.key(query.view) for query in queries]
+        hashes = []
+        for query in queries:
+            fields = [MARKER_FIELD, *(CELL_FIELD_PREFIX + key for key in query.keys)]
+            hashes += [(self._versions.piece_key(name), fields) for name in query.hash_names]
+        try:
+            with self._client.pipeline(transaction=True) as pipe:
+                pipe.mget(version_keys)
+                for key, fields in hashes:
+                    pipe.hmget(key, fields)
+                return pipe.execute()
+        except redis.OutOfMemoryError:
+            # A full Redis may refuse even transactions that only read. A script is also atomic,
+            # but copies every cell into Lua.
+            arguments: list[bytes | int] = [len(version_keys)]
+            for _, fields in hashes:
+                arguments += [len(fields), *fields]
+            return list(self._read_script([*version_keys, *(key for key, _ in hashes)], arguments))
 
     def _used_current_versions(self, known: dict[str, StoredVersions], replies: list[Any]) -> bool:
         """Checks that the queries used current versions, and updates the cache if they did not."""

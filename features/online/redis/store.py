@@ -16,7 +16,6 @@ from tondo.features.online.redis.connection import (
     connect,
     translate_errors,
 )
-from tondo.features.online.redis.erasure import UNREACHABLE_COPIES
 from tondo.features.online.redis.replication import NoReplication, Replication
 from tondo.features.online.redis.sentinel import SentinelReplication, Sentinels
 from tondo.features.online.redis.single_server import SingleServerStore
@@ -111,7 +110,7 @@ class RedisStore(OnlineStore, ScannableStore, SupportsTailParts):
         return self._backend().erase(view, keys)
 
     def remains(self) -> tuple[str, ...]:
-        return UNREACHABLE_COPIES
+        return self._backend().remains()
 
     def _backend(self) -> SingleServerStore | ClusterStore:
         """Returns the store for one whole operation, which must not switch primaries midway."""

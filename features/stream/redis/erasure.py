@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
+from redis import OutOfMemoryError
+
 from tondo.features.errors import Conflict
 from tondo.features.stream.frames import (
     EventFrame,
@@ -26,6 +28,7 @@ _BATCH_SIZE = 1_000
 _SWAP_SCRIPT = """
 local known = redis.call('HMGET', KEYS[2], 'end', 'settled')
 if known[1] ~= ARGV[1] or known[2] ~= ARGV[2] then return 0 end
+redis.call('PERSIST', KEYS[1]) -- lets a full Redis run the rest
 redis.call('SET', KEYS[4], '1')
 if redis.call('EXISTS', KEYS[3]) == 1 then redis.call('RENAME', KEYS[3], KEYS[1]) end
 return 1
@@ -50,12 +53,15 @@ class StreamErasure:
 
     def finish(self, streams: Sequence[str]) -> None:
         """Rewrites the Redis persistence files if any erasure still requires it."""
-        marker_keys = [key for key in map(_marker_key, streams) if self._run_command(key, "exists")]
-        if marker_keys:
-            for server in self._servers.all():
-                rewrite_persistence_files(server)
-        for key in marker_keys:
-            self._run_command(key, "delete")
+        if marker_keys := self.pending_markers(streams):
+            are_rewritten = [rewrite_persistence_files(server) for server in self._servers.all()]
+            if all(are_rewritten):
+                for key in marker_keys:
+                    self._run_command(key, "delete")
+
+    def pending_markers(self, streams: Sequence[str]) -> list[str]:
+        """Returns the marker keys of the streams whose erased rows may still be in files."""
+        return [key for key in map(_marker_key, streams) if self._run_command(key, "exists")]
 
     def _run_command(self, key: str, command: str) -> Any:
         return self._servers.at(key, lambda redis: getattr(redis, command)(key))
@@ -96,7 +102,11 @@ class StreamErasure:
                         )
                         fields = {b"frame": tombstone, b"row": row}
                     pipe.xadd(copy_key, fields, id=entry[0])
-                pipe.execute()
+                try:
+                    pipe.execute()
+                except OutOfMemoryError:
+                    redis.delete(copy_key)  # otherwise it would keep Redis full
+                    raise
 
 
 def _unerased_offsets(redis: Any, stream: str, offsets: Collection[int]) -> set[int]:

@@ -35,7 +35,7 @@ from tondo.features.stream.redis.erasure import StreamErasure
 from tondo.features.stream.redis.servers import RedisServers, check_durable
 from tondo.features.stream.rows import PackedRow, pack_rows
 from tondo.features.system.clock import Clock
-from tondo.features.system.redis_server import tls_hint
+from tondo.features.system.redis_server import FILES_NOT_REWRITTEN, PERMISSION_HINT, tls_hint
 
 MAX_APPEND_BYTES = 256 << 20
 """The maximum total size of the rows in one append, in bytes."""
@@ -50,7 +50,10 @@ local count = (#ARGV - 3) / 2
 if tonumber(known[1]) ~= start or known[3] ~= ARGV[3] then
   local id = string.format('%.0f-1', start)
   local there = redis.call('XRANGE', KEYS[1], id, id)[1]
-  if there and there[2][2] == ARGV[4] then return {1} end
+  if there and there[2][2] == ARGV[4] then
+    redis.call('HSET', KEYS[2], 'end', known[1]) -- WAIT only covers its own connection's writes
+    return {1}
+  end
   return {0, known[1], known[2], known[3]}
 end
 for n = 0, count - 1 do
@@ -62,6 +65,7 @@ return {1}
 """
 _FENCE_SCRIPT = """
 if redis.call('EXISTS', KEYS[1]) == 0 then return nil end
+redis.call('PERSIST', KEYS[1]) -- lets a full Redis run the rest
 redis.call('HINCRBY', KEYS[1], 'settled', 1)
 return redis.call('HGET', KEYS[1], 'end')
 """
@@ -173,8 +177,12 @@ class RedisLog(EventLog):
             return erased_count
 
     def remains(self) -> tuple[str, ...]:
-        """Describes the replicas and backups that may still hold erased data."""
-        return ("Redis replicas and backups: erased data remains until they are overwritten",)
+        """Describes the replicas, backups and files that may still hold erased data."""
+        copies = "Redis replicas and backups: erased data remains until they are overwritten"
+        streams = [self._stream_key(partition) for partition in range(self.partitions)]
+        with _translate_errors(self._name):
+            is_rewrite_pending = self._erasure.pending_markers(streams)
+        return (copies, FILES_NOT_REWRITTEN) if is_rewrite_pending else (copies,)
 
     def end(self, partition: int) -> int:
         check_partition(partition, self.partitions)
@@ -258,12 +266,14 @@ class RedisLog(EventLog):
 
     def _read_chunk(self, partition: int, offset: int, limit: int) -> list[Event]:
         def fetch(redis: Any) -> Any:
-            with redis.pipeline(transaction=True) as pipeline:
-                pipeline.xrange(self._stream_key(partition), f"{offset}-1", "+", count=limit)
+            # A full Redis may refuse transactions. The end comes first, so that an append in
+            # between does not look like a missing event.
+            with redis.pipeline(transaction=False) as pipeline:
                 pipeline.hget(self._state(partition), "end")
+                pipeline.xrange(self._stream_key(partition), f"{offset}-1", "+", count=limit)
                 return pipeline.execute()
 
-        entries, end = self._run_on_partition(partition, fetch)
+        end, entries = self._run_on_partition(partition, fetch)
         if end is None:
             raise self._missing_log_error()
         if offset < (_entry_offset(entries[0]) if entries else int(end)):
@@ -346,9 +356,9 @@ def _translate_errors(name: str) -> Iterator[None]:
         if str(error).startswith("WRONGTYPE"):
             hint = "Choose another stream.log_prefix."
             raise Conflict(f"a key of the log {name} is used for something else", hint) from None
-        raise Unavailable(
-            f"Redis cannot serve the log {name}: {error}", _CONNECTION_HINT
-        ) from error
+        is_denied = isinstance(error, exceptions.NoPermissionError)
+        hint = PERMISSION_HINT if is_denied else _CONNECTION_HINT
+        raise Unavailable(f"Redis cannot serve the log {name}: {error}", hint) from error
     except (exceptions.RedisError, exceptions.RedisClusterException) as error:
         hint = tls_hint(error) or _CONNECTION_HINT
         raise Unavailable(f"the log {name} is not responding: {error}", hint) from error

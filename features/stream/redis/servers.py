@@ -21,7 +21,12 @@ from redis.cluster import RedisCluster
 from redis.retry import Retry
 
 from tondo.features.errors import Conflict
-from tondo.features.system.redis_server import is_in_cluster, is_unknown_command
+from tondo.features.system.redis_server import (
+    RECONNECT_ERRORS,
+    is_in_cluster,
+    read_config,
+    read_info,
+)
 
 T = TypeVar("T")
 
@@ -55,7 +60,9 @@ class RedisServers:
         if password is not None:
             options["password"] = password
         self._retry_timeout_s = timeout_s / 2
-        self.any: Any = Redis.from_url(url, retry=Retry(NoBackoff(), 1), **options)
+        retry = Retry(NoBackoff(), 1)
+        retry.update_supported_errors(RECONNECT_ERRORS)
+        self.any: Any = Redis.from_url(url, retry=retry, **options)
         is_cluster = is_in_cluster(self.any)
         self._cluster: Any = RedisCluster.from_url(url, **options) if is_cluster else None
         self._is_slot_map_stale = False
@@ -119,31 +126,29 @@ def check_durable(server: Any, url: str) -> None:
     if missing_settings:
         raise Conflict(
             f"this Redis may lose acknowledged events: it lacks {', '.join(missing_settings)}",
-            "Apply these settings, or set stream.redis_must_fsync to false to accept the risk.",
+            "Apply these settings, or set stream.redis_must_fsync to false to accept the risk. "
+            "On a managed Redis without append-only files, also set stream.redis_replicas to its "
+            "number of replicas, so that a failover loses no events.",
         )
     unverified_settings = [
         f"{name} {value}" for name, value in _REQUIRED_CONFIG.items() if name not in settings
     ]
+    if _EVICTION_SETTING not in settings:
+        unverified_settings.append(f"{_EVICTION_SETTING} noeviction")
     if unverified_settings:
         _warn_unverified(url.rpartition("@")[2], ", ".join(unverified_settings))
 
 
 def _fetch_config(server: Any) -> dict[str, str]:
     """Returns the durability settings that the server exposes."""
-    try:
-        # Redis 6 takes only one name at a time.
-        replies = [server.config_get(name) for name in (*_REQUIRED_CONFIG, _EVICTION_SETTING)]
-        return {name: value for reply in replies for name, value in reply.items()}
-    except exceptions.ResponseError as error:
-        if not (is_unknown_command(error) or isinstance(error, exceptions.NoPermissionError)):
-            raise
-    info = server.info()
-    settings = (
-        {"appendonly": "yes" if info["aof_enabled"] else "no"} if "aof_enabled" in info else {}
-    )
-    return settings | (
-        {_EVICTION_SETTING: str(info["maxmemory_policy"])} if "maxmemory_policy" in info else {}
-    )
+    info, settings = read_info(server, "default"), {}
+    if "aof_enabled" in info:
+        settings["appendonly"] = "yes" if info["aof_enabled"] else "no"
+    if "maxmemory_policy" in info:
+        settings[_EVICTION_SETTING] = str(info["maxmemory_policy"])
+    for name in (*_REQUIRED_CONFIG, _EVICTION_SETTING):  # Redis 6 takes one name at a time
+        settings |= read_config(server, name)
+    return settings
 
 
 @functools.cache

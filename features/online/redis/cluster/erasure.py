@@ -14,7 +14,7 @@ from tondo.features.online.redis.cluster.nodes import ClusterNodes
 from tondo.features.online.redis.cluster.records import ViewRecord, ViewRecords
 from tondo.features.online.redis.cluster.scripts import COUNT_FIELDS, ERASE_CELLS
 from tondo.features.online.redis.cluster.shards import SHARDS, shard_of
-from tondo.features.online.redis.scripts import CELL_FIELD_PREFIX
+from tondo.features.online.redis.scripts import CELL_FIELD_PREFIX, SET_MARKER_SCRIPT
 from tondo.features.online.redis.versions import HEAD, MAX_ATTEMPTS, TAIL, contention_error
 
 _REWRITE_MARKER = "erasing"
@@ -40,8 +40,7 @@ class ClusterErasure:
             record = self._records.change(self._view, lambda record: record)
             count = self._count_cells(record)
             if not count and not record.is_erasing:
-                if any(self._nodes.broadcast(b"EXISTS", _REWRITE_MARKER)):
-                    self._nodes.rewrite_files()
+                if is_rewrite_pending(self._nodes) and self._nodes.rewrite_files():
                     self._nodes.broadcast(b"UNLINK", _REWRITE_MARKER)
                 return total
             self._delete_cells()
@@ -59,7 +58,7 @@ class ClusterErasure:
 
     def _delete_cells(self) -> None:
         nodes = self._nodes
-        nodes.broadcast(b"SET", _REWRITE_MARKER, 1)
+        nodes.broadcast_script(SET_MARKER_SCRIPT.encode(), _REWRITE_MARKER)
         started = self._records.change(self._view, _announce_erasure)
         sizes = dict.fromkeys(referenced_files(started.entries), 0)
         for shard, fields in enumerate(self._fields):
@@ -99,13 +98,18 @@ class ClusterErasure:
         # A head that still expires has no cells, and may be about to be referenced.
         leftovers = {n for n in leftovers if n.startswith(TAIL) or -1 in nodes.broadcast(b"TTL", n)}
         if leftovers:
-            nodes.broadcast(b"SET", _REWRITE_MARKER, 1)
+            nodes.broadcast_script(SET_MARKER_SCRIPT.encode(), _REWRITE_MARKER)
             for name in leftovers - self._referenced_pieces():
                 nodes.broadcast(b"UNLINK", name)
 
     def _referenced_pieces(self) -> set[str]:
         records = self._records.load_all().values()
         return referenced_files(entry for record in records for entry in record.entries)
+
+
+def is_rewrite_pending(nodes: ClusterNodes) -> bool:
+    """Whether the nodes' files may still contain erased cells."""
+    return any(nodes.broadcast(b"EXISTS", _REWRITE_MARKER))
 
 
 def _announce_erasure(record: ViewRecord) -> ViewRecord:

@@ -103,8 +103,11 @@ class ClusterNodes:
             for key in keys_with_prefix(self._client(address), prefix)
         }
 
-    def rewrite_files(self) -> None:
-        """Purges deleted data from the files of all running nodes, even those without slots."""
+    def rewrite_files(self) -> bool:
+        """Purges deleted data from the files of all running nodes, even those without slots.
+
+        Returns False if a node does not allow that.
+        """
         self._discover()
         host = self._owners[0][0]
         table: Any = self._client(self._owners[0]).cluster("nodes")
@@ -116,11 +119,13 @@ class ClusterNodes:
                 node_host = (node["hostname"] if uses_hostnames else ip) or host
                 clients[node["node_id"]] = self._client((node_host, int(port)))
                 primary_ids[node["node_id"]] = node["master_id"]
+        is_rewritten = True
         for node_id, client in clients.items():
             if primary_ids[node_id] in clients:
-                rewrite_replica_files(client, clients[primary_ids[node_id]])
+                is_rewritten &= rewrite_replica_files(client, clients[primary_ids[node_id]])
             else:
-                rewrite_persistence_files(client)
+                is_rewritten &= rewrite_persistence_files(client)
+        return is_rewritten
 
     def close(self) -> None:
         """Closes all connections."""
@@ -223,7 +228,7 @@ def is_cluster(client: RedisClient, prefix: str) -> bool:
 
 
 def _is_cluster_node(client: RedisClient, prefix: str) -> bool:
-    # INFO may be denied, and a node that is mistaken for a single server would seem to be empty.
+    # INFO and CLUSTER may be denied, and a node mistaken for a single server would seem empty.
     try:
         client.exists(f"{prefix}:{{0}}", f"{prefix}:{{1}}")
     except (ClusterCrossSlotError, ClusterDownError, AskError):

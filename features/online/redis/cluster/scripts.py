@@ -19,6 +19,7 @@ STORE_RECORD = b"""
 local stamp = redis.call('HGET', KEYS[1], 'stamp') or ''
 local is_older = (tonumber(stamp:match('%d+') or '0')) < tonumber(ARGV[2]:match('%d+'))
 if is_older and (ARGV[1] == '*' or ARGV[1] == stamp) then
+    redis.call('PERSIST', KEYS[1])
     redis.call('HSET', KEYS[1], 'stamp', ARGV[2], 'header', ARGV[3], 'entries', ARGV[4])
     for _, field in ipairs(redis.call('HKEYS', KEYS[1])) do
         if field:sub(1, 5) == 'head:' and not ARGV[4]:find(field, 1, true) then
@@ -30,7 +31,8 @@ return (redis.call('HGET', KEYS[1], 'header') or ''):find(ARGV[2], 1, true) and 
 """
 """Replaces an older record. Returns whether the shard now has this record or a descendant of it.
 
-Arguments: the expected stamp (``*`` for any), then the record's fields.
+Arguments: the expected stamp (``*`` for any), then the record's fields. The PERSIST changes
+nothing, but lets a full Redis run the rest.
 """
 
 CREATE_PIECE = b"""
@@ -101,6 +103,7 @@ return count
 
 ERASE_CELLS = b"""
 local state, count = redis.call('HMGET', KEYS[1], 'p', 'e', 'o'), 0
+redis.call('HDEL', KEYS[1], '')
 for i = 3, #ARGV do count = count + redis.call('HDEL', KEYS[1], ARGV[i]) end
 if not state[1] or state[1] == '' then return 0 end
 local revision = tonumber(state[2] or '0')
@@ -111,5 +114,6 @@ return state[3] and 0 or redis.call('HINCRBY', KEYS[1], 'p', 0 - count)
 """
 """Deletes cells, and returns how many a layer has left. A shard that lost an erasure stays damaged.
 
-Arguments: the revisions of the previous erasure and of this one, then the fields.
+Arguments: the revisions of the previous erasure and of this one, then the fields. The first HDEL
+changes nothing, but lets a full Redis run the rest.
 """

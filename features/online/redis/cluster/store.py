@@ -14,14 +14,14 @@ from tondo.features.online import catalog
 from tondo.features.online.catalog import TailFile, VersionEntry
 from tondo.features.online.loading.tail_layers import TailUpdate
 from tondo.features.online.loading.tail_parts import PartWriter, TailPart
-from tondo.features.online.redis.cluster.erasure import ClusterErasure
+from tondo.features.online.redis.cluster.erasure import ClusterErasure, is_rewrite_pending
 from tondo.features.online.redis.cluster.heads import ShardedHeads
 from tondo.features.online.redis.cluster.layers import ClusterPartWriter, ShardedLayer
 from tondo.features.online.redis.cluster.nodes import ClusterNodes
 from tondo.features.online.redis.cluster.reads import read_entities
 from tondo.features.online.redis.cluster.records import ViewRecord, ViewRecords
 from tondo.features.online.redis.connection import RedisOptions, translate_errors
-from tondo.features.online.redis.erasure import UNREACHABLE_COPIES
+from tondo.features.online.redis.erasure import describe_remains
 from tondo.features.online.redis.parts import check_cell_count
 from tondo.features.online.redis.versions import TAIL, BatchLimits
 from tondo.features.online.scanning import ScannableStore
@@ -146,7 +146,8 @@ class ClusterStore(OnlineStore, ScannableStore):
             return ClusterErasure(self._nodes, self._records, view, keys).run()
 
     def remains(self) -> tuple[str, ...]:
-        return UNREACHABLE_COPIES
+        with translate_errors("the online store"):
+            return describe_remains(is_rewrite_pending(self._nodes))
 
     def _layer(self, view: str, record: ViewRecord, layer: TailFile) -> ShardedLayer:
         return ShardedLayer(self._nodes, view, layer.name, record.erasures.get(layer.name, 0))
