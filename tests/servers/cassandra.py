@@ -147,13 +147,14 @@ def cassandra_nodes(
     data_centres: Sequence[str] = (),
     first: str = "127.0.0.1",
     wrappers: Sequence[Callable[..., Sequence[str]]] = (),
+    settings: str = "",
 ) -> Iterator[list[CassandraNode]]:
     """So many running nodes, gone afterwards; skips, or fails in CI, without Java and Maven.
 
     A ``durable`` node acknowledges what is on its disk; others what they will have there within ten
     seconds, as Cassandra does unless told otherwise. ``data_centres``: where each of them is.
     ``first`` is the address of the first, and the others have those after it. Each of the
-    ``wrappers`` runs one node on its own machine.
+    ``wrappers`` runs one node on its own machine. ``settings`` are added to ``cassandra.yaml``.
     """
     addresses = [str(ip_address(first) + place) for place in range(number)]
     ports = free_port(), free_port()
@@ -169,7 +170,7 @@ def cassandra_nodes(
         if data_centres:
             yaml = yaml.replace("SimpleSnitch", "GossipingPropertyFileSnitch")
             own.append(_located(folder / address, data_centres[place]))
-        nodes.append(CassandraNode(folder / address, address, ports, yaml, own))
+        nodes.append(CassandraNode(folder / address, address, ports, yaml + settings, own))
     for node, wrap in zip(nodes, wrappers, strict=False):
         node.process.wrap = wrap
     try:

@@ -22,8 +22,8 @@ class Certificates(NamedTuple):
     key: Path
 
 
-def certificates(folder: Path) -> Certificates:
-    """Those of a server on the loopback network."""
+def certificates(folder: Path, *host_names: str) -> Certificates:
+    """Those of a server on the loopback network, or of one that has only these names."""
     made = Certificates(*(folder / name for name in ("ca.pem", "server.pem", "server.key")))
     if made.key.exists():
         return made
@@ -34,7 +34,8 @@ def certificates(folder: Path) -> Certificates:
     own = _named("authority", authority, "authority").add_extension(
         x509.BasicConstraints(ca=True, path_length=0), critical=True
     )
-    address = x509.SubjectAlternativeName([x509.IPAddress(ip_address("127.0.0.1"))])
+    names = [x509.DNSName(name) for name in host_names]
+    address = x509.SubjectAlternativeName(names or [x509.IPAddress(ip_address("127.0.0.1"))])
     theirs = _named("server", server, "authority").add_extension(address, critical=False)
     for path, builder in ((made.authority, own), (made.server, theirs)):
         path.write_bytes(builder.sign(authority, hashes.SHA256()).public_bytes(Encoding.PEM))

@@ -23,6 +23,7 @@ from cassandra.query import tuple_factory
 
 from tondo.features.errors import BadInput, Unavailable
 from tondo.features.online.cassandra import schema
+from tondo.features.online.cassandra.tls import NAME_MISMATCH, verifying_connection_class
 from tondo.features.online.fence import RECORD_KEY, Fence, PatientReader, PrimaryRecord, Records
 from tondo.features.system.clock import SystemClock
 from tondo.features.system.files import read_password
@@ -357,7 +358,6 @@ class Database:
         cluster = Cluster(
             list(options.contact_points),
             port=options.port,
-            protocol_version=_PROTOCOL_VERSION,
             execution_profiles=self._build_profiles(),
             auth_provider=self._auth,
             ssl_context=self._tls,
@@ -369,6 +369,10 @@ class Database:
             control_connection_timeout=options.deadline_s,
             prepare_on_all_hosts=False,  # each unresponsive host would cost a timeout
         )
+        # Unlike the argument, the attribute lets the driver fall back, as ScyllaDB needs.
+        cluster.protocol_version = _PROTOCOL_VERSION
+        if self._tls:
+            cluster.connection_class = verifying_connection_class(options.contact_points)
         try:
             session = cluster.connect()
             if self.data_centres.all[1:]:
@@ -432,6 +436,10 @@ def translate_errors() -> Iterator[None]:
 
 
 def _error_hint(error: Exception) -> str:
+    if NAME_MISMATCH in str(error):
+        return "Set online.cassandra_contact_points to the names in the nodes' certificates."
+    if "CERTIFICATE_VERIFY_FAILED" in str(error):
+        return "Check that the nodes' certificates are valid and from online.cassandra_ca_file."
     if isinstance(error, NoHostAvailable):
         return _CHECK_NODES_HINT
     if schema.is_missing_table_error(error):
