@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 
@@ -22,6 +21,7 @@ from tondo.features.outside.table import (
     parse_null_counts,
     wrap_driver_errors,
 )
+from tondo.features.system.s3_endpoint import s3_endpoint
 
 _CONNECTION_HINT = "Check the address and the credentials in the environment."
 
@@ -82,9 +82,11 @@ class DeltaEvents(ExternalTable):
             return parse_null_counts(pa.RecordBatchReader.from_stream(result).read_all(), columns)
 
     def _table(self, version: int | None) -> DeltaTable:
-        is_http = os.environ.get("AWS_ENDPOINT_URL", "").startswith("http://")
-        options = {"allow_http": "true"} if is_http else None
         with wrap_driver_errors(self.address, _CONNECTION_HINT, DeltaError):
+            options = None
+            if self.address.startswith("s3") and (endpoint := s3_endpoint()):
+                is_http = endpoint.startswith("http://")
+                options = {"aws_endpoint_url": endpoint, "allow_http": str(is_http).lower()}
             try:
                 return DeltaTable(self.address, version, options)
             except TableNotFoundError:

@@ -47,6 +47,7 @@ from tondo.features.reading.spark_streams import UNCOMMITTED_REASON, commit_filt
 from tondo.features.reading.table import TypedRows, cast_batch, open_file
 from tondo.features.reading.table_formats import METADATA_FOLDERS, check_files_are_current
 from tondo.features.system.files import is_partition
+from tondo.features.system.s3_endpoint import s3_endpoint
 from tondo.features.values.frozen import FrozenMap
 
 _CHECKSUM_BITS = 22
@@ -252,8 +253,11 @@ class ParquetEvents(ExternalTable):
         with wrap_driver_errors(self.address, _CONNECTION_HINT, pa.ArrowInvalid):
             if "://" not in self.address:
                 return LocalFileSystem(), self.address
-            if self.address.startswith("s3://") and os.environ.get("AWS_REGION"):
-                return S3FileSystem(), self.address.removeprefix("s3://")  # no region lookup
+            if self.address.startswith("s3://") and "?" not in self.address:
+                endpoint = s3_endpoint() or None
+                if endpoint or os.environ.get("AWS_REGION"):  # no region lookup
+                    path = self.address.removeprefix("s3://")
+                    return S3FileSystem(endpoint_override=endpoint), path
             filesystem, root = FileSystem.from_uri(self.address)
             return filesystem, root
 

@@ -141,7 +141,16 @@ def _connect(database: str) -> Any:
         if scheme == "postgresql":
             raise
         return dbapi.connect(database)
+    if scheme == "bigquery":  # its driver takes options instead of a URL
+        return driver.connect(_bigquery_options(location), autocommit=True)
     return driver.connect(location if scheme in _FILE_DATABASES else database)
+
+
+def _bigquery_options(location: str) -> dict[str, str]:
+    """Converts ``PROJECT[/DATASET]``."""
+    project, _, dataset = location.strip("/").partition("/")
+    options = {"project_id": project, "dataset_id": dataset}
+    return {f"adbc.bigquery.sql.{name}": value for name, value in options.items() if value}
 
 
 def _unwrap_extensions(batch: pa.RecordBatch) -> pa.RecordBatch:

@@ -1,7 +1,7 @@
 """Opens lake files on local disk or in object storage, through PyArrow.
 
 Credentials, endpoint and region come from the provider's usual sources: the environment, a profile
-or a role. PyArrow handles all of these except Azure's connection string.
+or a role. PyArrow handles all of these except a profile's endpoint and Azure's connection string.
 """
 
 from __future__ import annotations
@@ -12,9 +12,11 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TypeVar
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 from pyarrow.fs import FileSystem, LocalFileSystem
+
+from tondo.features.system.s3_endpoint import s3_endpoint
 
 _LOCAL_FS = LocalFileSystem()
 _LOCAL_URL_PREFIX = "file://"
@@ -87,9 +89,10 @@ def _open_bucket(scheme: str, bucket: str) -> tuple[FileSystem, str]:
         connection = dict(part.partition("=")[::2] for part in parts)
         if connection.get("AccountName") == host.partition(".")[0]:
             return _connect_azure(connection), container
-    filesystem, root = FileSystem.from_uri(
-        f"{scheme}://{bucket}{_URI_OPTIONS_BY_SCHEME.get(scheme, '')}"
-    )
+    options = _URI_OPTIONS_BY_SCHEME.get(scheme, "")
+    if scheme == "s3" and (endpoint := s3_endpoint()):
+        options += f"&endpoint_override={quote(endpoint)}"
+    filesystem, root = FileSystem.from_uri(f"{scheme}://{bucket}{options}")
     return filesystem, root.rstrip("/")
 
 

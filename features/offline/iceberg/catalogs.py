@@ -11,11 +11,10 @@ from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.utils.config import Config
 
 from tondo.features.errors import NotFound
+from tondo.features.system.s3_endpoint import s3_endpoint
 from tondo.features.values.naming import did_you_mean
 
 CATALOG_HINT = "Check the catalog in .pyiceberg.yaml, and the credentials in the environment."
-_STORAGE_ENV_VARS = {"s3.region": "AWS_REGION", "s3.endpoint": "AWS_ENDPOINT_URL"}
-"""Properties that PyIceberg does not read from the environment itself."""
 _REQUEST_TIMEOUT_S = 30
 
 
@@ -43,9 +42,6 @@ def open_named_catalog(name: str) -> Catalog:
 
 
 def storage_properties() -> dict[str, str]:
-    """Returns the object storage region and endpoint from the AWS environment variables."""
-    return {
-        name: os.environ[variable]
-        for name, variable in _STORAGE_ENV_VARS.items()
-        if variable in os.environ
-    }
+    """Returns the S3 region and endpoint, which PyIceberg does not look up itself."""
+    properties = {"s3.region": os.environ.get("AWS_REGION"), "s3.endpoint": s3_endpoint()}
+    return {name: value for name, value in properties.items() if value}

@@ -331,6 +331,21 @@ def test_names_may_be_in_backticks(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     assert found[0] == found[1]
 
 
+def test_bigquery_gets_options_instead_of_a_url(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    in_duckdb = KINDS["duckdb"](tmp_path, payments())
+
+    def connect(db_kwargs: dict[str, str], **_: Any) -> Any:
+        prefix = "adbc.bigquery.sql"
+        assert db_kwargs == {f"{prefix}.project_id": "shop", f"{prefix}.dataset_id": "sales"}
+        return connected(in_duckdb.database.removeprefix("duckdb://"))
+
+    monkeypatch.setitem(sys.modules, "adbc_driver_bigquery.dbapi", SimpleNamespace(connect=connect))
+    events = open_external(source(Query("bigquery://shop/sales", "payments")))
+    assert events.latest() == open_external(source(in_duckdb)).latest()
+
+
 def connected(address: str) -> Any:
     """A connection to DuckDB, which reads statements as MySQL does."""
     connection = adbc_driver_duckdb.dbapi.connect(address.removeprefix("mysql://"))
