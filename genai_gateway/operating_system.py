@@ -28,6 +28,7 @@ KEEP_ALIVE_OPTIONS = [
 ]
 
 _CGROUP = Path("/sys/fs/cgroup")
+_CPU_QUOTA_FILES = (["cpu.max"], ["cpu/cpu.cfs_quota_us", "cpu/cpu.cfs_period_us"])  # v2 and v1
 
 
 def available_memory_bytes() -> int:
@@ -41,8 +42,13 @@ def available_memory_bytes() -> int:
 
 
 def usable_core_count() -> int:
-    """Returns the number of physical cores that this process may run on."""
+    """Returns the physical cores that this process may use, within a container's limit."""
     cores = psutil.cpu_count(logical=False) or 1
     if hasattr(psutil.Process, "cpu_affinity"):
         cores = min(cores, len(psutil.Process().cpu_affinity() or range(cores)))
+    for names in _CPU_QUOTA_FILES:
+        with suppress(OSError, ValueError):  # without a limit, the quota is "max" or -1
+            quota, period = map(int, " ".join((_CGROUP / n).read_text() for n in names).split())
+            if quota > 0:
+                cores = min(cores, max(quota // period, 1))
     return cores

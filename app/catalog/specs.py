@@ -946,6 +946,7 @@ class LanguageModelSpec(Spec):
         node_pool: The ``tondo-pool`` label of the nodes for replicas.
         quantization: ``8bit`` or ``none``, for a model that is converted for llama.cpp.
         tool_parser: vLLM's name for the format of the model's tool calls.
+        reasoning_parser: vLLM's name for the format of its reasoning. Qwen3's is detected.
         policy: The gateway's guardrail policy. The default is ``standard``, if that exists.
     """
 
@@ -961,6 +962,7 @@ class LanguageModelSpec(Spec):
     node_pool: Annotated[str, Field(pattern=f"^({_LABEL_PATTERN.pattern})?$")] = ""
     quantization: Literal["8bit", "none"] | None = None
     tool_parser: Annotated[str, Field(pattern=r"^(\w[\w-]*)?$")] = ""
+    reasoning_parser: Annotated[str, Field(pattern=r"^(\w[\w-]*)?$")] = ""
     policy: str = ""
 
     @field_validator("model")
@@ -977,8 +979,8 @@ class LanguageModelSpec(Spec):
     def _validate_combination(self) -> LanguageModelSpec:
         if self.min_replicas > self.replica_limit:
             raise ValueError(f"min_replicas exceeds max_replicas ({self.replica_limit})")
-        if not self.gpus and (self.gpu_type or self.tool_parser):
-            raise ValueError("gpu_type and tool_parser apply only to vLLM: add gpus: 1")
+        if not self.gpus and (self.gpu_type or self.tool_parser or self.reasoning_parser):
+            raise ValueError("gpu_type and the parsers apply only to vLLM: add gpus: 1")
         if self.gpus and self.quantization == "8bit":
             raise ValueError("quantization applies only to llama.cpp: name a quantized model")
         return self

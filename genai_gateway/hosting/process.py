@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import secrets
 import shutil
 import signal
@@ -28,6 +29,13 @@ _INHERITED_PREFIXES = ("CUDA_", "DYLD_", "GGML_", "HIP_", "LD_", "NCCL_", "ROCR_
 """The server gets only these variables. Others may have secrets, or set its options."""
 _START_TIMEOUT_S, _CALL_TIMEOUT_S, _POLL_INTERVAL_S = 1_800.0, 300.0, 0.02
 _ERROR_LINES = 3
+_EXCEPTION_PATTERN = re.compile(r"\b\w+Error: .*")
+
+
+class StartFailed(HostingError):
+    """A server exited while it started. ``output`` is the end of what it printed."""
+
+    output = ""
 
 
 def find_program(program: str, install_hint: str) -> str:
@@ -67,7 +75,7 @@ class ServerProcess:
         )
         self.pid = self._process.pid
         # Only the output of a failed start is shown. Later lines could quote prompts.
-        self._last_lines = deque[str](maxlen=200)
+        self._last_lines = deque[str](maxlen=2_000)
         self._reader = threading.Thread(target=self._read_output, daemon=True)
         self._reader.start()
         try:
@@ -114,7 +122,9 @@ class ServerProcess:
             if reason := self.exit_reason():
                 self.stop()
                 self._reader.join(1.0)
-                raise HostingError(f"{reason} while it started: {self._last_errors()}")
+                failure = StartFailed(f"{reason} while it started: {self._last_errors()}")
+                failure.output = "\n".join(self._last_lines.copy())
+                raise failure
             if time.monotonic() > deadline:
                 raise HostingError(f"{self._program} did not start in time: {self._last_errors()}")
             time.sleep(_POLL_INTERVAL_S)
@@ -136,7 +146,9 @@ class ServerProcess:
 
     def _last_errors(self) -> str:
         lines = [*filter(None, self._last_lines.copy())]
-        errors = [line for line in lines if "error" in line.lower()]
+        # vLLM marks every line of its tracebacks as an error.
+        exceptions = dict.fromkeys(_EXCEPTION_PATTERN.findall("\n".join(lines)))
+        errors = [*exceptions] or [line for line in lines if "error" in line.lower()]
         return "; ".join(errors[:_ERROR_LINES] or lines[-_ERROR_LINES:]) or "it printed nothing"
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import inspect
 import re
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import astuple, dataclass
 from pathlib import Path
 from typing import Any
@@ -22,9 +22,10 @@ HUB_NAME_PATTERN = re.compile(
 _COMMIT_PATTERN = re.compile(r"[0-9a-f]{40}")
 _PART_PATTERN = re.compile(r"-\d{5}-of-\d{5}(?=\.gguf$)")
 _WEIGHTS_PATTERN = re.compile(r"model(-\d+-of-\d+)?\.safetensors")
+_INDEX_FILE = "model.safetensors.index.json"
 _OTHER_FILES = frozenset(
     {
-        *("config.json", "generation_config.json", "model.safetensors.index.json"),
+        *("config.json", "generation_config.json", _INDEX_FILE),
         *("tokenizer.json", "tokenizer_config.json", "tokenizer.model", "chat_template.jinja"),
         *("special_tokens_map.json", "vocab.json", "merges.txt"),
     }
@@ -153,13 +154,22 @@ def _local_source(path: Path, accepts_gguf: bool) -> ModelSource:
     names = [file.name for file in folder.iterdir() if file.is_file()]
     if path.is_file():  # a large model has several parts
         names = [n for n in names if _PART_PATTERN.sub("", n) == _PART_PATTERN.sub("", path.name)]
-    chosen = _choose_files(str(path), names, "", accepts_gguf)
+    chosen = _choose_files(str(path), names, "", accepts_gguf, lambda: folder)
     files = (ModelFile(name, (folder / name).stat().st_size) for name in chosen)
     return ModelSource(str(folder), "", tuple(files))
 
 
-def _choose_files(model: str, names: Collection[str], choice: str, accepts_gguf: bool) -> list[str]:
+def _choose_files(
+    model: str,
+    names: Collection[str],
+    choice: str,
+    accepts_gguf: bool,
+    fetch_index: Callable[[], Path],
+) -> list[str]:
+    """``fetch_index`` returns the folder with the index, which lists weights with other names."""
     weights = sorted(filter(_WEIGHTS_PATTERN.fullmatch, names))
+    if not (weights or choice) and _INDEX_FILE in names:
+        weights = _indexed_weights(fetch_index(), names)
     if weights and not choice:
         return [*weights, *sorted(_OTHER_FILES.intersection(names))]
     ggufs = sorted(n for n in names if n.endswith(".gguf") and "mmproj" not in n)
@@ -180,6 +190,14 @@ def _choose_files(model: str, names: Collection[str], choice: str, accepts_gguf:
     return [name for name in ggufs if _PART_PATTERN.sub("", name) == matches[0]]
 
 
+def _indexed_weights(folder: Path, names: Collection[str]) -> list[str]:
+    """Returns the files in the index, or none unless all are safetensors files beside it."""
+    weight_map = read_settings(folder, _INDEX_FILE).get("weight_map")
+    listed = set(map(str, weight_map.values())) if isinstance(weight_map, dict) else set()
+    available = {name for name in names if name.endswith(".safetensors") and "/" not in name}
+    return sorted(listed) if listed <= available else []
+
+
 def _latest_commit(repository: str, revision: str) -> str:
     last_known = cache_path(["commit", repository, revision], ".txt")
     try:
@@ -195,9 +213,7 @@ def _latest_commit(repository: str, revision: str) -> str:
 def _list_hub_files(repository: str, commit: str, choice: str, accepts_gguf: bool) -> list[Any]:
     from huggingface_hub import get_hf_file_metadata, hf_hub_url
 
-    names = [file.rfilename for file in _model_info(repository, commit).siblings or ()]
-    files = []
-    for name in _choose_files(repository, names, choice, accepts_gguf):
+    def describe(name: str) -> ModelFile:
         try:
             url = hf_hub_url(repository, name, revision=commit)
             metadata = get_hf_file_metadata(url, timeout=_TIMEOUT_S)
@@ -205,8 +221,14 @@ def _list_hub_files(repository: str, commit: str, choice: str, accepts_gguf: boo
             raise _hub_error(repository, error) from error
         # The tag of a large file is its SHA-256, and that of a small one is Git's hash.
         sha256 = tag if len(tag := metadata.etag or "") == 64 else ""
-        files.append(astuple(ModelFile(name, metadata.size or 0, sha256)))
-    return files
+        return ModelFile(name, metadata.size or 0, sha256)
+
+    def fetch_index() -> Path:
+        return ModelSource(repository, commit, (describe(_INDEX_FILE),)).fetch(lambda *_: None)
+
+    names = [file.rfilename for file in _model_info(repository, commit).siblings or ()]
+    chosen = _choose_files(repository, names, choice, accepts_gguf, fetch_index)
+    return [astuple(describe(name)) for name in chosen]
 
 
 def _model_info(repository: str, revision: str) -> Any:

@@ -30,6 +30,7 @@ class ServerSpec:
         threads: The threads of llama.cpp. 0 uses all cores but one.
         is_quantized: Whether a model that is converted for llama.cpp gets weights of 8 bits.
         tool_parser: vLLM's name for the format of the model's tool calls.
+        reasoning_parser: vLLM's name for the format of its reasoning. Qwen3's is detected.
     """
 
     name: str
@@ -41,6 +42,7 @@ class ServerSpec:
     gpus: int = 0
     is_quantized: bool = True
     tool_parser: str = ""
+    reasoning_parser: str = ""
 
 
 class ServerRequest(NamedTuple):

@@ -10,12 +10,14 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from unittest.mock import Mock
 
+import jinja2
 import pytest
 from huggingface_hub import constants
 
 from tondo.genai_gateway.hosting.sources import find_source
 from tondo.genai_gateway.hosting.spec import COUNT_PATH, HostingError, ServerRequest, ServerSpec
 from tondo.genai_gateway.hosting.supervisor import Supervisor
+from tondo.genai_gateway.hosting.vllm import Vllm
 
 pytestmark = pytest.mark.thorough
 WEIGHTS = bytes(range(256)) * 400
@@ -25,6 +27,7 @@ FILES = {
     "modeling_custom.py": b"raise SystemExit",
     "pytorch_model.bin": b"a pickle",
 }
+CHAT = {"messages": [{"role": "user", "content": "Hello"}]}
 VLLM = """
 import json, os, sys
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -32,10 +35,13 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 option = lambda name: sys.argv[sys.argv.index(name) + 1]
 models = {option("--served-model-name")}
 assert "--no-trust-remote-code" in sys.argv and not os.path.exists(sys.argv[2] + "/out-of-memory")
+if "--enable-lora" in sys.argv and "falcon" in open(sys.argv[2] + "/config.json").read():
+    print("ERROR ValueError: FalconForCausalLM does not support LoRA yet.")
+    sys.exit("ERROR   another line of a traceback\\n" * 300)
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
-        self.answer(200, {})
+        self.answer(200, sys.argv)
 
     def do_POST(self):
         body = json.loads(self.rfile.read(int(self.headers["content-length"])))
@@ -169,3 +175,69 @@ def test_vllm_gets_adapters_once_and_a_failing_restart_is_never_hidden(hub, tmp_
         asyncio.run(asyncio.wait_for(scenario(), 60))
     finally:
         supervisor.close()
+
+
+def test_weights_with_other_names_are_found_by_their_index(hub, monkeypatch):
+    name, index = "model.safetensors-00001-of-00001.safetensors", "model.safetensors.index.json"
+    monkeypatch.delitem(FILES, "model.safetensors")
+    monkeypatch.setitem(FILES, name, WEIGHTS)
+    monkeypatch.setitem(FILES, "consolidated.safetensors", b"a second copy")
+    monkeypatch.setitem(FILES, index, json.dumps({"weight_map": {"a": name, "b": name}}).encode())
+    source = find_source("a/b", accepts_gguf=False)
+    assert [file.name for file in source.files] == [name, "config.json", index]
+    folder = source.fetch(Mock())
+    assert find_source(str(folder), accepts_gguf=False).digest(Mock()) == source.digest(Mock())
+
+    for other in ("weights.bin", "../other.safetensors"):
+        (folder / other).touch()
+        (folder / index).write_text(json.dumps({"weight_map": {"a": name, "b": other}}))
+        with pytest.raises(HostingError, match="no weights as safetensors"):
+            find_source(str(folder), accepts_gguf=False)
+
+
+def start_vllm(folder, model_type, template="", **fields):
+    """Returns the engine, and the command line that started its server."""
+    (program := folder / "vllm").write_text(f"#!{sys.executable}{VLLM}")
+    program.chmod(0o755)
+    (folder / "model.safetensors").touch()
+    (folder / "config.json").write_text(json.dumps({"model_type": model_type}))
+    (folder / "tokenizer_config.json").write_text(json.dumps({"chat_template": template}))
+    spec = ServerSpec(name="base", model=str(folder), program=str(program), gpus=1, **fields)
+    engine = Vllm(spec, Mock())
+    process = engine.start({}, None).process
+    try:
+        return engine, " ".join(json.loads(process.call("/arguments")))
+    finally:
+        process.stop()
+
+
+def test_a_model_without_lora_support_starts_and_refuses_only_adapters(tmp_path):
+    assert "--enable-lora" in start_vllm(tmp_path, "llama")[1]
+    engine, command = start_vllm(tmp_path, "falcon")
+    assert "--enable-lora" not in command
+    with pytest.raises(HostingError, match="does not support adapters"):
+        engine.prepare_adapter("v1", tmp_path)
+
+
+def test_the_default_limit_leaves_room_for_the_prompt(tmp_path):
+    engine, _ = start_vllm(tmp_path, "llama")
+    bodies = [engine.address(None, "", {**CHAT, "max_tokens": n}) for n in (100, 4_096, 9_000)]
+    assert [body.get("max_tokens") for body in bodies] == [100, None, None]
+
+
+def test_reasoning_is_parsed_only_where_it_cannot_hide_the_answer(tmp_path):
+    template = "{% if enable_thinking is defined and enable_thinking is false %}</think>{% endif %}"
+    engine, command = start_vllm(tmp_path, "qwen3", template)
+    assert "--reasoning-parser qwen3" in command
+    assert "chat_template_kwargs" not in engine.address(None, "", CHAT)
+    engine.prepare_adapter("v1", tmp_path)
+    options = engine.address(None, "v1", CHAT)["chat_template_kwargs"]
+    assert not options["enable_thinking"]
+    assert jinja2.Template(template).render(options) == jinja2.Template(template).render()
+
+    assert "--reasoning" not in start_vllm(tmp_path, "qwen3")[1]
+    assert "--reasoning" not in start_vllm(tmp_path, "qwen3", template, reasoning_parser="none")[1]
+    engine, command = start_vllm(tmp_path, "llama", reasoning_parser="deepseek_r1")
+    assert "--reasoning-parser deepseek_r1" in command
+    with pytest.raises(HostingError, match="could hide"):
+        engine.prepare_adapter("v1", tmp_path)

@@ -94,6 +94,7 @@ class RayModelServers(ModelServers):
             gpus=spec.gpus,
             is_quantized=spec.quantization != "none",
             tool_parser=spec.tool_parser,
+            reasoning_parser=spec.reasoning_parser,
         )
 
 
