@@ -21,7 +21,7 @@ from tondo.app.errors import BadInput, DefinitionError, TondoError
 from tondo.genai_gateway.prompts.template import read_template
 from tondo.training.language import network
 from tondo.training.language.package import read_adapter_manifest
-from tondo.training.language.tokens import ChatTokenizer, write_examples
+from tondo.training.language.tokens import ChatTokenizer, Example, write_examples
 from tondo.training.language.trainer import LanguageTrainer, batch_indexes
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.trainers.resumable import Checkpoint
@@ -208,3 +208,30 @@ def test_each_epoch_has_every_row_once():
     rows = [row for step in range(1, 8) for row in batch_indexes(7, 3, seed=-1, step=step)]
     assert [sorted(rows[start : start + 7]) for start in (0, 7, 14)] == [[*range(7)]] * 3
     assert rows[:7] != rows[7:14]
+
+
+def test_a_large_pass_keeps_less_memory_and_has_the_same_gradients(tmp_path, monkeypatch):
+    save_tiny_model(tmp_path, "qwen3")
+    config = json.loads((tmp_path / "config.json").read_text())
+    (tmp_path / "config.json").write_text(json.dumps(config | {"attention_dropout": 0.5}))
+    model = network.AdaptedModel(str(tmp_path), 4, 8, "cpu")
+    model.load({name: torch.randn_like(p) / 10 for name, p in model.parameters.items()})
+    examples = [Example([*range(5, 9 + n)], [*range(20, 90 + n)]) for n in range(8)]
+
+    def run_pass():
+        sizes = {}
+
+        def keep(tensor):
+            sizes[tensor.untyped_storage().data_ptr()] = tensor.untyped_storage().nbytes()
+            return tensor
+
+        with torch.autograd.graph.saved_tensors_hooks(keep, lambda tensor: tensor):
+            (losses,) = model.losses(examples)
+        gradients = torch.autograd.grad(losses.sum(), [*model.parameters.values()])
+        return sum(sizes.values()), [losses, *gradients]
+
+    full_bytes, expected = run_pass()
+    monkeypatch.setattr(network, "_MAX_ACTIVATION_BYTES", full_bytes // 2)
+    kept_bytes, results = run_pass()
+    assert kept_bytes < full_bytes / 4
+    assert all(map(torch.equal, results, expected))

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 from typing import Any
 
 import peft
 import torch
 import transformers
+from torch.utils.checkpoint import checkpoint
 
 from tondo.features.errors import BadInput
 from tondo.training.language.tokens import Example, pretrained_options
@@ -18,6 +20,11 @@ from tondo.training.package.reasons import summarize_error
 
 _BATCH_TOKENS = 4_096
 """The tokens of one pass, with padding. Larger batches take several, to bound the memory."""
+_MAX_ACTIVATION_BYTES = 2 << 30
+"""A pass that would keep more for its gradients uses gradient checkpointing, which is slower."""
+_BYTES_PER_UNIT, _BYTES_PER_LOGIT = 80, 12
+"""Roughly what a token needs without it: per hidden unit of each layer, and per logit."""
+_LOSS_CHUNK_TOKENS = 256
 _IGNORED = -100
 
 
@@ -36,6 +43,15 @@ class AdaptedModel:
         except (OSError, ValueError) as error:
             raise BadInput(f"cannot load {base}: {summarize_error(error)}") from error
         self._can_skip_logits = "logits_to_keep" in inspect.signature(network.forward).parameters
+        self._layers = [
+            module
+            for module in network.modules()
+            if isinstance(module, transformers.GradientCheckpointingLayer)
+        ]
+        vocabulary_size, hidden_size = network.get_input_embeddings().weight.shape
+        self._bytes_per_token = (
+            len(self._layers) * hidden_size * _BYTES_PER_UNIT + vocabulary_size * _BYTES_PER_LOGIT
+        )
         torch.manual_seed(seed)
         config = peft.LoraConfig(
             task_type="CAUSAL_LM", r=rank, lora_alpha=alpha, target_modules="all-linear"
@@ -71,16 +87,22 @@ class AdaptedModel:
                 targets[row, len(prompt) : len(prompt) + len(answer)] = torch.tensor(answer)
             # The padding comes last, where no real token attends to it. So it needs no mask.
             kept = width - min(len(example.prompt) for example in batch)
-            options = {"logits_to_keep": kept} if self._can_skip_logits else {}
-            output = self._network(inputs[:, :-1].to(self._device), use_cache=False, **options)
-            logits, targets = output.logits[:, -kept:], targets[:, -kept:].to(self._device)
-            is_answer = targets != _IGNORED
-            token_losses = torch.nn.functional.cross_entropy(
-                logits[is_answer].float(), targets[is_answer], reduction="none"
-            )
-            yield torch.stack(
-                [each.sum() for each in token_losses.split(is_answer.sum(1).tolist())]
-            )
+            yield self._run_pass(inputs[:, :-1], targets[:, -kept:].to(self._device))
+
+    def _run_pass(self, inputs: Any, targets: Any) -> Any:
+        """Returns each row's loss. ``targets`` are those of the last positions."""
+        is_large = inputs.numel() * self._bytes_per_token > _MAX_ACTIVATION_BYTES
+        recomputes = is_large and torch.is_grad_enabled()
+        kept, is_answer = targets.shape[1], targets != _IGNORED
+        options = {"logits_to_keep": kept} if self._can_skip_logits else {}
+        with _checkpointing(self._layers if recomputes else ()):
+            logits = self._network(inputs.to(self._device), use_cache=False, **options).logits
+        logits, targets = logits[:, -kept:][is_answer], targets[is_answer]
+        # With a large vocabulary, all logits at once would take several GB as 32-bit floats.
+        loss = _checkpointed(_token_losses) if recomputes else _token_losses
+        chunks = map(loss, logits.split(_LOSS_CHUNK_TOKENS), targets.split(_LOSS_CHUNK_TOKENS))
+        rows = torch.cat([*chunks]).split(is_answer.sum(1).tolist())
+        return torch.stack([row.sum() for row in rows])
 
     def score(self, examples: Sequence[Example]) -> list[float]:
         """Returns each answer's negative log-likelihood."""
@@ -108,6 +130,27 @@ class AdaptedModel:
             for tokens in outputs[:, width:].tolist():
                 answers.append(tokens[: tokens.index(end) + 1] if end in tokens else tokens)
         return answers
+
+
+def _token_losses(logits: Any, targets: Any) -> Any:
+    return torch.nn.functional.cross_entropy(logits.float(), targets, reduction="none")
+
+
+def _checkpointed(function: Any) -> Any:
+    """Returns a function that keeps only its inputs, and runs again in the backward pass."""
+    return partial(checkpoint, function, use_reentrant=False)
+
+
+@contextmanager
+def _checkpointing(layers: Sequence[Any]) -> Iterator[None]:
+    """The switch in ``transformers`` works only in training mode, which also enables dropout."""
+    for layer in layers:
+        layer.forward = _checkpointed(layer.forward)
+    try:
+        yield
+    finally:
+        for layer in layers:
+            del layer.forward
 
 
 def _passes(items: Sequence[Any], lengths: Sequence[int]) -> Iterator[Sequence[Any]]:
