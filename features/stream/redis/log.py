@@ -254,7 +254,8 @@ class RedisLog(EventLog):
         if not self._replicas:
             return self._script(keys=keys, args=arguments, client=redis)
         with redis.pipeline(transaction=False) as pipeline:
-            self._script(keys=keys, args=arguments, client=pipeline)
+            # A retry may reach a new primary, which would not know the script by its digest.
+            pipeline.eval(_APPEND_SCRIPT, len(keys), *keys, *arguments)
             pipeline.wait(self._replicas, self._wait_ms)
             reply, acks = pipeline.execute()
         if reply[0] == 1 and acks < self._replicas:
