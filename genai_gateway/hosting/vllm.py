@@ -22,7 +22,8 @@ from tondo.genai_gateway.hosting.spec import (
 )
 
 INSTALL_HINT = (
-    "Run `python -m venv /opt/vllm && /opt/vllm/bin/pip install vllm` on the GPU nodes, and set "
+    "In a container, build the image with --build-arg MODEL_SERVER=vllm. Elsewhere, run "
+    "`python -m venv /opt/vllm && /opt/vllm/bin/pip install vllm` on the GPU nodes, and set "
     "llm.vllm to /opt/vllm/bin/vllm. Then run: tondo restart"
 )
 _OPTIONS = (
