@@ -10,6 +10,7 @@ import asyncio
 import itertools
 import logging
 from collections.abc import Callable, Mapping
+from functools import lru_cache
 from operator import attrgetter
 from secrets import token_hex
 from time import perf_counter_ns
@@ -64,6 +65,7 @@ class RequestHandler:
         self.admission = Admission(predictor, predictor.clock)
         self.refusals: RefusalBuffer | None = None
         self.is_stopping = self.runs_functions = False
+        self._cached_caller = lru_cache(1_024)(self._find_caller)  # a key never changes its name
 
     def handle_inline(self, call: Call) -> Any:
         """Serves a short, fully received request inline.
@@ -155,11 +157,11 @@ class RequestHandler:
         authorization = call.headers.get(b"authorization", b"")
         require_api_key(self.keys, authorization, call.path)
         if self.predictor.reads is not None:
-            actor = self.keys.actor(authorization)
-            if _CALLER_HEADER in call.headers:
-                user = call.headers[_CALLER_HEADER].decode("latin-1")
-                actor = represented_caller(actor, user) or actor
-            CALLER.set(actor)
+            CALLER.set(self._cached_caller(authorization, call.headers.get(_CALLER_HEADER, b"")))
+
+    def _find_caller(self, authorization: bytes, header: bytes) -> str:
+        actor = self.keys.actor(authorization)
+        return represented_caller(actor, header.decode("latin-1")) or actor
 
     def failed(self, call: Call, error: Exception, is_our_fault: bool = True) -> int:
         """Counts a failed request, and logs an unexpected error. Returns the status."""

@@ -9,13 +9,14 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
 from contextvars import copy_context
 from dataclasses import dataclass, field
-from functools import lru_cache, partial
+from functools import partial
 from time import perf_counter_ns
 from typing import Any, Protocol, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
 
+from tondo.features.durations import HOUR
 from tondo.features.online import Served
 from tondo.features.online.blocks import ServedBlock
 from tondo.features.system import fibers
@@ -64,7 +65,7 @@ from tondo.serving.models.together import (
 from tondo.serving.monitoring.metrics import NullMetrics
 from tondo.serving.prediction_logs.buffer import NullPredictionLog
 from tondo.serving.prediction_logs.records import PredictionEntry
-from tondo.serving.reads import DataRead, ReadCounter
+from tondo.serving.reads import ReadCounter
 
 T = TypeVar("T")
 RetainedModels = Mapping[str, LoadedModel | Unavailable]
@@ -381,7 +382,7 @@ class Predictor:
 
     def _count_read(self, plan: RequestShape, now: int) -> None:
         if self.reads is not None:
-            self.reads.add(_lookup(CALLER.get(), plan.service, plan.views), now)
+            next(self.reads.lookups(CALLER.get(), plan.service, plan.views, now // HOUR))
 
     def _count_states(self, served_rows: Sequence[Served]) -> None:
         rows = (
@@ -591,11 +592,6 @@ class Predictor:
         except KeyError:
             hint = suggest_names(name, list(self._loaded.services))
             raise NotFound(f"feature service {name!r} is not served", hint) from None
-
-
-@lru_cache(8_192)
-def _lookup(caller: str, service: str, views: tuple[str, ...]) -> DataRead:
-    return DataRead(caller, "look up", f"FeatureService/{service}", "via a replica", views)
 
 
 def _build_response(

@@ -208,7 +208,7 @@ def _pack_record(entry: PredictionEntry, start: int, count: int = _MAX_RECORD_RO
     if entry.caller and rows:
         first_row: dict[Any, object] = rows[0].copy()
         first_row[CALLER_KEY] = entry.caller
-        rows = [first_row, *rows[1:]]
+        rows = (first_row,) if len(rows) == 1 else (first_row, *rows[1:])
     record = *names, entry.logged_at, entry.latency_us, degradation.level, rows, scores, features
     content: bytes = _get_packer().pack(record)
     return content

@@ -115,7 +115,6 @@ class FileKeyValidator:
         self._file_signature: tuple[int, int] | None = None
         self._grants: Mapping[str, _Grant] = {}
         self._accepted_headers: set[bytes] = set()
-        self._actors: dict[bytes, str] = {}
         self._restricted_grants: dict[bytes, _Grant] = {}
         self._next_refresh_at = 0
 
@@ -141,8 +140,6 @@ class FileKeyValidator:
 
     def actor(self, authorization: bytes) -> str:
         """Returns ``key:NAME`` for a known key, even if expired, and ``unknown`` otherwise."""
-        if actor := self._actors.get(authorization):
-            return actor
         self.allows(authorization)  # reads the file again if it is time
         grant = self._find_grant(authorization)
         return UNKNOWN_ACTOR if grant is None else f"key:{grant.name}"
@@ -157,7 +154,6 @@ class FileKeyValidator:
         grant = self._find_grant(authorization)
         if grant is None or (grant.expires_at is not None and grant.expires_at <= now):
             return False
-        self._actors[authorization] = f"key:{grant.name}"
         if grant.only:
             self._restricted_grants[authorization] = grant
         if grant.expires_at is None:
@@ -172,7 +168,7 @@ class FileKeyValidator:
                 return
             entries = json.loads(self._path.read_bytes())
             self._grants = {entry["sha256"].lower(): _parse_grant(entry) for entry in entries}
-            self._accepted_headers, self._restricted_grants, self._actors = set(), {}, {}
+            self._accepted_headers, self._restricted_grants = set(), {}
             self._file_signature = file_signature
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
             _log.error("could not read the API keys: %s", error)

@@ -11,6 +11,7 @@ from dataclasses import replace
 import httpx
 import orjson
 import pytest
+from starlette.testclient import TestClient
 
 from tests.support.app.edge_shop import (
     ROWS,
@@ -350,6 +351,26 @@ def test_keys_and_their_revocation_reach_it(world):
     refusals.add(RejectedRequest("unknown", "serving", "/v1/models", "HTTP: Unauthorized"))
     assert refusals.flush()
     assert "reported by follower store-1" in world.shop.platform.home.changes.read_text()
+
+
+def test_its_copies_lookups_and_callers_are_audited_also_after_an_outage(world):
+    store, follower = world.shop.store, world.started()
+    headers = {"authorization": f"Bearer {store.create_key('app', only=['models/returns'])}"}
+    follower.step()
+    follower.replica.predictor.may_wait = world.link.is_cut = True
+    path, client = "/v1/models/returns/predict?explain=1", TestClient(follower.replica.app)
+    headers["x-request-timeout-seconds"] = "60"
+    assert client.post(path, json={"rows": ROWS}, headers=headers).status_code == 200
+    follower.replica.flush()
+    world.link.is_cut = False
+    follower.replica.flush()
+    follower.step()
+    assert {(row["actor"], row["action"]) for row in store.audit_reads("FeatureView/buying")} == {
+        ("key:edge", "copy"),
+        ("key:app", "look up"),
+    }
+    assert store.audit_reads("Package", "key:edge")
+    assert set(world.shop.platform.lake().scan(LOG)["_caller"].to_pylist()) == {"key:app"}
 
 
 def test_only_a_key_for_the_deployment_may_follow_it(world):

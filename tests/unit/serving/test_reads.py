@@ -109,4 +109,4 @@ def test_a_write_that_hangs_delays_neither_requests_nor_the_end():
     with json_lines("tondo.audit") as lines:
         counter.close(0)
     may_end.set()
-    assert [(line["actor"], line["requests"]) for line in lines()] == [("ann", 1), ("ann", 1)]
+    assert [(line["actor"], line["requests"]) for line in lines()] == [("ann", 2)]
