@@ -17,6 +17,7 @@ from tondo.app.installation.audit_log.record import record_refusals
 from tondo.app.installation.cluster import NAMESPACE
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.settings import Settings
+from tondo.app.installation.tls import open_certificate
 from tondo.app.streams.service.event_sources import ValidatingEventSink
 from tondo.features.durations import SECOND
 from tondo.features.errors import FeatureError
@@ -241,4 +242,4 @@ def _create_rpc_server(settings: Settings, handler: RequestHandler) -> RpcServer
     host = settings.http.host
     address = f"[{host}]" if ":" in host else host
     address = f"{address}:{settings.serving.grpc_port}"
-    return RpcServer(handler, address)
+    return RpcServer(handler, address, open_certificate(settings.tls))
