@@ -1,34 +1,38 @@
 """Measures the CPU time that the audit of reads adds to a replica's requests.
 
-One replica serves the same requests with and without the audit, in many short pairs of rounds. The
-network is left out, so the share of a whole request is smaller.
+One replica serves the same requests with and without the audit, in many short pairs of rounds. This
+counts its event loop, from reading a request to writing the response, but not HAProxy.
 """
 
 from __future__ import annotations
 
 import asyncio
+import socket
 import tempfile
 import time
 from collections.abc import Sequence
-from contextlib import closing
-from contextvars import Context
+from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
+from select import select
 from statistics import median
 
 import orjson
+import uvicorn
+import uvloop
+from uvicorn.server import ServerState
 
 from tondo.app.cluster.service.replica import create_replica
-from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
+from tondo.examples.bench.processes import HOST
 from tondo.examples.bench.registry import BASELINES
 from tondo.examples.bench.report import Json, build_report, resolve_size
 from tondo.examples.bench.synthetic_replicas import write_installation
-from tondo.features.system import fibers
-from tondo.serving.capacity.busy import BUSY_LOOP
-from tondo.serving.inputs.call import Call, RequestGroup
 from tondo.serving.monitoring.metrics import NullExporter
 from tondo.serving.replica import Replica
+from tondo.serving.web.shell import FastPathMiddleware
+from tondo.serving.web.short_requests import ShortRequests
 
 _PAIRS, _MIN_PAIRS, _ROUND_REQUESTS, _MODEL = 1_000, 20, 16, "tier-4"
 
@@ -41,7 +45,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         # Cached requests are the cheapest, so the audit's share is largest in them.
         variables = {"TONDO_HOME": folder, "TONDO_ONLINE_CACHE_S": "600"}
         platform = Platform(load_settings(None, variables))
-        headers = {b"authorization": f"Bearer {platform.keys().create('bench')}".encode()}
+        key = platform.keys().create("bench")
         with closing(create_replica(platform, NullExporter())) as replica:
             replica.start()
             plan, predict = replica.predictor.model(_MODEL).plan, f"/v1/models/{_MODEL}/predict"
@@ -50,14 +54,15 @@ def run(platform: Platform, size: int | None = None) -> Json:
                 orjson.dumps({s: {f.name: row[f.name] for f in sections[s]} for s in sections})
                 for row in rows
             ]
-            for name, path, group_size in (
-                ("prediction", predict, 0),
-                ("pass_of_1", predict, 1),
-                ("pass_of_16", predict, _ROUND_REQUESTS),
-                ("lookup", f"/v1/features/{plan.service}", 0),
+            FastPathMiddleware.open(replica.http)
+            for name, path, clients in (
+                ("prediction", predict, 1),
+                ("prediction_16_clients", predict, _ROUND_REQUESTS),
+                ("lookup", f"/v1/features/{plan.service}", 1),
             ):
-                calls = [Call(path, headers, body) for body in bodies]
-                times = asyncio.run(_measure_pairs(replica, calls, group_size, pairs))
+                head = f"POST {path} HTTP/1.1\r\nauthorization: Bearer {key}\r\n".encode()
+                requests = [b"%bcontent-length: %d\r\n\r\n%b" % (head, len(b), b) for b in bodies]
+                times = uvloop.run(_measure_pairs(replica, requests, clients, pairs))
                 values[f"{name}_us"] = round(median(off for off, _ in times), 2)
                 values[f"{name}_added_us"] = round(median(on - off for off, on in times), 2)
                 ratios[name] = median(on / off for off, on in times)
@@ -65,35 +70,40 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 
 async def _measure_pairs(
-    replica: Replica, calls: Sequence[Call], group_size: int, pairs: int
+    replica: Replica, requests: Sequence[bytes], clients: int, pairs: int
 ) -> list[tuple[float, float]]:
     """Returns the µs per request of each pair of rounds, without and with the audit."""
-    counter, results = replica.predictor.reads, list[tuple[float, float]]()
-    for pair in range(10 * pairs):
-        times = {}
-        for is_audited in (False, True) if pair % 2 else (True, False):
-            replica.predictor.reads = counter if is_audited else None
-            await BUSY_LOOP.wait_until_unblocked()
+    counter, results = replica.predictor.reads, []
+    config = uvicorn.Config(replica.app, log_config=None, timeout_keep_alive=600)
+    protocol = partial(ShortRequests, config, ServerState(), {})
+    server = await asyncio.get_running_loop().create_server(protocol, HOST, 0)
+    with closing(server), ExitStack() as stack:
+        address = server.sockets[0].getsockname()
+        # A connection remembers its caller, so each side has its own.
+        sockets = [
+            stack.enter_context(socket.create_connection(address)) for _ in range(2 * clients)
+        ]
+        for pair in range(pairs):
+            times = {}
+            for side in (0, 1) if pair % 2 else (1, 0):
+                replica.predictor.reads = counter if side else None
+                times[side] = await _measure_round(sockets[side::2], requests)
+            results.append((times[0], times[1]))
+    replica.predictor.reads = counter
+    return results
+
+
+async def _measure_round(clients: Sequence[socket.socket], requests: Sequence[bytes]) -> float:
+    """Returns the event loop's CPU time per request (µs), without the clients' reads and writes."""
+    total_ns = 0
+    for start in range(0, len(requests), len(clients)):
+        for client, request in zip(clients, requests[start:], strict=False):
+            client.sendall(request)
+        while len(select(clients, [], [], 0)[0]) < len(clients):
             start_ns = time.thread_time_ns()
-            if Context().run(_serve, replica, calls, group_size):
-                times[is_audited] = (time.thread_time_ns() - start_ns) / 1_000 / len(calls)
-        replica.predictor.reads = counter
-        if len(times) == 2:
-            results.append((times[False], times[True]))
-        if len(results) == pairs:
-            return results
-    raise Unavailable("too few requests took the fast path", "Try again on an idle machine.")
-
-
-def _serve(replica: Replica, calls: Sequence[Call], group_size: int) -> bool:
-    """Serves requests as a connection does. Returns whether all succeeded on the intended path."""
-    is_complete = True
-    for start in range(0, len(calls), size := group_size or 1):
-        group = RequestGroup([Call(c.path, c.headers, c.body) for c in calls[start : start + size]])
-        if group_size:
-            first = group.requests[0]
-            replica.app.at_once(Call(first.path, first.headers, first.body, group=group))
-        for call in (each for each in group.requests if each not in group.predictions):
-            response = fibers.start(replica.app.at_once, call)
-            is_complete &= not group_size and isinstance(response, tuple) and response[0] == 200
-    return is_complete
+            await asyncio.sleep(0)
+            total_ns += time.thread_time_ns() - start_ns
+        for client in clients:
+            if not (response := client.recv(1 << 20)).startswith(b"HTTP/1.1 200"):
+                raise RuntimeError(f"the replica failed: {response[:300]!r}")
+    return total_ns / 1_000 / len(requests)
