@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from importlib.metadata import version
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
@@ -66,21 +67,26 @@ def head_environment(settings: Settings) -> dict[str, str]:
 
     Ray takes the user and password only as options, so these two have KubeRay's names.
     """
-    url, password_file = urlsplit(settings.ray.redis_url), settings.ray.redis_password_file
+    url = urlsplit(settings.ray.redis_url)
     if not url.hostname:
         return {}
-    try:
-        password = Path(password_file).read_text().strip() if password_file else ""
-    except OSError as error:
-        message = f"cannot read {password_file}: {error.strerror}"
-        raise SettingsError(message, "Check ray.redis_password_file.") from None
     address = url.netloc.rpartition("@")[2] + ("" if url.port else ":6379")
     return {
         "RAY_REDIS_ADDRESS": f"{url.scheme}://{address}",
         _NAMESPACE_VARIABLE: os.environ.get(_NAMESPACE_VARIABLE) or _storage_namespace(),
         "REDIS_USERNAME": unquote(url.username or ""),
-        "REDIS_PASSWORD": password,
+        "REDIS_PASSWORD": read_ray_redis_password(settings),
     }
+
+
+def read_ray_redis_password(settings: Settings) -> str:
+    """Returns the password for ``ray.redis_url``, or "". Raises SettingsError."""
+    file = settings.ray.redis_password_file
+    try:
+        return Path(file).read_text().strip() if file else ""
+    except OSError as error:
+        message = f"cannot read {file}: {error.strerror}"
+        raise SettingsError(message, "Check ray.redis_password_file.") from None
 
 
 def _storage_namespace() -> str:
@@ -90,4 +96,4 @@ def _storage_namespace() -> str:
     """
     import ray
 
-    return f"tondo-{ray.util.get_node_ip_address()}-ray-{ray.__version__}"
+    return f"tondo-{ray.util.get_node_ip_address()}-ray-{version('ray')}"

@@ -71,6 +71,18 @@ def is_in_cluster(server: Any) -> bool:
     return bool(info.get("cluster_enabled", True))
 
 
+def find_single_server_problem(url: str, password: str, timeout_s: float) -> tuple[str, str] | None:
+    """Returns a problem and a hint, unless ``url`` is a single server that keeps all its keys."""
+    try:
+        with redis.Redis.from_url(url, password=password, socket_timeout=timeout_s) as server:
+            server.ping()
+            if str(read_info(server, "memory").get("maxmemory_policy")).startswith("allkeys"):
+                return "evicts keys when it is full", "Set its maxmemory-policy to noeviction."
+            return ("is a Cluster", "Use a single server.") if is_in_cluster(server) else None
+    except redis.RedisError as error:
+        return f"cannot be reached: {error}", "Check its address, user and password."
+
+
 def rewrite_persistence_files(client: redis.Redis) -> bool:
     """Rewrites Redis's AOF and RDB files. Returns False if a managed server does not allow it.
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.servers.redis import redis_server
 from tondo.app.diagnostics.service.ray_state import check_ray_redis, single_head_hint
-from tondo.app.errors import SettingsError, Unavailable
+from tondo.app.errors import SettingsError
 from tondo.app.installation.node_environment import head_environment
 from tondo.app.installation.settings import load_settings
 
@@ -46,7 +46,7 @@ def test_the_running_head_counts_more_than_the_setting():
 def test_a_server_that_evicts_or_is_down_is_reported(tmp_path):
     with redis_server(tmp_path) as server:
         check_ray_redis(settings(server.url))
-    with pytest.raises(Unavailable, match=r"ray\.redis_url cannot be reached"):
+    with pytest.raises(SettingsError, match=r"ray\.redis_url cannot be reached"):
         check_ray_redis(settings(server.url))
     with (
         redis_server(tmp_path, ["--maxmemory-policy", "allkeys-lru"]) as server,

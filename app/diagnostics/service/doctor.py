@@ -280,7 +280,7 @@ def _shared_cache(platform: Platform) -> Iterator[CheckOutcome]:
         auth_prefix = f"REDISCLI_AUTH=$(cat {quote(password_file)}) " if password_file else ""
         command = f"{auth_prefix}redis-cli -u {settings.cache_redis_url} config set maxmemory 1gb"
         yield CheckOutcome(
-            "shared cache", BROKEN, "Redis is evicting new entries", f"Run: {command}"
+            "shared cache", BROKEN, "Redis has no room for new entries", f"Run: {command}"
         )
     elif _has_head_state(platform.settings.online.cache_redis_url) and cache.may_evict():
         message = "this Redis server stores the Ray head's state but evicts keys when full"

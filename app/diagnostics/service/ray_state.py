@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import psutil
 
 from tondo.app.errors import SettingsError
+from tondo.app.installation.node_environment import read_ray_redis_password
 from tondo.app.installation.settings import Settings
 
 _TIMEOUT_S = 5.0
@@ -35,16 +36,10 @@ def single_head_hint(settings: Settings, control_store: Sequence[str] | None) ->
 
 
 def check_ray_redis(settings: Settings) -> None:
-    """Raises a TondoError if the server at ``ray.redis_url`` cannot hold Ray's state."""
-    from tondo.features.online.redis import RedisOptions, RedisTier, connect
-    from tondo.features.online.redis.connection import translate_errors
-    from tondo.features.system.redis_server import is_in_cluster
+    """Raises SettingsError if the server at ``ray.redis_url`` cannot hold Ray's state."""
+    from tondo.features.system.redis_server import find_single_server_problem
 
-    options = RedisOptions(settings.ray.redis_url, _TIMEOUT_S, settings.ray.redis_password_file)
-    with translate_errors("ray.redis_url"), connect(options) as client:
-        client.ping()
-        if RedisTier(client, prefix="").may_evict():
-            message = "the Redis at ray.redis_url evicts keys when it is full"
-            raise SettingsError(message, "Set its maxmemory-policy to noeviction.")
-        if is_in_cluster(client):
-            raise SettingsError("ray.redis_url is a Redis Cluster", "Use a single Redis server.")
+    password = read_ray_redis_password(settings)
+    if problem := find_single_server_problem(settings.ray.redis_url, password, _TIMEOUT_S):
+        message, hint = problem
+        raise SettingsError(f"the Redis at ray.redis_url {message}", hint)
