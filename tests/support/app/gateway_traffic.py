@@ -22,7 +22,7 @@ CALL_USD = 0.001
 """What a call costs, and also what it reserves: only its ten output tokens have a price."""
 CHAT = {"model": "mock", "max_tokens": 10, "messages": [{"role": "user", "content": "Hello"}]}
 _KEY_NAME = "drill"
-_COMPLETION = {
+COMPLETION = {
     "id": "c",
     "model": "m",
     "created": 1,
@@ -67,7 +67,7 @@ class _Handler(BaseHTTPRequestHandler):
         self.send_response(200)
         self.send_header("content-type", "application/json")
         self.end_headers()
-        self.wfile.write(json.dumps(_COMPLETION).encode())
+        self.wfile.write(json.dumps(COMPLETION).encode())
 
     def log_message(self, *_: Any) -> None:
         pass
