@@ -34,7 +34,7 @@ def open_audit_chunks(platform: Platform) -> SharedSchema:
     """Returns a session for ``send_chunk``, which connects when it is first used."""
     from tondo.app.installation.postgres_shared import SharedSchema
 
-    return SharedSchema(platform.settings.state, "llm_audit", _TABLES_SQL)
+    return SharedSchema(platform.settings.state, "tondo_llm_audit", _TABLES_SQL)
 
 
 def send_chunk(chunks: SharedSchema, file: str, start: int, lines: bytes, now: int) -> None:

@@ -10,7 +10,7 @@ import ast
 import logging
 import sys
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -18,11 +18,10 @@ from typing import Any
 import orjson
 
 from tondo.app.access.keys import exclusive_file_lock
-from tondo.app.errors import Conflict
 from tondo.app.installation.disks import is_shared
 from tondo.app.installation.home import Home
 from tondo.features.system.files import atomic_write, unique_temp_path
-from tondo.features.system.ray_internals import SharedValues, matches_selector
+from tondo.features.system.ray_internals import SharedValues
 
 _SHARED = SharedValues(b"tondo")
 _CLUSTER_KEY, _VERSION_KEY = "cluster", "latest"
@@ -177,39 +176,6 @@ def is_home_replicated(home: Home) -> bool:
 def home_placement(home: Home) -> dict[str, Any]:
     """Returns Ray options that pin a task to the head node, or {} if the home is shared."""
     return {"resources": {HEAD_RESOURCE: _PIN_AMOUNT}} if is_home_replicated(home) else {}
-
-
-def pin_to_home(home: Home, options: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns task options that schedule the task on a node with access to the home.
-
-    Raises Conflict if that node lacks the requested resources, since the task would never start.
-    """
-    if not nodes_without_home(home):
-        return dict(options)
-    node = next(node for node in _nodes() if node["Alive"] and HEAD_RESOURCE in node["Resources"])
-    accelerator = options.get("accelerator_type")
-    required_resources = {"CPU": options.get("num_cpus", 1), "GPU": options.get("num_gpus", 0)}
-    required_resources |= {
-        "memory": options.get("memory", 0),
-        f"accelerator_type:{accelerator}": accelerator and _PIN_AMOUNT,
-    }
-    missing_resources = [
-        name
-        for name, size in required_resources.items()
-        if size and size > node["Resources"].get(name, 0)
-    ]
-    selector = options.get("label_selector", {})
-    missing_labels = [
-        f"{n}={value}" for n, value in selector.items() if not matches_selector(node, {n: value})
-    ]
-    if missing_resources or missing_labels:
-        names = ", ".join(missing_resources + missing_labels)
-        raise Conflict(
-            "this task must run on the head node to access the platform's files, "
-            f"but that node lacks {names}",
-            "Use a larger head node, or set TONDO_HOME to a folder that all nodes share.",
-        )
-    return {**options, **home_placement(home)}
 
 
 def has_home(home: Home) -> bool:

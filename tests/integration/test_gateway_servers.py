@@ -113,12 +113,6 @@ def audit_problems(platform: Platform) -> set[str]:
     return {row["problem"] for row in verify_audit(platform) if row["log"].startswith("llm/")}
 
 
-def save_home(head: Platform) -> None:
-    """Updates the standby copy."""
-    with gateway_audit.saving_gateway_audit(head):
-        StandbyReplicator(head).update()
-
-
 @pytest.mark.parametrize("seed", range(3))
 def test_postgres_agrees_with_sqlite(machine: Machines, seed: int) -> None:
     async def run() -> None:
@@ -217,7 +211,7 @@ def test_sent_records_outlive_workers_and_heads(
         elif event == "report":
             summarize_costs(head, ["key"], 2)
         elif event == "save":
-            save_home(head)
+            StandbyReplicator(head).update()
         elif event == "lose":
             head = machine(f"head-{number}")
             promote_to_primary(head.home, head.settings)
@@ -228,7 +222,7 @@ def test_sent_records_outlive_workers_and_heads(
     assert logged_numbers(Path(backup.place) / "home") == [*range(80)]
     assert [row["requests"] for row in summarize_costs(head, ["key"], 2)] == [80]
     assert audit_problems(head) == {""}
-    save_home(head)
+    StandbyReplicator(head).update()
     assert gateway_audit.collect_gateway_audit(head) == {}
 
 
@@ -262,7 +256,7 @@ def test_a_gap_fails_verification_and_later_records_still_count(
     spool = AuditSpool(machine("worker"), "a")
     spool.record(record(0))
     spool.send()
-    save_home(machine("head"))
+    StandbyReplicator(machine("head")).update()
     spool.record(replace(record(1), key="later"))
     spool.flush_due_records(None)
     without_copy = machine("other")

@@ -26,7 +26,7 @@ CREATE INDEX ON closed (at);
 # Transactions run one at a time, as in SQLite. The timeout frees the lock of a lost machine.
 _LOCK_SQL = b"""
 SELECT set_config('idle_in_transaction_session_timeout', '3s', true),
-    pg_advisory_xact_lock(hashtext('llm_ledger'), 1),
+    pg_advisory_xact_lock(hashtext('tondo_llm_ledger'), 1),
     (extract(epoch FROM clock_timestamp()) * 1e6)::bigint
 """
 _CARRY_OVER_SQL = """
@@ -41,7 +41,7 @@ class PostgresLedger(ServerLedger):
     """A ledger that replicas use directly. It defaults to the server's clock to avoid skew."""
 
     def __init__(self, settings: StateSettings, clock: Clock | None = None) -> None:
-        self._schema = SharedSchema(settings, "llm_ledger", _translate(_TABLES_SQL).decode())
+        self._schema = SharedSchema(settings, "tondo_llm_ledger", _translate(_TABLES_SQL).decode())
         self._clock = clock
         self._thread = ThreadPoolExecutor(1, "tondo:ledger")
 

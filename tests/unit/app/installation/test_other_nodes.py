@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from tondo.app.errors import Conflict
 from tondo.app.installation import other_nodes
 from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import (
@@ -18,15 +17,12 @@ from tondo.app.installation.other_nodes import (
     has_home,
     home_placement,
     nodes_without_home,
-    pin_to_home,
     sync_home,
     withdraw_cluster,
 )
 from tondo.genai_gateway.prompts.store import PromptStore
-from tondo.serving.capacity.node_pools import SERVING_NODE_SELECTOR
 
 HEAD, OTHER = "10.0.0.1", "10.0.0.2"
-OPTIONS = {"num_cpus": 4, "num_gpus": 0}
 
 
 class Ray:
@@ -145,26 +141,6 @@ def test_who_has_the_home(ray: Ray, homes: dict[str, Home], monkeypatch: Any) ->
         assert (nodes_without_home(home), home_placement(home), has_home(home)) == ({}, {}, True)
     ray.notes.clear()
     assert (nodes_without_home(home), home_placement(home)) == ({}, {})
-
-
-def test_a_task_with_files_stays_where_they_are(ray: Ray, homes: dict[str, Home]) -> None:
-    """If that machine lacks what the task needs, it is refused instead of waiting for ever."""
-    home = homes["head"]
-    assert pin_to_home(home, OPTIONS) == OPTIONS | home_placement(home)
-    for needed, lacking in (
-        ({"num_cpus": 5}, "CPU"),
-        ({"num_gpus": 1}, "GPU"),
-        ({"memory": 1}, "memory"),
-        ({"accelerator_type": "H100"}, "accelerator_type:H100"),
-        ({"label_selector": {"pool": "gpu"}}, "pool=gpu"),
-        ({"label_selector": {"pool": "!in(gpu,head)"}}, r"pool=!in\(gpu,head\)"),
-    ):
-        with pytest.raises(Conflict, match=f"lacks {lacking}\n"):
-            pin_to_home(home, OPTIONS | needed)
-    for selector in ({"pool": "head"}, {"pool": "!gpu"}, {"spot": "!true"}, SERVING_NODE_SELECTOR):
-        assert pin_to_home(home, OPTIONS | {"label_selector": selector})
-    ray.notes.clear()
-    assert pin_to_home(home, {"num_gpus": 8}) == {"num_gpus": 8}
 
 
 def test_a_platform_that_is_down_tells_nothing(ray: Ray, homes: dict[str, Home]) -> None:
