@@ -15,7 +15,16 @@ import httpx
 import orjson
 import pytest
 
-from tests.support.app.drill import Company, all_servers, company, few_servers
+from tests.support.app.drill import (
+    LIST_IDS,
+    VISITS_SOURCE,
+    Company,
+    all_servers,
+    company,
+    few_servers,
+    orders,
+    visit,
+)
 from tests.support.app.installation import assert_eventually, wait_until
 from tests.support.app.launcher import Office, office
 from tests.support.app.shop import Body
@@ -30,17 +39,10 @@ PAUSE = 0.2
 
 FAMILY = "flights.arrival_delay"
 REPLAYED = datetime.fromisoformat("2013-11-02T04:00:00Z")
-SHOP = """
+SHOP = f"""
 tondo init "$0"
 cat >> "$0/definitions.py" <<END
-visits = f.Source(
-    "visits",
-    table="lake.visits",
-    stream="visits",
-    event_time="visited_at",
-    event_id="visit_id",
-    schema={"visit_id": str, "visited_at": datetime},
-)
+{VISITS_SOURCE}
 END
 tondo apply "$0" --yes
 tondo features ingest orders "$0/data/orders.csv"
@@ -52,13 +54,6 @@ tondo features materialize returning
 """Makes a small project with a poor model and a stream, while the platform is down."""
 BETTER = ["rounds=1500", "report_every=150", "early_stopping=0", "eta=0.005", "max_depth=2"]
 """The parameters of a model that is better, and takes some seconds."""
-IDS = """
-import sys
-from tondo.app.installation.compose import open_platform
-table, column, start = sys.argv[1:]
-ids = open_platform().lake().scan(table, columns=[column])[0].to_pylist()
-print(*(one for one in ids if one.startswith(start)))
-"""
 
 
 def flights(sources: Path) -> Sequence[Body]:
@@ -66,19 +61,6 @@ def flights(sources: Path) -> Sequence[Body]:
     day = turns(sources, REPLAYED - timedelta(days=1), REPLAYED)
     asked = (turn.request.body() for turn in day if turn.request is not None)
     return [{**body, "at": REPLAYED.isoformat()} for body in islice(asked, 200)]
-
-
-def orders() -> Sequence[Body]:
-    """Requests for orders of the project's customers."""
-    return [
-        {"entities": {"customer_id": f"c{n}"}, "request": {"amount": 5.0 * n, "items": 1 + n % 5}}
-        for n in range(1, 50)
-    ]
-
-
-def visit(shop: str, number: int) -> dict[str, str]:
-    """A visit just now."""
-    return {"visit_id": f"{shop}-{number}", "visited_at": datetime.now(UTC).isoformat()}
 
 
 def landing(carrier: str, number: int) -> dict[str, object]:
@@ -248,7 +230,7 @@ def check_events(machines: Company, pushing: Pushing, table: str, column: str) -
     """Waits until every acknowledged event is in the lake, and looks whether any is there twice."""
 
     def landed() -> Counter[str]:
-        return Counter(machines.run(0, "python", "-c", IDS, table, column, "QP-").split())
+        return Counter(machines.run(0, "python", "-c", LIST_IDS, table, column, "QP-").split())
 
     assert_eventually(lambda: pushing.acknowledged <= landed().keys(), PATIENCE, "all landed")
     assert set(landed().values()) == {1}

@@ -6,8 +6,9 @@ import os
 import sys
 import tempfile
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 
 import httpx
@@ -19,6 +20,7 @@ from tests.servers.process import ServerProcess
 from tests.servers.redis import redis_server
 from tests.servers.storage import storage_server
 from tests.support.app.machines import GATEWAY, Machine, network
+from tests.support.app.shop import Body
 from tests.support.offline import OFFLINE_ENV
 from tests.support.paths import ROOT
 from tondo.serving.environment import MULTI_NODE_ENV, serve_environment
@@ -34,6 +36,36 @@ _CPUS = 3
 _REQUEST_TIMEOUT_S = 20
 _MEMORY = 150_000_000
 Servers = Callable[[Path], AbstractContextManager[dict[str, str]]]
+VISITS_SOURCE = """
+visits = f.Source(
+    "visits",
+    table="lake.visits",
+    stream="visits",
+    event_time="visited_at",
+    event_id="visit_id",
+    schema={"visit_id": str, "visited_at": datetime},
+)
+"""
+LIST_IDS = """
+import sys
+from tondo.app.installation.compose import open_platform
+table, column, start = sys.argv[1:]
+ids = open_platform().lake().scan(table, columns=[column])[0].to_pylist()
+print(*(one for one in ids if one.startswith(start)))
+"""
+
+
+def orders() -> Sequence[Body]:
+    """Requests for orders of the project's customers."""
+    return [
+        {"entities": {"customer_id": f"c{n}"}, "request": {"amount": 5.0 * n, "items": 1 + n % 5}}
+        for n in range(1, 50)
+    ]
+
+
+def visit(shop: str, number: int) -> dict[str, str]:
+    """A visit just now."""
+    return {"visit_id": f"{shop}-{number}", "visited_at": datetime.now(UTC).isoformat()}
 
 
 @contextmanager
