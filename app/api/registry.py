@@ -9,10 +9,13 @@ from tondo.app.operations.declaring import AnyOperation, operations_in
 
 @dataclass(frozen=True, slots=True)
 class ApiArea:
-    """An operation's OpenAPI tag and MCP tool name prefix. Both are public API."""
+    """An operation's OpenAPI tag and MCP tool name prefix. Both are public API.
+
+    Operations without a prefix are not offered to coding agents.
+    """
 
     tag: str
-    tool_prefix: str
+    tool_prefix: str | None
 
 
 _DATA_AREA = ApiArea("Data", "data")
@@ -29,6 +32,7 @@ _AREA_BY_MODULE = {
     "data.operations": _DATA_AREA,
     "derived.operations": _DATA_AREA,
     "streams.operations": _DATA_AREA,
+    "erasure.operations": ApiArea("Data", None),  # an agent's transcript would keep the keys
     "operations.files_and_work": ApiArea("Data", "files"),
     "models.operations": _MODELS_AREA,
     "diagnostics.operations": _PLATFORM_AREA,

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tondo.app.client.session import load_library, parse_pairs, platform
-from tondo.app.erasure.results import ErasureRecord
-from tondo.app.errors import BadInput, usage
+from tondo.app.client.session import current_client, parse_pairs, platform
+from tondo.app.errors import AppError, BadInput, Usage, usage
+from tondo.app.installation.variables import remote_endpoint
 from tondo.app.terminal.output import (
     Columns,
     Output,
@@ -25,7 +25,11 @@ from tondo.app.terminal.shared_options import ProjectOption
 from tondo.app.terminal.text import align_columns
 
 if TYPE_CHECKING:
-    from tondo.app.erasure.results import ErasurePlan, ErasureResult, ErasureStatus
+    from tondo.app.client.remote import Remote
+    from tondo.app.erasure.results import AcceptedErasure, ErasurePlan, ErasureResult, ErasureStatus
+    from tondo.features.definitions.sources import Entity
+    from tondo.features.definitions.subject import Subject
+    from tondo.features.system.progress import ProgressCallback
 
 app = typer.Typer()
 
@@ -71,14 +75,10 @@ def erase(
     Other entities with the same key are not affected. On a running platform, the keys are hidden
     within seconds, while predictions and event intake continue.
     """
-    from tondo.app.erasure.service.audit import audit_failures, record_attempt
-    from tondo.app.erasure.service.erasing import erase as erase_everywhere
-    from tondo.app.erasure.service.followers import await_confirmations
-    from tondo.app.erasure.service.job import parse_subject
+    from tondo.app.erasure.client import RemoteEraser
+    from tondo.app.erasure.service.eraser import Eraser
+    from tondo.app.erasure.service.job import parse_key
     from tondo.app.erasure.service.key_file import read_key_file
-    from tondo.app.erasure.service.requests import accept_request
-    from tondo.app.erasure.service.scope import compute_scope
-    from tondo.app.installation.audit_log.entries import DRY_RUN
 
     key, include, exclude = key or [], include or [], exclude or []
     if bool(key) == (keys is not None):
@@ -87,60 +87,54 @@ def erase(
                 "pass either --key or --keys",
                 "Use --key COLUMN=VALUE for one key, or --keys FILE for many.",
             )
-    with audit_failures(platform()):  # without the name, which may be a misplaced key
-        definitions = load_library(project)
-        with usage():
-            name = platform().resolve_name("Entity", entity)
-            subject = (
-                parse_subject(definitions, name, parse_pairs(key, "--key"))
-                if keys is None
-                else read_key_file(definitions.entity(name), keys)
-            )
-    with audit_failures(platform(), name), usage():
-        scope = compute_scope(platform(), definitions, subject, include, exclude)
-        plan = scope.data()
-    if dry_run:
-        record_attempt(platform(), name, DRY_RUN)
-        show_result(plan, output, lambda: _format_plan(plan))
-        return
+
+    def read_keys(definition: Entity) -> Subject:
+        if keys is None:
+            return parse_key(definition, parse_pairs(key, "--key"))
+        return read_key_file(definition, keys)
+
+    eraser: Eraser | RemoteEraser
+    if (remote := _remote_client()) is None:
+        eraser = Eraser(platform(), include, exclude, across_projects, project)
+    elif project is None:
+        eraser = RemoteEraser(remote, include, exclude, across_projects)
+    else:
+        raise Usage(
+            "--project is not available through the control API",
+            "Apply the project, then erase without --project.",
+        )
+    subject = eraser.select(entity, read_keys)
     options = {"--key": key, "--include": include, "--exclude": exclude}
     options["--keys"] = [] if keys is None else [str(keys)]
     options["--project"] = [] if project is None else [str(project)]
     args = [word for flag, values in options.items() for value in values for word in (flag, value)]
     command = ["tondo", "features", "erase", entity, *args, "--across-projects", *["--yes"] * yes]
     command += ["--no-wait"] * no_wait
-    scope.check(across_projects, f"Run: {shlex.join(command)}")
-    if any(scope.projects):
-        print_note(f"This affects {scope.named()}.")
+    review = eraser.review(f"Run: {shlex.join(command)}", dry_run=dry_run)
+    name, plan = subject.entity.name, review["plan"]
+    if dry_run:
+        show_result(plan, output, lambda: _format_plan(plan))
+        return
+    if review["affects"]:
+        print_note(f"This affects {review['affects']}.")
     if plan["materializeAgain"]:
         print_note(_format_materialize_warning(plan["materializeAgain"]))
     if not yes:
         description = ", ".join(key) or f"keys from {keys} ({len(subject.keys):,})"
         confirm(f"Erase {name} {description} permanently?")
     if no_wait:
-        with audit_failures(platform(), name):
-            proof = accept_request(
-                scope,
-                across_projects=across_projects,
-                include=include,
-                exclude=exclude,
-                project_dir=project,
-            )
-        _show_accepted(proof, output)
+        _show_accepted(eraser.accept(), output)
         return
     with progress(f"erase {name}") as report_progress:
-        result = erase_everywhere(
-            platform(),
-            definitions,
-            subject,
-            report_progress,
-            across_projects=across_projects,
-            include=include,
-            exclude=exclude,
-            project_dir=project,
-        )
-        result = await_confirmations(platform(), result)
+        result = eraser.run(report_progress)
     _show_finished(result, output)
+
+
+def _remote_client() -> Remote | None:
+    from tondo.app.client.remote import Remote
+
+    client = current_client() if remote_endpoint() else None
+    return client if isinstance(client, Remote) else None
 
 
 def _show_finished(result: ErasureResult, output: Output) -> None:
@@ -154,14 +148,11 @@ def _show_finished(result: ErasureResult, output: Output) -> None:
         raise typer.Exit(1)
 
 
-def _show_accepted(proof: ErasureRecord, output: Output) -> None:
-    from tondo.app.erasure.service.erasing import open_runtime
-
-    runtime = open_runtime(platform())
-    runtime.sync()
+def _show_accepted(accepted: AcceptedErasure, output: Output) -> None:
+    proof = accepted["proof"]
     next_step = (
         "to see its state, run: tondo features erasures"
-        if runtime.is_live
+        if accepted["platformRunning"]
         else "it runs after tondo up, or with: tondo features erasures --resume"
     )
     show_result(proof, output, lambda: f"erasure {proof['erasure']} accepted; {next_step}")
@@ -175,14 +166,14 @@ def erasures(
     output: OutputOption = Output.table,
 ) -> None:
     """List erasures and their states, newest first."""
-    from tondo.app.erasure.service.erasing import process_requests
+    from tondo.app.erasure.client import RemoteEraser
     from tondo.app.erasure.service.requests import list_erasures
-    from tondo.app.installation.pending_erasures import read_pending
 
-    resumed_ids = set(read_pending(platform().home).requests if resume else ())
+    remote = RemoteEraser(client) if (client := _remote_client()) else None
+    resumed_ids = []
     if resume:
         with progress("erase") as report_progress:
-            process_requests(platform(), report_progress)
+            resumed_ids = (remote.resume if remote else _resume_here)(report_progress)
     columns: Columns[ErasureStatus] = {
         "ERASURE": lambda row: row["erasure"],
         "ENTITY": lambda row: row["entity"],
@@ -191,10 +182,27 @@ def erasures(
         "STATE": lambda row: row["state"],
         "PROBLEMS": lambda row: "; ".join(row["problems"]),
     }
-    rows = list_erasures(platform().home)
+    rows = remote.states() if remote else list_erasures(platform().home)
     show_list(rows, columns, output, none="No erasures yet.")
     if any(row["state"] != "done" for row in rows if row["erasure"] in resumed_ids):
         raise typer.Exit(1)
+
+
+def _resume_here(on_progress: ProgressCallback) -> list[str]:
+    from tondo.app.erasure.service.erasing import process_requests
+    from tondo.app.installation.cluster import in_ray_job
+    from tondo.app.installation.pending_erasures import read_pending
+
+    ids = list(read_pending(platform().home).requests)
+    try:
+        process_requests(platform(), on_progress)
+    except Exception as error:
+        if in_ray_job() and any(r.error for r in read_pending(platform().home).requests.values()):
+            # Ray keeps a job's output, and the message may quote a key.
+            message = f"an erasure failed with {type(error).__name__}"
+            raise AppError(message, "For details, run: tondo features erasures") from None
+        raise
+    return ids
 
 
 def _format_plan(plan: ErasurePlan) -> str:

@@ -1,7 +1,7 @@
 """Result types for erasure plans and proofs. Proofs from older releases omit some fields."""
 
 from collections.abc import Sequence
-from typing import Literal, NotRequired, final
+from typing import Any, Literal, NotRequired, final
 
 from typing_extensions import TypedDict
 
@@ -152,6 +152,33 @@ class ErasureStatus(TypedDict):
     at: str
     state: Literal["pending", "failed", "begun", "incomplete", "done"]
     problems: list[str]
+
+
+class ErasableEntity(TypedDict):
+    """An entity's serialized definition, which has its key columns and their types."""
+
+    definition: dict[str, Any]
+
+
+class ErasureReview(TypedDict):
+    """An erasure's plan. ``affects`` names its projects for a message, if it has any."""
+
+    plan: ErasurePlan
+    affects: str
+
+
+class AcceptedErasure(TypedDict):
+    """A stored request, which a background job processes while the platform is running."""
+
+    proof: UnfinishedErasure
+    platformRunning: bool
+
+
+class ErasureProgress(TypedDict):
+    """An erasure's ``result`` once it has ended, or the ``error`` if its last attempt failed."""
+
+    result: ErasureResult | None
+    error: str
 
 
 ErasureRecord = ErasureProof | UnfinishedErasure

@@ -199,5 +199,9 @@ class McpTool:
         return None
 
 
-_ALL_TOOLS = (McpTool(f"{area.tool_prefix}_{each.name}", each) for area, each in all_operations())
+_ALL_TOOLS = (
+    McpTool(f"{area.tool_prefix}_{each.name}", each)
+    for area, each in all_operations()
+    if area.tool_prefix
+)
 TOOLS = {tool.name: tool for tool in _ALL_TOOLS}

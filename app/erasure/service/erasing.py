@@ -31,6 +31,7 @@ from tondo.app.errors import Conflict, TondoError
 from tondo.app.installation.audit_log.entries import FAILED
 from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.handover_marker import refuse_during_handover
 from tondo.app.installation.pending_erasures import (
     RESUME_HINT,
     ErasureRequest,
@@ -72,11 +73,16 @@ def erase(
             project_dir=project_dir,
         )["erasure"]
         process_requests(platform, report, erasure_id)
-        proof = read_proof(platform.home.erasures, erasure_id)
-        if proof["state"] == "begun":
-            raise Conflict(f"erasure {erasure_id} was requested again", RESUME_HINT)
-        has_rows = proof["rows"] or any(row["rows"] for row in proof.get("backups", ()))
-        return {**proof, "nothingToDo": proof["complete"] and not has_rows}
+        return read_result(platform, erasure_id)
+
+
+def read_result(platform: Platform, erasure_id: str) -> ErasureResult:
+    """Returns the result of a request that has been processed."""
+    proof = read_proof(platform.home.erasures, erasure_id)
+    if proof["state"] == "begun":
+        raise Conflict(f"erasure {erasure_id} was requested again", RESUME_HINT)
+    has_rows = proof["rows"] or any(row["rows"] for row in proof.get("backups", ()))
+    return {**proof, "nothingToDo": proof["complete"] and not has_rows}
 
 
 def open_runtime(platform: Platform) -> ErasureRuntime:
@@ -98,6 +104,7 @@ def process_requests(
     with ExitStack() as stack:
         on_progress("waiting for other erasures", 0, 0)
         retry(lambda: stack.enter_context(runner_lock(home)), Conflict, math.inf)
+        refuse_during_handover(home)
         runtime = open_runtime(platform)
         if not runtime.is_live:
             stack.enter_context(up.lifecycle_lock(platform, "tondo features erase"))
@@ -107,6 +114,7 @@ def process_requests(
         while requests := [r for r in read_pending(home).requests.values() if r.id not in errors]:
             if (first := next((r for r in requests if erasure_id in (None, r.id)), None)) is None:
                 break
+            refuse_during_handover(home)  # it may have begun during the previous batch
             batch = select_batch(first, requests)
             try:
                 _process_batch(platform, runtime, batch, on_progress)

@@ -46,9 +46,11 @@ from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.gateway_audit import collect_gateway_audit
+from tondo.app.installation.handover_marker import refuse_during_handover
 from tondo.app.installation.home import Home
 from tondo.app.runs.service.run_folder import is_run_active
 from tondo.features.definitions.library import Library
+from tondo.features.definitions.sources import Entity
 from tondo.features.definitions.subject import Subject
 from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback
@@ -71,12 +73,13 @@ _UPLOAD_HINT = (
 
 
 def parse_subject(library: Library, name: str, key: Mapping[str, str]) -> Subject:
-    """Parses an entity name and key strings into the subject of an erasure.
+    """Parses the key of the entity with this name. Raises NotFound if there is none."""
+    return parse_key(library.entity(name), key)
 
-    Raises NotFound if the entity is unknown, and BadInput if a key column is missing, unknown or of
-    the wrong type.
-    """
-    entity = library.entity(name)
+
+def parse_key(entity: Entity, key: Mapping[str, str]) -> Subject:
+    """Parses key strings. Raises BadInput if a column is missing, unknown or of the wrong type."""
+    name = entity.name
     for column in key:
         if column not in entity.keys:
             hint = did_you_mean(column, entity.keys, "keys")
@@ -119,6 +122,7 @@ def start_erasure(scope: ErasureScope) -> None:
 
     This step runs first so that projects are notified even if the erasure is interrupted.
     """
+    refuse_during_handover(scope.platform.home)
     previous_proof, pending_proof = _load_proofs(scope)
     if previous_proof is None or previous_proof["state"] != "done":
         write_proof(scope.platform.home.erasures, pending_proof)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 from itertools import chain
 from pathlib import Path
 
@@ -15,6 +16,7 @@ from tondo.app.erasure.service.proof import read_proofs, write_proof
 from tondo.app.erasure.service.scope import ErasureScope, online_views
 from tondo.app.errors import Conflict
 from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt
+from tondo.app.installation.handover_marker import refuse_during_handover
 from tondo.app.installation.home import Home
 from tondo.app.installation.pending_erasures import (
     RESUME_HINT,
@@ -48,6 +50,7 @@ def accept_request(
     views = {view_id(each.item) for each in chain(*inventory.views.values())}
     views.update(online_views(platform))
     with edit_pending(platform.home) as pending:
+        refuse_during_handover(platform.home)
         proof = job.reopen_proof(scope)
         others = [each for each in pending.requests.values() if each.id != proof["erasure"]]
         if len(others) >= _MAX_REQUESTS or sum(len(each.keys) for each in others) > MAX_KEYS:
@@ -79,6 +82,13 @@ def accept_request(
             ],
         )
     return proof
+
+
+def retry_now(home: Home) -> list[str]:
+    """Makes the failed requests due for the background job. Returns the IDs of all requests."""
+    with edit_pending(home) as pending:
+        pending.requests |= {n: replace(each, error="") for n, each in pending.requests.items()}
+    return list(pending.requests)
 
 
 def select_batch(

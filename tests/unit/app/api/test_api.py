@@ -87,6 +87,9 @@ CODE, _ = open_captured(Bundle(build_manifest("math:sqrt", None, [], {}, {}), {}
 BODIES: dict[tuple[str, str], dict[str, Any]] = {
     ("POST", "/code"): {"digest": CODE.digest, "listing": CODE.data()},
     ("POST", "/code/missing"): {"digests": [CODE.digest]},
+    ("POST", "/erasures"): {"entity": "nobody", "keys": [["a"]]},
+    ("POST", "/erasures/entity"): {"entity": "card"},
+    ("POST", "/erasures/plan"): {"entity": "card", "keys": [["a"]]},
     ("POST", "/plan"): {"resources": []},
     ("POST", "/diff"): {"resources": []},
     ("POST", "/apply"): {"resources": []},

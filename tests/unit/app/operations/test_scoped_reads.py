@@ -64,7 +64,7 @@ def line(teams: TwoProjects, message: str, **fields: str) -> dict[str, Any]:
     return {"time": now, "level": "ERROR", "logger": "tondo", "message": message, **fields}
 
 
-def test_only_the_audit_check_and_followers_need_a_role_in_all_projects() -> None:
+def test_only_reads_that_span_projects_need_a_role_in_all_projects() -> None:
     """A new read-only route has to be scoped to projects, too."""
     unscoped = [
         path
@@ -74,7 +74,12 @@ def test_only_the_audit_check_and_followers_need_a_role_in_all_projects() -> Non
         and needs.scope is Scope.EVERYWHERE
         and not PROJECT_LOOKUPS.keys() & set(re.findall(r"{(\w+)}", path))
     ]
-    assert sorted(unscoped) == ["/audit/verification", "/followers"]  # both span projects
+    assert sorted(unscoped) == [
+        "/audit/verification",
+        "/erasures/states",
+        "/erasures/{id}",
+        "/followers",
+    ]
 
 
 def test_the_hint_of_a_500_finds_the_own_traceback(

@@ -1,0 +1,99 @@
+"""Runs the steps of the erasure commands through the control API."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from time import sleep
+from typing import TYPE_CHECKING, Any
+
+from tondo.app.client.calls import OperationClient
+from tondo.app.client.lazy_operations import lazy_operations
+from tondo.app.errors import AppError, Conflict, usage
+
+if TYPE_CHECKING:
+    from tondo.app.erasure import operations
+    from tondo.app.erasure.results import (
+        AcceptedErasure,
+        ErasureResult,
+        ErasureReview,
+        ErasureStatus,
+    )
+    from tondo.features.definitions.sources import Entity
+    from tondo.features.definitions.subject import Subject
+    from tondo.features.system.progress import ProgressCallback
+else:
+    operations = lazy_operations("tondo.app.erasure.operations")
+
+_POLL_INTERVAL_S = 1.0
+
+
+class RemoteEraser:
+    """Stands for an ``Eraser`` on the platform's machine."""
+
+    def __init__(
+        self,
+        client: OperationClient,
+        include: Sequence[str] = (),
+        exclude: Sequence[str] = (),
+        across_projects: bool = False,
+    ) -> None:
+        self._call, self._read = client._run_operation, client._read_with_retry
+        self._request: dict[str, Any] = {
+            "include": include,
+            "exclude": exclude,
+            "acrossProjects": across_projects,
+        }
+
+    def select(self, entity: str, read_keys: Callable[[Entity], Subject]) -> Subject:
+        """Reads the keys on this machine, so that their file is never uploaded."""
+        from tondo.features.definitions.serial import from_data
+
+        with usage():
+            found = self._call(operations.erasable_entity, request={"entity": entity})
+            subject = read_keys(from_data(found["definition"]))
+        self._request |= {"entity": entity, "keys": sorted(subject.keys)}
+        return subject
+
+    def review(self, hint: str, *, dry_run: bool) -> ErasureReview:
+        """Returns the plan. Raises Conflict with ``hint`` if it needs ``across_projects``."""
+        try:
+            with usage():
+                return self._call(operations.plan_erasure, request=self._request, check=not dry_run)
+        except Conflict as error:
+            if "acrossProjects" in error.hint:
+                raise Conflict(error.what, hint) from None
+            raise
+
+    def accept(self, *, until_hidden: bool = True) -> AcceptedErasure:
+        """Leaves the erasure to the background job."""
+        return self._call(
+            operations.request_erasure, request=self._request, until_hidden=until_hidden
+        )
+
+    def run(self, on_progress: ProgressCallback) -> ErasureResult:
+        """Requests the erasure, and waits for the background job's proof."""
+        return self._wait(self.accept(until_hidden=False)["proof"]["erasure"], on_progress)
+
+    def resume(self, on_progress: ProgressCallback) -> list[str]:
+        """Retries the failed erasures, waits for all pending ones, and returns their IDs."""
+        ids = self._call(operations.resume_erasures)
+        for erasure_id in ids:
+            self._wait(erasure_id, on_progress)
+        return ids
+
+    def states(self) -> list[ErasureStatus]:
+        """Returns the state of every erasure, newest first."""
+        return self._call(operations.erasure_states)
+
+    def _wait(self, erasure_id: str, on_progress: ProgressCallback) -> ErasureResult:
+        on_progress(f"waiting for erasure {erasure_id}", 0, 0)
+        while True:
+            state = self._read(operations.erasure_progress, id=erasure_id)
+            if state["result"] is not None:
+                return state["result"]
+            if state["error"]:
+                raise AppError(
+                    f"erasure {erasure_id} failed: {state['error'].rstrip('. ')}",
+                    "The keys stay hidden. To retry now, run: tondo features erasures --resume",
+                )
+            sleep(_POLL_INTERVAL_S)
