@@ -50,6 +50,7 @@ WITHOUT_DATA = {
     "diagnostics.operations.status": "doctor next_step status",
     "discovery.operations": "describe search_features",
     "discovery.routes": "lineage show_view",
+    "erasure.operations": "erasable_entity erasure_progress erasure_states plan_erasure",
     "erasure.routes": "erasures",
     "experiments.operations": "experiment_report",
     "followers.operations": "followers signing_key",
