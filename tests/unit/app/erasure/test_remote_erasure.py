@@ -36,6 +36,7 @@ orders = f.Source("orders", table="lake.orders", event_time="t",
 buying = f.FeatureView("buying", entity=customer, source=orders, features={"n": f.count()})
 pairs = f.FeatureView("pairs", entity=pair, source=orders, features={"n": f.count()})
 """
+PROJECT = "apiVersion: tondo/v1\nkind: Project\nmetadata: {name: %s}\nspec: {owner: ann}"
 KEY = "leaving-customer"
 ERASE = ("features", "erase", "customer", "--key", f"customer={KEY}", "-o", "json")
 ERASURES = ("features", "erasures", "-o", "json")
@@ -44,6 +45,7 @@ ERASURES = ("features", "erasures", "-o", "json")
 @pytest.fixture
 def platform(tondo_home, tmp_path):
     (project := tmp_path / "shop").mkdir()
+    (project / "project.yaml").write_text(PROJECT % "shop")
     (project / "definitions.py").write_text(DEFINITIONS)
     (store := api.open()).apply(project)
     orders = (KEY, 1), (KEY, 2), ("staying", 1)
@@ -149,6 +151,7 @@ def test_plans_and_mistakes_read_as_they_do_locally(platform, remote, tondo, mon
 
 def test_another_project_needs_the_flag(platform, remote, tondo, tmp_path, monkeypatch):
     (garden := tmp_path / "garden").mkdir()
+    (garden / "project.yaml").write_text(PROJECT % "garden")
     (garden / "definitions.py").write_text("import tondo.features as f\np = f.Entity('p', 'p')")
     remote.apply(garden)
     monkeypatch.chdir(garden)
