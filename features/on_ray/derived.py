@@ -27,11 +27,12 @@ class RayCluster:
         """Runs Tondo code as a task named ``job:stage``, whose queries use ``memory`` bytes."""
         capacity = read_capacity()
         options = capacity.query_options(ray.available_resources().get("CPU", 0), memory)
-        # A single machine has more logical CPUs than cores, and the job's low priority shares them.
-        threads = (
-            None if len(capacity.nodes) == 1 and not capacity.may_grow else options["num_cpus"]
-        )
-        run = partial(_run_with_limits, Limits(threads, options["memory"]))
+        limits = Limits(options["num_cpus"], options["memory"])
+        if len(capacity.nodes) == 1 and not capacity.may_grow:
+            # Its logical CPUs exceed its cores, and Ray's memory is only what was free at startup.
+            # The reservation still admits only two queries at a time.
+            limits = Limits()
+        run = partial(_run_with_limits, limits)
         results: list[Result] = TaskRunner(job, options=options)(stage, run, [task])
         return results[0]
 

@@ -17,7 +17,7 @@ print(*(file.path for file in files if "/exchange/checkpoints/" not in file.path
 """
 
 
-@pytest.mark.thorough
+@pytest.mark.release
 @pytest.mark.cluster
 @pytest.mark.timeout(1_500)
 def test_one_small_worker_does_all_the_work(tmp_path: Path) -> None:

@@ -78,8 +78,8 @@ class WorkerExecutor:
         self, share: FileShare, model: CanvasModel, inputs: RunInputs
     ) -> StepsRequest:
         needs_code = has_custom_steps(model) or model.step_resources
-        champion_set = inputs.champion_learned and inputs.champion_learned.training_set
-        has_spine = champion_set is not None and champion_set.spine.exists()
+        seen_rows = inputs.champion_learned
+        spine = seen_rows.training_set.spine if seen_rows and seen_rows.training_set else None
         return StepsRequest(
             home=self.home,
             share=share,
@@ -88,9 +88,7 @@ class WorkerExecutor:
             inputs=replace(inputs, champion=None, join=None),
             frames={name: share_frame(share, frame) for name, frame in inputs.frames.items()},
             champion_digest=inputs.champion.digest if inputs.champion else "",
-            champion_spine=share.add_file(champion_set.spine)
-            if champion_set and has_spine
-            else None,
+            champion_spine=share.add_file(spine) if spine and spine.exists() else None,
         )
 
 
