@@ -120,10 +120,11 @@ cluster-demo: setup ## run it on the servers that several machines share, all on
 	@$(BIN)/python -m tests.cluster_demo --days 1 --no-retrain
 
 # Earlier builds are removed, so that dist/tondo-*.whl is one file.
-dist: setup ## build the wheel, the source distribution and the client's wheel into dist/
+dist: setup ## build the wheel, the sources, the client's wheel and the image's constraints into dist/
 	@rm -f $(OUT)/tondo-*.whl $(OUT)/tondo-*.tar.gz $(OUT)/tondo_client-*.whl
 	@$(PIP_SETTINGS); $(BIN)/uv build --quiet --out-dir $(OUT) . && \
 		$(BIN)/uv build --quiet --wheel --out-dir $(OUT) configs/client
+	@cp requirements-dev.lock $(OUT)/constraints.txt
 
 sbom: setup ## list the locked dependencies in dist/tondo.cdx.json, as CycloneDX
 	@mkdir -p $(OUT)

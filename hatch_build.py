@@ -23,6 +23,7 @@ _PLACES = {
     "app/__main__.py": "tondo/__main__.py",
     "app/short_names.pth": "tondo_short_names.pth",
     "app/py.typed": "tondo/py.typed",
+    "requirements-dev.lock": "tondo/requirements-dev.lock",  # the constraints of images
 }
 _VERSION_FILE = "app/version.txt"
 _NATIVE_SOURCE, _NATIVE_MODULE = "features/csrc/module.c", "features/native.abi3.so"

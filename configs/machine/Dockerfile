@@ -1,15 +1,51 @@
-# Tondo on one machine. Build it with the folder of the wheel: see docs/operate/one-machine.md.
-FROM debian:bookworm-slim
+# Tondo's image, for one machine and for Kubernetes. Build it in a folder with Tondo's wheel and
+# constraints.txt, which `make dist` writes.
+
+# Any image based on Debian.
+ARG BASE=docker.io/library/debian:bookworm-slim
+# The server for hosted language models: none, llama.cpp or vllm.
+ARG MODEL_SERVER=none
+ARG MICROMAMBA=docker.io/mambaorg/micromamba:2
+
+FROM ${BASE} AS with-none
 RUN apt-get update -qq \
-    && apt-get install -y -qq --no-install-recommends ca-certificates libgomp1 python3-venv \
+    && apt-get install -y -qq --no-install-recommends ca-certificates libgomp1 \
+        $(python3 -c 'import ensurepip' 2>/dev/null || echo python3-venv) \
     && rm -rf /var/lib/apt/lists/*
-COPY tondo-*.whl /opt/
+
+FROM ${MICROMAMBA} AS conda
+USER root
+RUN micromamba create -qy -p /opt/llama.cpp -c conda-forge 'llama.cpp=9222=cpu*'
+
+FROM with-none AS with-llama.cpp
+COPY --from=conda /opt/llama.cpp /opt/llama.cpp
+RUN ln -s /opt/llama.cpp/bin/llama-server /usr/local/bin/
+
+# vLLM needs its own versions of PyTorch and other packages, and compiles kernels when it starts.
+FROM with-none AS with-vllm
+RUN apt-get update -qq \
+    && apt-get install -y -qq --no-install-recommends g++ python3-dev \
+    && rm -rf /var/lib/apt/lists/* \
+    && python3 -m venv /opt/vllm \
+    && /opt/vllm/bin/pip install --no-cache-dir 'vllm==0.33.*' \
+    && ln -s /opt/vllm/bin/vllm /usr/local/bin/
+
+FROM with-${MODEL_SERVER}
 ARG EXTRAS=llm
+COPY constraints.txt tondo-*.whl /opt/
+# Unlike pip, uv accepts constraints with hashes together with a wheel that has none.
 RUN python3 -m venv /opt/tondo \
-    && /opt/tondo/bin/pip install --no-cache-dir "$(ls /opt/tondo-*.whl)[$EXTRAS]"
+    && /opt/tondo/bin/pip install --quiet --no-cache-dir uv==0.13.9 \
+    && /opt/tondo/bin/uv pip install --quiet --no-cache --compile-bytecode --python /opt/tondo \
+        --constraint /opt/constraints.txt "$(ls /opt/tondo-*.whl)[$EXTRAS]"
 RUN useradd --uid 1000 --create-home --home-dir /var/lib/tondo tondo
-ENV PATH=/opt/tondo/bin:$PATH TONDO_HOME=/var/lib/tondo/home TONDO_HTTP_HOST=0.0.0.0
-USER tondo
+# GKE mounts NVIDIA's driver at /usr/local/nvidia.
+ENV PATH=/opt/tondo/bin:/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin:/usr/local/nvidia/bin \
+    LD_LIBRARY_PATH=/usr/local/nvidia/lib64:/usr/local/nvidia/lib \
+    NVIDIA_DRIVER_CAPABILITIES=compute,utility \
+    TONDO_HOME=/var/lib/tondo/home \
+    TONDO_HTTP_HOST=0.0.0.0
+USER 1000
 WORKDIR /var/lib/tondo
 VOLUME /var/lib/tondo
 EXPOSE 8000

@@ -31,7 +31,8 @@ from tondo.genai_gateway.hosting.spec import (
 from tondo.genai_gateway.operating_system import usable_core_count
 
 INSTALL_HINT = (
-    "Run `brew install llama.cpp` or `conda install -c conda-forge llama.cpp`. If it is not on "
+    "In a container, build the image with --build-arg MODEL_SERVER=llama.cpp. Elsewhere, "
+    "run `brew install llama.cpp` or `conda install -c conda-forge llama.cpp`. If it is not on "
     "the PATH, set llm.llama_server. Then run: tondo down && tondo up"
 )
 _CONVERTER_VERSION = 1

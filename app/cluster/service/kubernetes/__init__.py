@@ -1,1 +1,1 @@
-"""Generates the files for running Tondo on Kubernetes from an installation's settings."""
+"""Runs Tondo on Kubernetes: the programs that the chart starts, and its export as manifests."""

@@ -18,8 +18,7 @@ from tondo.app.installation.settings import (
     validate_settings,
 )
 
-POD_HOME_DIR, POD_SECRETS_DIR = "/var/lib/tondo", "/etc/tondo/secrets"
-"""Mount paths for the shared home and the secret files."""
+_POD_SECRETS_DIR = "/etc/tondo/secrets"
 WEBHOOK_ENV_VAR = "TONDO_ALERTS_WEBHOOK_URL"
 """The variable for the alert webhook URL, which is a credential and so is stored as a secret."""
 _EXCLUDED_GROUPS = ("home", "bench")
@@ -53,7 +52,7 @@ def build_pod_settings(settings: Settings) -> PodSettings:
     secrets = dict(_secret_files(data))
     for name in secrets:
         group, key = name.split(".")
-        data[group][key] = f"{POD_SECRETS_DIR}/{name}"
+        data[group][key] = f"{_POD_SECRETS_DIR}/{name}"
     pod_settings = validate_settings(data)
     _validate_for_pods(pod_settings)
     return PodSettings(pod_settings, _non_default_settings(data), secrets)
@@ -93,6 +92,7 @@ def _server_addresses(settings: Settings) -> Iterator[tuple[str, str]]:
     if stream_settings.log == "redis":
         yield "stream.redis_url", stream_settings.redis_url
     yield "online.cache_redis_url", online_settings.cache_redis_url
+    yield "ray.redis_url", settings.ray.redis_url
     yield "state.url", settings.state.url
     yield "traces.url", settings.traces.url
 

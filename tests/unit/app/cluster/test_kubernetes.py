@@ -1,31 +1,26 @@
-"""The manifests for Kubernetes: valid by the published schemas, and true to the settings."""
+"""The exported manifests are true to the settings. test_chart.py gives them to a real server."""
 
 from __future__ import annotations
 
 import json
+import re
 import shlex
-import shutil
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import jsonschema
 import kubernetes_validate
 import pytest
 import yaml
 
 from tests.conftest import ROOT, Tondo
-from tests.servers.process import missing
-from tondo.app.cluster.service.kubernetes.export import KubernetesExport, export
-from tondo.app.errors import SettingsError
+from tondo.app.cluster.service.kubernetes.export import export
+from tondo.app.cluster.service.kubernetes.start import to_node_type
+from tondo.app.errors import BadInput, SettingsError
 from tondo.app.installation import node_environment
 from tondo.app.installation.settings import load_settings
 from tondo.serving.capacity.node_pools import RESERVED_CPU, RESERVED_POOL
-from tondo.serving.environment import serve_environment
 
-KUBERAY = "github.com/ray-project/kuberay/ray-operator@v1.5.0"
-OLDEST, NEWEST = "1.25", "1.37"
 SERVERS = {
     "TONDO_ONLINE_STORE": "cassandra",
     "TONDO_ONLINE_CASSANDRA_CONTACT_POINTS": "cassandra-0.data,cassandra-1.data",
@@ -40,42 +35,18 @@ SERVERS = {
 Objects = dict[tuple[str, str], Any]
 
 
-@pytest.fixture(scope="module")
-def written(tmp_path_factory: pytest.TempPathFactory) -> KubernetesExport:
-    """The files for an installation on servers."""
-    return export(load_settings(environ=SERVERS), tmp_path_factory.mktemp("k8s"), "example.com/t:1")
+def exported(folder: Path, changed: dict[str, str], values: Path | None = None) -> Objects:
+    """The manifests by kind and name, without the hash in the name."""
+    file = export(load_settings(environ=SERVERS | changed), folder, None, values).files[0]
+    return {
+        (each["kind"], re.sub("-[0-9a-f]{8}$", "", each["metadata"]["name"])): each
+        for each in yaml.load_all(file.read_text(), yaml.CSafeLoader)
+    }
 
 
 @pytest.fixture(scope="module")
-def objects(written: KubernetesExport) -> Objects:
-    """The manifests by kind and name."""
-    made = yaml.safe_load_all(written.files[0].read_text())
-    return {(one["kind"], one["metadata"]["name"]): one for one in made}
-
-
-@pytest.fixture(scope="module")
-def kuberay() -> jsonschema.Draft202012Validator:
-    """What KubeRay's operator takes as a RayCluster; keys that it does not know are errors."""
-    if shutil.which("go") is None:
-        missing("Go", "apt-get install golang-go")
-    command = ["go", "mod", "download", "-json", KUBERAY]
-    done = subprocess.run(command, cwd="/", capture_output=True, check=True, timeout=120)
-    definition = Path(json.loads(done.stdout)["Dir"], "config/crd/bases/ray.io_rayclusters.yaml")
-    loaded = yaml.load(definition.read_text(), yaml.CSafeLoader)
-    (found,) = (one for one in loaded["spec"]["versions"] if one["name"] == "v1")
-    return jsonschema.Draft202012Validator(closed(found["schema"]["openAPIV3Schema"]))
-
-
-def closed(part: Any) -> Any:
-    """The schema without room for other keys, as the API server's strict validation has it."""
-    if isinstance(part, list):
-        return [closed(each) for each in part]
-    if not isinstance(part, dict):
-        return part
-    made = {key: closed(value) for key, value in part.items()}
-    is_object = isinstance(part.get("properties"), dict) and part.get("type") == "object"
-    is_open = part.get("x-kubernetes-preserve-unknown-fields") or "additionalProperties" in part
-    return made | ({"additionalProperties": False} if is_object and not is_open else {})
+def objects(tmp_path_factory: pytest.TempPathFactory) -> Objects:
+    return exported(tmp_path_factory.mktemp("k8s"), {"TONDO_SERVING_RESERVED_NODES": "true"})
 
 
 def groups(objects: Objects) -> dict[str, Any]:
@@ -85,39 +56,16 @@ def groups(objects: Objects) -> dict[str, Any]:
     return {"head": spec["headGroupSpec"], **workers}
 
 
-def containers(objects: Objects) -> Iterator[Any]:
-    """The container of each group."""
-    for group in groups(objects).values():
-        (container,) = group["template"]["spec"]["containers"]
-        yield container
-
-
-@pytest.mark.thorough
-def test_the_ray_cluster_is_valid(
-    objects: Objects, kuberay: jsonschema.Draft202012Validator
-) -> None:
-    """By KubeRay's own schema, which would have found a misspelt key."""
-    cluster = objects["RayCluster", "tondo"]
-    kuberay.validate(cluster)
-    (*_, container) = containers(objects)
-    container["volumeMount"] = container.pop("volumeMounts")
-    with pytest.raises(jsonschema.ValidationError, match="volumeMount"):
-        kuberay.validate(cluster)
-    container["volumeMounts"] = container.pop("volumeMount")
-
-
 @pytest.mark.sampled
-@pytest.mark.parametrize("version", [OLDEST, NEWEST])
-def test_everything_else_is_valid(objects: Objects, version: str) -> None:
-    """By the schemas of Kubernetes itself, the pods of Ray included."""
-    own = [one for (kind, _), one in objects.items() if kind != "RayCluster"]
+@pytest.mark.parametrize("version", ["1.27", "1.37"])
+def test_the_oldest_and_newest_schemas_accept_them(objects: Objects, version: str) -> None:
+    """The pods of Ray included."""
+    manifests = [each for (kind, _), each in objects.items() if kind != "RayCluster"]
     pods = [{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name},
              "spec": group["template"]["spec"]}
             for name, group in groups(objects).items()]  # fmt: skip
-    for one in own + pods:
-        kubernetes_validate.validate(one, version, strict=True)
-    kinds = {one["kind"] for one in own}
-    assert kinds >= {"ConfigMap", "Service", "PodDisruptionBudget", "NetworkPolicy"}
+    for manifest in manifests + pods:
+        kubernetes_validate.validate(manifest, version, strict=True)
 
 
 def test_no_service_of_the_cluster_is_taken_for_a_setting(objects: Objects) -> None:
@@ -126,39 +74,28 @@ def test_no_service_of_the_cluster_is_taken_for_a_setting(objects: Objects) -> N
     assert [spec["enableServiceLinks"] for spec in specs] == [False] * len(specs)
 
 
-def test_every_pod_has_the_serving_flags(objects: Objects) -> None:
-    """Ray Serve and HAProxy read them when they start, as on the nodes of cluster.yaml."""
-    environment = objects["ConfigMap", "tondo-environment"]["data"]
-    assert environment.items() >= serve_environment(node_environment.LOCAL).items()
-    assert not any("$(" in value for value in environment.values())  # which Kubernetes expands
-    for container in containers(objects):
-        assert container["envFrom"] == [{"configMapRef": {"name": "tondo-environment"}}]
-        assert {"name": "RAY_AUTH_MODE", "value": "token"} in container["env"]
-
-
 def test_the_pools_are_those_of_the_cluster_file(objects: Objects) -> None:
-    """Names, labels, sizes and GPUs; a pod leaves some of its node's CPUs to the system."""
-    cluster = yaml.safe_load((ROOT / "cluster.yaml").read_text())
-    nodes, found = cluster["available_node_types"], groups(objects)
-    assert found.keys() == nodes.keys()
-    for name in found.keys() - {cluster["head_node_type"]}:
-        group, node = found[name], nodes[name]
-        limits = group["template"]["spec"]["containers"][0]["resources"]["limits"]
-        assert group["labels"] == node["labels"]
-        sizes = group["minReplicas"], group["maxReplicas"]
-        assert sizes == (node["min_workers"], node["max_workers"])
-        assert int(limits.get("nvidia.com/gpu", 0)) == node["resources"].get("GPU", 0)
-        cpus = node["resources"]["CPU"] or node["resources"][RESERVED_CPU]
-        assert 0.8 * cpus < int(limits["cpu"]) < cpus
-    assert found["head"]["rayStartParams"]["num-cpus"] == "0"
+    """As the head describes them to Tondo; a pod leaves one of its node's CPUs to the system."""
+    nodes = yaml.safe_load((ROOT / "cluster.yaml").read_text())["available_node_types"]
+    del nodes["head"]
+    nodes[RESERVED_POOL]["min_workers"] = 2
+    head = groups(objects)["head"]
+    pools = json.loads(head["template"]["spec"]["containers"][0]["args"][0].split("'")[1])
+    assert len(pools) == len(nodes)
+    for node in nodes.values():
+        name = node["labels"]["tondo-pool"]
+        group, node_type = groups(objects)[name], to_node_type(pools[name])
+        assert group["labels"] == node_type["labels"] == node["labels"]
+        assert group["minReplicas"] == node["min_workers"]
+        assert group["maxReplicas"] == node_type["max_workers"] == node["max_workers"]
+        cpu, gib = (RESERVED_CPU, 12) if name == RESERVED_POOL else ("CPU", 28)
+        in_pod = {cpu: node["resources"][cpu] - 1, "memory": gib * 2**30}
+        assert node_type["resources"] == {"GPU": 0} | node["resources"] | in_pod
+    assert head["rayStartParams"]["num-cpus"] == "0"
 
 
-def test_reserved_pods_offer_no_cpus_and_have_their_own_service(tmp_path: Path) -> None:
+def test_reserved_pods_offer_no_cpus_and_have_their_own_service(objects: Objects) -> None:
     """KubeRay passes the start parameters through a shell."""
-    settings = load_settings(environ=SERVERS | {"TONDO_SERVING_RESERVED_NODES": "true"})
-    assert settings.serving.places == (0, 1)
-    manifests = yaml.safe_load_all(export(settings, tmp_path).files[0].read_text())
-    objects = {(each["kind"], each["metadata"]["name"]): each for each in manifests}
     group = groups(objects)[RESERVED_POOL]
     assert (group["minReplicas"], group["rayStartParams"]["num-cpus"]) == (2, "0")
     assert json.loads(*shlex.split(group["rayStartParams"]["resources"])) == {RESERVED_CPU: 7}
@@ -167,15 +104,23 @@ def test_reserved_pods_offer_no_cpus_and_have_their_own_service(tmp_path: Path) 
 
 def test_pods_read_the_same_settings(objects: Objects, tmp_path: Path) -> None:
     """But for what only this machine has: its folders, and the files with passwords."""
-    file = tmp_path / "settings.yaml"
-    file.write_text(objects["ConfigMap", "tondo-settings"]["data"]["settings.yaml"])
-    there, here = load_settings(file, {}), load_settings(environ=SERVERS)
+    pod, file = groups(objects)["serving"]["template"], tmp_path / "settings.yaml"
+    file.write_text(pod["metadata"]["annotations"]["tondo/settings"])
+    there = load_settings(file, {})
+    here = load_settings(environ=SERVERS | {"TONDO_SERVING_RESERVED_NODES": "true"})
     assert (there.state, there.storage, there.serving) == (here.state, here.storage, here.serving)
     assert there.http == here.http.model_copy(update={"host": "0.0.0.0"})
     assert there.online.cassandra_contact_points == here.online.cassandra_contact_points
-    mounts = {mount["name"]: mount for mount in next(containers(objects))["volumeMounts"]}
-    assert there.online.cassandra_password_file.startswith(f"{mounts['secrets']['mountPath']}/")
-    assert there.stream.checkpoint_dir.startswith(f"{mounts['local']['mountPath']}/")
+    (container,) = pod["spec"]["containers"]
+    volumes = {Path(mount["mountPath"]): mount["name"] for mount in container["volumeMounts"]}
+    assert volumes[Path(there.online.cassandra_password_file).parent] == "secrets"
+    assert volumes[Path(there.stream.checkpoint_dir).parents[1]] == "local"
+    assert {port["name"]: port["containerPort"] for port in container["ports"]} == {
+        "http": 8080,
+        "grpc": 8001,
+        "metrics": here.metrics.port,
+        "haproxy": here.serving.haproxy_metrics_port,
+    }
 
 
 REDIS = {
@@ -185,56 +130,68 @@ REDIS = {
 }
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("changed", "options"),
     [
-        ({}, None),
         (REDIS, {"redisAddress": "rediss://redis.data:6380", "redisUsername": {"value": "ray"},
                  "redisPassword": {"valueFrom": {"secretKeyRef": {
                      "name": "tondo", "key": "stream.redis_password_file"}}}}),
+        (REDIS | {"TONDO_RAY_REDIS_URL": "redis://own"}, {"redisAddress": "redis://own:6379"}),
         ({"TONDO_ONLINE_CACHE_REDIS_URL": "redis://redis.data"},
          {"redisAddress": "redis://redis.data:6379"}),
+        ({}, None),
         (REDIS | {"TONDO_STREAM_LOG": "kafka"}, None),
         ({"TONDO_ONLINE_STORE": "redis", "TONDO_ONLINE_REDIS_URL": "redis://a.b?sentinel=m"}, None),
     ],
 )  # fmt: skip
 def test_the_head_can_be_replaced_where_there_is_a_redis(
-    changed: dict[str, str], options: Any, kuberay: jsonschema.Draft202012Validator, tmp_path: Path
+    changed: dict[str, str], options: Any, tmp_path: Path
 ) -> None:
-    """It keeps there what the other pods need to go on."""
-    written = export(load_settings(environ=SERVERS | changed), tmp_path)
-    made = list(yaml.safe_load_all(written.files[0].read_text()))
-    (cluster,) = (one for one in made if one["kind"] == "RayCluster")
-    kuberay.validate(cluster)
-    expected = options and options | {"externalStorageNamespace": "tondo"}
-    assert cluster["spec"].get("gcsFaultToleranceOptions") == expected
+    """It keeps there what the other pods need to go on, and their settings say so."""
+    spec = exported(tmp_path, changed)["RayCluster", "tondo"]["spec"]
+    assert spec.get("gcsFaultToleranceOptions") == options
+    file = tmp_path / "settings.yaml"
+    file.write_text(spec["headGroupSpec"]["template"]["metadata"]["annotations"]["tondo/settings"])
+    assert bool(load_settings(file, {}).ray.redis_url) == bool(options)
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("stored", [True, False])
+@pytest.mark.parametrize("stored", [False, True])
 def test_pods_share_a_volume_only_without_object_storage(stored: bool, tmp_path: Path) -> None:
-    """With one, what is on the disk of a pod may be lost."""
-    given = {**SERVERS, **({} if stored else {"TONDO_STATE_URL": "", "TONDO_STORAGE_URL": ""})}
-    made = list(
-        yaml.safe_load_all(export(load_settings(environ=given), tmp_path).files[0].read_text())
-    )
-    (cluster,) = (one for one in made if one["kind"] == "RayCluster")
-    volumes = cluster["spec"]["headGroupSpec"]["template"]["spec"]["volumes"]
-    (home,) = (volume for volume in volumes if volume["name"] == "home")
-    assert ("emptyDir" in home) == stored
-    assert ("PersistentVolumeClaim" in {one["kind"] for one in made}) != stored
+    """Two clusters cannot overlap on that volume."""
+    objects = exported(tmp_path, {} if stored else {"TONDO_STATE_URL": "", "TONDO_STORAGE_URL": ""})
+    volumes = groups(objects)["head"]["template"]["spec"]["volumes"]
+    assert any("persistentVolumeClaim" in volume for volume in volumes) != stored
+    assert (("PersistentVolumeClaim", "tondo-home") in objects) != stored
+    (job,) = objects["Job", "tondo"]["spec"]["template"]["spec"]["containers"]
+    assert ("--overlap" in job["args"]) == stored
 
 
-def test_budgets_and_services_find_their_pods(objects: Objects) -> None:
-    """KubeRay labels the pods of a group by its name; a budget never forbids to drain a node."""
-    selected = {"ray.io/cluster": "tondo", "ray.io/group": "cpu"}
-    assert objects["Service", "tondo"]["spec"]["selector"] == selected
-    budget = objects["PodDisruptionBudget", "tondo-serving"]["spec"]
-    assert budget["selector"]["matchLabels"] == selected
-    assert 0 < budget["minAvailable"] < groups(objects)["cpu"]["minReplicas"]
-    ports = {port["targetPort"] for port in objects["Service", "tondo"]["spec"]["ports"]}
-    assert ports == {8080, 8001}
+def test_values_replace_the_large_pools(tmp_path: Path) -> None:
+    """A single worker has no disruption budget, or its node could never be drained."""
+    (file := tmp_path / "values.yaml").write_text("pools: {serving: {min: 1}}")
+    objects = exported(tmp_path, {}, file)
+    assert groups(objects).keys() == {"head", "serving"}
+    assert ("PodDisruptionBudget", "tondo-serving") not in objects
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("pool: {}", "'pool' was unexpected"),
+        ("pools: {gpu: {max: 1}}", "is a required property"),
+        ("pools: {serving: {max: 1}}", "min above its max"),
+        ("settings: {http: {port: 1}}", "contains settings"),
+        ("tls:", "'tls' is a required property"),
+        ("[]]", "cannot read"),
+        ("[1]", "not a mapping"),
+    ],
+)
+def test_invalid_values_are_refused(text: str, message: str, tmp_path: Path) -> None:
+    (file := tmp_path / "values.yaml").write_text(text)
+    with pytest.raises(BadInput, match=message):
+        exported(tmp_path, {}, file)
 
 
 @pytest.mark.parametrize(
@@ -270,6 +227,9 @@ def test_the_command_says_how_to_make_the_secret(
     assert "online.cassandra_password_file='/home/me/cassandra password'" in ran.err
     assert "/home/me" not in Path("out/tondo.yaml").read_text()
     assert "noeviction" not in ran.err
+    assert "single point of failure" in ran.err
+    assert Path("out/constraints.txt").read_text() == (ROOT / "requirements-dev.lock").read_text()
+    assert re.search("ARG EXTRAS=.*cassandra.*kafka", Path("out/Dockerfile").read_text())
     monkeypatch.setenv("TONDO_ONLINE_CACHE_REDIS_URL", "redis://redis.data")
     assert "redis://redis.data:6379: set its maxmemory-policy" in tondo("kubernetes", "out").err
 
@@ -301,9 +261,3 @@ def exported_by(script: str) -> dict[str, str]:
     done = subprocess.run(probe, capture_output=True, text=True, timeout=60, check=True)
     pairs = dict(entry.split("=", 1) for entry in done.stdout.split("\0") if "=" in entry)
     return {name: value for name, value in pairs.items() if name not in ("PWD", "SHLVL", "_")}
-
-
-def test_kuberay_cannot_override_the_reconnect_timeout(objects: Objects) -> None:
-    """KubeRay adds 600 s to ``env`` unless the variable is there, and ``env`` beats ``envFrom``."""
-    timeout = {"name": "RAY_gcs_rpc_server_reconnect_timeout_s", "value": "3600"}
-    assert all(timeout in container["env"] for container in containers(objects))

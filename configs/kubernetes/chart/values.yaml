@@ -1,0 +1,56 @@
+# docs/reference/kubernetes.md explains these values.
+
+image: tondo # with its registry and tag
+imagePullSecrets: [] # such as [{name: registry}]
+
+# Tondo's settings, as in a settings file. They must name the servers.
+settings: {}
+
+# An existing Secret with the key ray-token. Each of its keys is a file in /etc/tondo/secrets.
+secret: tondo
+env: [] # variables of all pods, such as credentials for the object storage
+envFrom: []
+podAnnotations: {}
+serviceAccount:
+  annotations: {} # such as the cloud identity that may use the object storage
+
+# Existing Secrets of type kubernetes.io/tls.
+tls:
+  secret: "" # the certificate for HTTP and gRPC; can be renewed in place
+  nodeCaSecret: "" # a CA for this cluster alone; enables TLS between the pods
+
+# "overlap" starts the new pods beside the old ones. "recreate" stops the old ones first.
+upgrade: overlap
+
+# The head runs only control processes.
+head:
+  resources:
+    requests: {cpu: 500m, memory: 2560Mi}
+    limits: {memory: 4Gi}
+
+# Groups of workers. large.yaml, beside this chart, adds GPUs, spot nodes and autoscaling.
+pools:
+  serving:
+    min: 2
+    cpus: 4 # logical: a predictor and a gateway replica reserve one, and jobs get the rest
+    resources:
+      requests: {cpu: 500m, memory: 2Gi}
+      limits: {memory: 5Gi}
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+ingress:
+  host: "" # enables the Ingress
+  className: ""
+  tlsSecret: ""
+  annotations: {}
+
+networkPolicy: true # other pods reach only the API and the metrics
+
+# These need the Prometheus Operator.
+monitoring:
+  podMonitor: false
+  rules: "" # --set-file monitoring.rules=configs/monitoring/rules.yaml
+  labels: {} # by which your Prometheus selects both
