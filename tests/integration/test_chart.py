@@ -212,8 +212,10 @@ def test_install_upgrade_rollback_and_uninstall(namespace: Namespace) -> None:
     wait_until(lambda: not namespace.select({}), 120, "no pods")
 
 
-def test_rolling_back_a_failed_upgrade_keeps_the_old_pods(namespace: Namespace) -> None:
-    namespace.helm("install", values=SMALL)
+@pytest.mark.parametrize("flag", ["--server-side=false", "--server-side=true"])
+def test_rolling_back_a_failed_upgrade_keeps_the_old_pods(namespace: Namespace, flag: str) -> None:
+    """With a Redis, KubeRay rewrites the RayCluster, which must not conflict with Helm's."""
+    namespace.helm("install", flag, values={"settings": SETTINGS | {"ray": REDIS}})
     namespace.report(*(pods := namespace.pods()))
     with pytest.raises(AssertionError, match="post-upgrade hooks failed"):
         namespace.helm("upgrade", "--set=image=missing", "--timeout=5s", values=SMALL)
@@ -236,7 +238,8 @@ def test_a_drain_evicts_the_head_but_not_the_last_serving_pod(namespace: Namespa
 
 
 def test_gpus_tls_redis_and_autoscaling(namespace: Namespace) -> None:
-    assert "single point of failure" not in namespace.helm("install", values=LARGE)
+    notes = namespace.helm("install", "--server-side=false", values=LARGE)
+    assert "single point of failure" not in notes
     head, *_, gpu = pods = namespace.pods()
     secrets = {"tondo": {"redis": "password"}, "cloud": {}}
     variables = head.environment(head.container, secrets)
