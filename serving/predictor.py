@@ -450,7 +450,8 @@ class Predictor:
             _build_feature_row(service.plan, row, query_time, explain) for row in served_rows
         ]
         self._count_states(served_rows)
-        self._count_read(service.plan, now)
+        if self.reads is not None:  # _count_read, inlined for the most frequent read
+            next(self.reads.lookups(CALLER.get(), name, service.plan.views, now // HOUR))
         return {
             "service": name,
             "rows": feature_rows,
