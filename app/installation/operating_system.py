@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import resource
 import sys
 from contextlib import suppress
 from pathlib import Path
@@ -17,6 +18,15 @@ def volunteer_for_oom_kill() -> None:
     """Asks Linux to kill this process first when memory runs out."""
     with suppress(OSError):
         Path("/proc/self/oom_score_adj").write_text("1000")
+
+
+def try_fix_limit(kind: int, value: int) -> bool:
+    """Sets a resource's soft and hard limit. Returns False if the system refuses, or lacks it."""
+    try:
+        resource.setrlimit(kind, (value, value))
+    except (ValueError, OSError):
+        return False
+    return True
 
 
 def memory_bytes(process: psutil.Process, *, with_share: bool = False) -> int:

@@ -117,7 +117,19 @@ def test_only_what_a_command_needs_is_installed(python: str, tmp_path: Path) -> 
     code = "import tondo, pathlib; print(pathlib.Path(tondo.__file__).parent)"
     folder = Path(_run(python, code, tmp_path))
     kinds = {file.suffix for file in folder.rglob("*") if file.is_file()} - {".pyc", ".txt"}
-    assert kinds == {".c", ".cfg", ".html", ".j2", ".js", ".json", ".py", ".so", ".typed", ".yaml"}
+    assert kinds == {
+        ".c",
+        ".cfg",
+        ".html",
+        ".j2",
+        ".js",
+        ".json",
+        ".py",
+        ".sh",
+        ".so",
+        ".typed",
+        ".yaml",
+    }
     assert [file.name for file in folder.rglob("*.txt")] == ["version.txt"]
     assert (folder / "examples/flights/definitions.py").exists()
     assert (folder / "configs/base.yaml").exists()

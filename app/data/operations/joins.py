@@ -159,7 +159,7 @@ def _name_joined_data(
     is_service = bool(request.features) and ":" not in request.features
     name_features(platform, plan, what, is_service=is_service)
     sources += [options.label.source] if options.label else []
-    sources += [options.window_label.label.source] if options.window_label else []
+    sources += [options.window_label.definition.source] if options.window_label else []
     for name, table in {source.name: source.table for source in sources}.items():
         name_data(platform, f"Source/{name}", f"{what}, table={table}")
 

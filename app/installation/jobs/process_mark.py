@@ -12,6 +12,8 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from tondo.app.installation.operating_system import try_fix_limit
+
 STARTUP_VARIABLE, OWN_STARTUP_VARIABLE = "BASH_ENV", "_TONDO_BASH_ENV"
 MARK_SCRIPT = str(Path(__file__).with_name("mark.sh"))
 _MARK = 8_796_093_017_771  # as in the script
@@ -30,8 +32,7 @@ def marking_variables(environment: Mapping[str, str] = os.environ) -> dict[str, 
 def mark_this_process() -> None:
     """Marks this process and its future descendants, for good."""
     for kind, value in _MARKED_LIMITS.items():
-        with suppress(ValueError, OSError):
-            resource.setrlimit(kind, (value, value))
+        if try_fix_limit(kind, value):
             return
 
 

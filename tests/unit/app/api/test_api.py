@@ -129,7 +129,7 @@ BODIES: dict[tuple[str, str], dict[str, Any]] = {
     ("POST", "/mcp"): {"jsonrpc": "2.0", "id": 1, "method": "tools/list"},
 }
 FOLLOWING = (
-    *(("POST", path) for path in ("heartbeats", "features", "refusals")),
+    *(("POST", path) for path in ("heartbeats", "features", "lookups", "refusals")),
     ("GET", "packages/{digest}"),
     ("PUT", "predictions/{log}/{digest}"),
 )

@@ -15,7 +15,7 @@ from tondo.app.api.agents.tools import TOOLS
 from tondo.app.audit.service.checkpoints import checkpoint_audit_logs
 from tondo.app.control.service import ControlService
 from tondo.app.errors import Unavailable
-from tondo.app.installation.audit_log import record as change_record
+from tondo.app.installation.audit_log import chain_writer
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.training.gallery import ModelVersion
@@ -86,7 +86,7 @@ def test_every_change_is_on_record_before_it_is_made(
     assert [row["subject"] for row in api.open().audit("llmkeys")] == ["LlmKey/notes"]
 
     full = OSError(ENOSPC, "the disk is full")
-    monkeypatch.setattr(change_record, "last_line", partial(_raise, full))
+    monkeypatch.setattr(chain_writer, "last_line", partial(_raise, full))
     monkeypatch.setattr(ControlService, "note", partial(_raise, Unavailable("the disk is full")))
     before = api.open().tables()
     assert tondo("features", "ingest", "payments", payments, "--again").code != 0

@@ -16,7 +16,7 @@ from tondo.app.audit.commands.watch import _format_change
 from tondo.app.audit.service.log import NOW_TOKEN, changes_since, list_changes, verify_logs
 from tondo.app.catalog import run_phases, run_status
 from tondo.app.errors import BadInput, Cancelled, Conflict, NotFound, QuotaUsedUp, TondoError
-from tondo.app.installation.audit_log import record as change_record
+from tondo.app.installation.audit_log import chain_writer
 from tondo.app.installation.audit_log.record import audit_attempt, record_change
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.operations.audit_entries import call_outcome
@@ -106,7 +106,7 @@ def test_a_change_stays_done_if_the_disk_fills_up_meanwhile(
 
     with monkeypatch.context() as patch:
         with audit_attempt(platform, "Source", "orders", "ingest"):
-            patch.setattr(change_record, "last_line", full)
+            patch.setattr(chain_writer, "last_line", full)
         assert outcomes(platform) == [("ingest", "done")]
     assert outcomes(platform) == [("ingest", "done")]
     assert len(platform.home.changes.read_text().splitlines()) == 1
