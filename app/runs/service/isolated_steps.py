@@ -23,7 +23,7 @@ from tondo.app.installation.jobs.submitters import inherited_variables
 from tondo.app.installation.other_nodes import sync_home
 from tondo.app.projects.service.loading.paths import load_model
 from tondo.app.runs.service.limited_process import run_with_limits
-from tondo.app.runs.service.on_workers.files import (
+from tondo.app.runs.service.run_sharing import (
     SharedFrame,
     SharedProject,
     file_versions,

@@ -34,12 +34,12 @@ from tondo.app.runs.service.compute_usage import USAGE_FILE, Usage, track_usage
 from tondo.app.runs.service.constant_remarks import model_constant_remarks
 from tondo.app.runs.service.costs import run_costs
 from tondo.app.runs.service.isolated_steps import IsolatedStepRunner
-from tondo.app.runs.service.on_workers.files import (
-    run_exchange,
-)
 from tondo.app.runs.service.project_edits import ProjectEdits, find_project_edits
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.rows import RowSource
+from tondo.app.runs.service.run_sharing import (
+    run_exchange,
+)
 from tondo.app.runs.service.runs import record_run
 from tondo.app.runs.service.signature_columns import with_signature_check, with_signature_order
 from tondo.app.runs.service.trainers import (

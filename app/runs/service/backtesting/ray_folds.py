@@ -11,7 +11,7 @@ from typing import Any
 import ray
 
 from tondo.app.errors import TondoError
-from tondo.app.runs.service.on_workers.files import (
+from tondo.app.runs.service.run_sharing import (
     SharedFrame,
     SharedProject,
     share_frame,

@@ -15,12 +15,12 @@ from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service import run_folder
 from tondo.app.runs.service.backtesting.files import PREDICTIONS_FILE, work_folder
 from tondo.app.runs.service.backtesting.rows import BacktestRowSource
-from tondo.app.runs.service.on_workers.files import (
+from tondo.app.runs.service.request import BacktestOptions
+from tondo.app.runs.service.run import Run
+from tondo.app.runs.service.run_sharing import (
     has_custom_steps,
     share_project,
 )
-from tondo.app.runs.service.request import BacktestOptions
-from tondo.app.runs.service.run import Run
 from tondo.app.runs.service.spine_origins import spine_origins
 from tondo.app.runs.service.trainers import create_trainer
 from tondo.app.user_code.service.storing import store_plan_functions

@@ -15,13 +15,13 @@ import ray
 
 from tondo.app.errors import Unavailable
 from tondo.app.runs.service.on_workers.callbacks import serve_task
-from tondo.app.runs.service.on_workers.files import (
+from tondo.app.runs.service.on_workers.task import StepsRequest, run_request
+from tondo.app.runs.service.run_sharing import (
     has_custom_steps,
     share_frame,
     share_project,
     without_steps,
 )
-from tondo.app.runs.service.on_workers.task import StepsRequest, run_request
 from tondo.features.on_ray.capacity import read_capacity
 from tondo.features.system.compute_time import count, with_compute_time
 from tondo.features.system.shared_files import FileShare, SharedFiles, open_share

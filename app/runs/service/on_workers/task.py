@@ -19,8 +19,8 @@ from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.runs.service.isolated_steps import IsolatedStepRunner
 from tondo.app.runs.service.on_workers.callbacks import DriverCalls
-from tondo.app.runs.service.on_workers.files import SharedFrame, SharedProject
 from tondo.app.runs.service.rows import create_pinned_join
+from tondo.app.runs.service.run_sharing import SharedFrame, SharedProject
 from tondo.app.runs.service.trainers import in_process_trainer
 from tondo.features.offline.join import create_local_join
 from tondo.features.system.project_folders import find_import_roots
