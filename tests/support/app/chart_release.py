@@ -134,11 +134,20 @@ class Release:
         is_head = pod.group == "headgroup"
         machine = (self._free_heads if is_head else self._free_workers).pop(0)
         self._cleanup.callback(machine.cut_power)
-        machine.start()
-        head, log = machine if is_head else self.head.machine, f"pod-{machine.address}.log"
-        return RunningPod(
-            pod, machine, self._secrets, head.address, self._folder / log, self._image
-        )
+        head = machine if is_head else self.head.machine
+        log = self._folder / f"pod-{machine.address}.log"
+        while True:
+            machine.start()
+            running = RunningPod(pod, machine, self._secrets, head.address, log, self._image)
+            try:
+                running.process.wait(lambda: "Ray runtime started" in log.read_text(), 300)
+                return running
+            except RuntimeError as error:
+                # Ray gives a node 30 seconds, however busy the cores are. KubeRay then replaces it.
+                if "timed out during startup" not in str(error):
+                    raise
+            machine.cut_power()
+            log.unlink()
 
 
 def _tls_secret(certificate: Path, key: Path) -> dict[str, str]:
