@@ -17,7 +17,7 @@ tls:
   node_ca_key_file: ""          # private key of that CA, with which each node signs its own certificate
 
 audit:
-  reads: true                   # record who joined, looked up, exported or downloaded data
+  reads: true                   # record who reads data, and who requests each prediction
 
 sign_on:
   issuer: ""                    # the OpenID Connect provider, exactly as it appears in its tokens

@@ -1,7 +1,7 @@
 """A standby copy of the home in object storage, for failover to another machine.
 
 Even when external servers store the tables, models, resources, features and events, the home holds
-essential data: keys, runs, training sets and the gateway's ledger. The copy uses the backup format
+essential data: keys, runs, training sets and the audit logs. The copy uses the backup format
 and is replaced after every change.
 """
 
