@@ -150,7 +150,7 @@ class RpcServer:
 
 def _credentials(certificate: RenewedCertificate) -> Any:
     """Returns credentials that use the current certificate for each new connection."""
-    served = None
+    served: object = None
 
     def fetch_if_renewed() -> Any:
         nonlocal served

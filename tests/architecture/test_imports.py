@@ -153,6 +153,7 @@ ONLY_HERE_MAY = {
     "examples/bench/arms/mlflow_registry": {"mlflow"},
     "examples/bench/arms/nothing_mlserver": {"mlserver"},
     "examples/bench/arms/own_server": {"fastapi", "joblib", "pandas"},
+    "examples/bench/audit": {"uvloop"},
     "examples/bench/batching": {"safetensors", "torch"},
     "examples/bench/fine_tuning": {"peft", "transformers"},
     "examples/bench/pipelines": {"joblib", "sklearn"},
