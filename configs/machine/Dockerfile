@@ -2,10 +2,10 @@
 # constraints.txt, which `make dist` writes.
 
 # Any image based on Debian.
-ARG BASE=docker.io/library/debian:bookworm-slim
+ARG BASE=debian:bookworm-slim
 # The server for hosted language models: none, llama.cpp or vllm.
 ARG MODEL_SERVER=none
-ARG MICROMAMBA=docker.io/mambaorg/micromamba:2
+ARG MICROMAMBA=mambaorg/micromamba:2
 
 FROM ${BASE} AS with-none
 RUN apt-get update -qq \

@@ -102,7 +102,7 @@ def _render_dockerfile(settings: Settings) -> str:
     """Returns the Dockerfile with this environment's Python and extras, which models may use."""
     extras = {extra for module, extra in EXTRA_BY_MODULE.items() if not is_module_missing(module)}
     defaults = {
-        "BASE": f"docker.io/library/python:{sys.version_info.major}.{sys.version_info.minor}-slim",
+        "BASE": f"python:{sys.version_info.major}.{sys.version_info.minor}-slim",
         "EXTRAS": ",".join(sorted(required_extras(settings) | extras)),
     }
     text = (CONFIG_DIR / "machine" / "Dockerfile").read_text()
