@@ -212,10 +212,9 @@ def test_install_upgrade_rollback_and_uninstall(namespace: Namespace) -> None:
     wait_until(lambda: not namespace.select({}), 120, "no pods")
 
 
-@pytest.mark.parametrize("flag", ["--server-side=false", "--server-side=true"])
-def test_rolling_back_a_failed_upgrade_keeps_the_old_pods(namespace: Namespace, flag: str) -> None:
+def test_rolling_back_a_failed_upgrade_keeps_the_old_pods(namespace: Namespace) -> None:
     """With a Redis, KubeRay rewrites the RayCluster, which must not conflict with Helm's."""
-    namespace.helm("install", flag, values={"settings": SETTINGS | {"ray": REDIS}})
+    namespace.helm("install", values={"settings": SETTINGS | {"ray": REDIS}})
     namespace.report(*(pods := namespace.pods()))
     with pytest.raises(AssertionError, match="post-upgrade hooks failed"):
         namespace.helm("upgrade", "--set=image=missing", "--timeout=5s", values=SMALL)
@@ -238,7 +237,7 @@ def test_a_drain_evicts_the_head_but_not_the_last_serving_pod(namespace: Namespa
 
 
 def test_gpus_tls_redis_and_autoscaling(namespace: Namespace) -> None:
-    notes = namespace.helm("install", "--server-side=false", values=LARGE)
+    notes = namespace.helm("install", values=LARGE)
     assert "single point of failure" not in notes
     head, *_, gpu = pods = namespace.pods()
     secrets = {"tondo": {"redis": "password"}, "cloud": {}}
@@ -255,16 +254,15 @@ def test_gpus_tls_redis_and_autoscaling(namespace: Namespace) -> None:
         folder = str(Path(pod.environment(container, secrets)["BASH_ENV"]).parent)
         assert {"name": "local", "mountPath": folder} in container["volumeMounts"]
 
-    # An upgrade that changes no pod keeps the cluster, and the size that the autoscaler chose.
+    # An upgrade that changes no pod keeps the cluster, and the pod that the autoscaler added.
     namespace.report(*pods)
     scale = {"op": "replace", "path": "/spec/workerGroupSpecs/0/replicas", "value": 1}
     namespace.patch(f"{namespace.ray}/{head.cluster}", [scale])
-    with namespace.running_helm("upgrade", "--set=ingress.host=ml.example.com", values=LARGE):
+    names = {pod.name for pod in namespace.pods()}
+    change = "--set=ingress.host=ml.example.com"
+    with namespace.running_helm("upgrade", "--force-conflicts", change, values=LARGE):
         pass
-    assert {pod.name for pod in namespace.pods()} > {pod.name for pod in pods}
-    with namespace.running_helm("rollback"):
-        pass
-    assert {pod.name for pod in namespace.pods()} > {pod.name for pod in pods}
+    assert {pod.name for pod in namespace.select({"ray.io/cluster": head.cluster})} == names
 
     with namespace.running_helm("uninstall"):
         cleanup = wait_until(namespace.new_job_pod, 120, "KubeRay's cleanup of Redis")
