@@ -34,7 +34,7 @@ def laptop(release, tmp_path_factory):
     append_and_apply(laptop, "definitions.py", VISITS_SOURCE)
     laptop.call("[store.materialize(view) for view in ('buying', 'returning')]")
     work.train_with_ray_job(laptop)
-    laptop.run("tondo", "wait", "Deployment/returns", "--for", "Steady", "--timeout", "5m")
+    laptop.run("tondo", "wait", "Deployment/returns", "--for", "Steady", "--timeout", "300")
     return laptop
 
 
