@@ -63,8 +63,10 @@ def test_a_version_is_rolled_out(release, laptop):
     append_and_apply(laptop, "deployment.yaml", ROLLOUT)
     version = laptop.tondo("train", work.FAMILY, "--set", "rounds=11")["version"]
     with predictions(release) as traffic:
-        laptop.run("tondo", "models", "promote", version, "--force", "--reason", "drill")
-        traffic.answered_by(int(version.rpartition(":")[2]), 60, TIMEOUT_S)
+        laptop.run(
+            "tondo", "models", "promote", f"{work.FAMILY}:{version}", "--force", "--reason", "drill"
+        )
+        traffic.answered_by(version, 60, TIMEOUT_S)
     assert (traffic.failures, len(traffic.versions)) == ({}, 2)
 
 
