@@ -140,6 +140,8 @@ def create_project(laptop: Laptop) -> None:
             file.write(text)
     laptop.run("tondo", "apply", ".", "--yes")
     laptop.call("[store.ingest(name, f'data/{name}.csv') for name in ('orders', 'returns')]")
+    # Trainings upload the project, and an erasure would report these files as left.
+    (laptop.project / "data").rename(laptop.folder / "data")
 
 
 def load_large(laptop: Laptop) -> None:
@@ -179,7 +181,7 @@ def derive_tables(laptop: Laptop) -> None:
     table = laptop.call("store.derive('long_clicks')")
     assert table["rows"] == _CLICKS // 10
     table = laptop.call("store.derive('return_times', skip_check=True)")
-    assert table["rows"] == csv.read_csv(laptop.project / "data" / "returns.csv").num_rows
+    assert table["rows"] == csv.read_csv(laptop.folder / "data" / "returns.csv").num_rows
 
 
 def train_with_ray_job(laptop: Laptop) -> None:
