@@ -15,6 +15,7 @@ _CONFIG = """
 global
     nbthread 1
     maxconn 200
+    stats socket {folder}/balancer.sock level admin
 listen platform
     bind 127.0.0.1:{port}
     timeout connect 3s
@@ -27,12 +28,20 @@ listen platform
 """
 
 
+def remove_endpoint(folder: Path, address: str) -> None:
+    """Sends no new connections to a server, as a Service does once its pod is terminating."""
+    with socket.socket(socket.AF_UNIX) as admin:
+        admin.connect(str(folder / "balancer.sock"))
+        admin.sendall(f"disable server platform/{address}\n".encode())
+        assert admin.recv(1_000).strip() == b""
+
+
 @contextmanager
 def load_balancer(folder: Path, servers: Sequence[str]) -> Iterator[str]:
     """Yields the URL of a balancer for these HTTPS servers. It never retries."""
     port, config = free_port(), folder / "balancer.cfg"
-    lines = (f"    server s{number} {address}\n" for number, address in enumerate(servers))
-    config.write_text(_CONFIG.format(port=port) + "".join(lines))
+    lines = (f"    server {address} {address}\n" for address in servers)
+    config.write_text(_CONFIG.format(port=port, folder=folder) + "".join(lines))
 
     def is_listening() -> bool:
         with socket.socket() as probe:

@@ -12,7 +12,7 @@ from typing import Any
 import httpx
 
 from tests.servers.kubernetes import kubernetes_server
-from tests.servers.load_balancer import load_balancer
+from tests.servers.load_balancer import load_balancer, remove_endpoint
 from tests.support.app.drill import few_servers
 from tests.support.app.gateway_traffic import SECRET_ENV
 from tests.support.app.laptop_work import Laptop
@@ -88,6 +88,7 @@ class Release:
 
     def drain(self, worker: RunningPod) -> None:
         """Evicts a worker, and then starts its replacement."""
+        remove_endpoint(self._folder, f"{worker.machine.address}:8000")
         worker.terminate()
         self.workers.remove(worker)
         self.workers.append(self._start(worker.pod))
