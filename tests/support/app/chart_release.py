@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import tempfile
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +23,7 @@ from tests.support.paths import ROOT
 
 LOCKED_IMAGE = {"PATH": f"{ROOT / '.venv/bin'}{os.pathsep}{os.environ['PATH']}"}
 """Has the locked version of Ray, even if the tests run with the newest."""
-_MAX_HEADS, _MAX_WORKERS = 5, 10
+_MAX_HEADS, _MAX_WORKERS, _MAX_STARTS = 3, 5, 3
 
 
 class RetryOnce(httpx.HTTPTransport):
@@ -137,11 +137,12 @@ class Release:
         self._cleanup.callback(machine.cut_power)
         head = machine if is_head else self.head.machine
         log = self._folder / f"pod-{machine.address}.log"
-        while True:
+        for _ in range(_MAX_STARTS):
             machine.start()
             running = RunningPod(pod, machine, self._secrets, head.address, log, self._image)
             try:
-                running.process.wait(lambda: "Ray runtime started" in log.read_text(), 300)
+                with _priority(running.process.pid):
+                    running.process.wait(lambda: "Ray runtime started" in log.read_text(), 300)
                 return running
             except RuntimeError as error:
                 # Ray gives a node 30 seconds, however busy the cores are. KubeRay then replaces it.
@@ -149,6 +150,18 @@ class Release:
                     raise
             machine.cut_power()
             log.unlink()
+        raise AssertionError(f"Ray did not start in time on {machine.address}")
+
+
+@contextmanager
+def _priority(pid: int) -> Iterator[None]:
+    """Gives a pod more CPU time than the others, if the kernel shares it among sessions."""
+    group = Path(f"/proc/{pid}/autogroup")
+    with suppress(OSError):
+        group.write_text("-6")
+    yield
+    with suppress(OSError):
+        group.write_text("0")
 
 
 def _tls_secret(certificate: Path, key: Path) -> dict[str, str]:
