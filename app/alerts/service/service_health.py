@@ -24,6 +24,8 @@ class ServiceCheck:
 
     def __call__(self) -> str | Unknown:
         """Describes the services that are down. Returns ``Unknown`` while one may be starting."""
+        if self._platform.home.handover.exists():  # the other cluster may be serving them
+            return Unknown()
         now, expected_services = self._platform.clock.now(), enabled_services(self._platform.home)
         live_services = self._list_running() if expected_services else ()
         self._down_since = {

@@ -58,6 +58,10 @@ def test_a_service_that_stays_down_raises_an_alert(tondo):
     (alert,) = component_findings(ComponentProblems(services=check()))["service"]
     assert alert.text == "the GenAI Gateway is down"
     assert ServiceCheck(platform, lambda: running)() == Unknown()
+    platform.home.run.mkdir(exist_ok=True)
+    platform.home.handover.touch()
+    assert check() == Unknown()
+    platform.home.handover.unlink()
     running.append(GATEWAY)
     assert check() == ""
 
