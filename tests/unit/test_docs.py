@@ -28,7 +28,9 @@ def _commands(page: Path) -> list[str]:
     """The ``tondo`` commands of a page's blocks, without what a shell does with their output."""
     text = "\n".join(block for kind, block in _BLOCK.findall(page.read_text()) if kind in SHELLS)
     lines = re.sub(r"\$\(.*?\)", "X", re.sub(r"\\\n\s*", " ", text)).splitlines()
-    matches = (re.search(r"(?:^|\s)(tondo \S.*)", line) for line in lines if "docker " not in line)
+    # For these programs, "tondo" is the name of an image, a release or a Secret.
+    lines = [line for line in lines if not re.search("(docker|helm|kubectl) ", line)]
+    matches = (re.search(r"(?:^|\s)(tondo \S.*)", line) for line in lines)
     return [_ENDS.sub("", each[1]) for each in matches if each]
 
 
