@@ -19,7 +19,7 @@ _log = logging.getLogger("tondo.audit")
 
 
 class DataRead(NamedTuple):
-    """Who read which data. It never has entity keys or values, since the log cannot be erased.
+    """An audited read. It never has entity keys or values, since the log cannot be erased.
 
     ``views`` are the feature views that were read through the ``subject``.
     """

@@ -136,7 +136,7 @@ class TlsSettings(_SettingsGroup):
 
 
 class AuditSettings(_SettingsGroup):
-    """What is recorded besides changes."""
+    """Settings for the audit log."""
 
     reads: bool
 

@@ -29,7 +29,7 @@ class Limits(NamedTuple):
 
 
 RESERVED = ContextVar("tondo_sql_limits", default=Limits())  # noqa: B039
-"""What the running task has reserved on its node."""
+"""The resources that the running task has reserved on its node."""
 
 
 def connect(paths: Sequence[str], folders: Sequence[str], limits: Limits | None = None) -> Any:

@@ -48,7 +48,7 @@ class Node:
 
 @dataclass(frozen=True, slots=True)
 class Capacity:
-    """What a cluster can offer.
+    """A cluster's current nodes, and those that it can add.
 
     Attributes:
         nodes: The live nodes.
