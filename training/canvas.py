@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from tondo.features.definitions.creations import record_creation
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
+from tondo.features.definitions.views import FeatureService
 from tondo.features.durations import SECOND, as_duration
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import Expr
@@ -26,6 +27,7 @@ from tondo.training.definition.segment_definitions import (
     column_names,
     segment_expressions,
 )
+from tondo.training.definition.services import ServiceName, service_fields
 from tondo.training.package.python_functions import reject_functions
 from tondo.training.spine_definition import Spine as Spine
 from tondo.training.splits import SPLIT_END_SETTINGS, Split
@@ -193,7 +195,8 @@ class CanvasModel:
 
     Args:
         family: The model family, as ``project.problem`` in lower case.
-        service: The feature service that provides the inputs.
+        service: The feature service that provides the inputs: its name, a ``FeatureService``, or a
+            list of views, which becomes the service ``PROBLEM_features``. It reads as the name.
         spine: The training examples and their label.
         split: Divides the rows into training, validation and test sets.
         columns: Expressions over the service's outputs (``ref("view:feature")``), by name.
@@ -229,10 +232,11 @@ class CanvasModel:
             entity key that tells a group's rows apart, if there is exactly one.
         offset: An input, as ``"view:feature"``, whose difference from the label the trees learn.
             With the last known value, a forecast can follow a trend. For XGBoost and one value.
+        services: The objects that were passed as ``service`` and ``baselines``.
     """
 
     family: str
-    service: str
+    service: ServiceName
     spine: Spine
     split: Split
     columns: Mapping[str, Expr] | None = None
@@ -265,8 +269,10 @@ class CanvasModel:
     top_k: int | tuple[int, ...] = ()
     item: str = ""
     offset: str = ""
+    services: tuple[FeatureService, ...] = field(default=(), repr=False)
 
     def __post_init__(self) -> None:
+        set_fields(self, **service_fields(self.family, self.service, self.baselines, self.services))
         if (duration := as_duration(self.expires_after)) is not self.expires_after:
             set_fields(self, expires_after=int(duration))
         check_fields(

@@ -95,6 +95,7 @@ def step_cache_key(
 def serialize_definition(model: CanvasModel) -> dict[str, Any]:
     """Serializes a model without its custom steps. Raises BadInput for an unsupported value."""
     writer, names = ValueWriter(None), [f.name for f in fields(model) if f.name not in STEPS]
+    names.remove("services")  # the digest of the joined rows covers the features
     data = {name: writer.data(getattr(model, name)) for name in names}
     for name in ("significance", "naive"):  # keeps the digests that earlier releases recorded
         if getattr(model.gates, name) is None:

@@ -126,6 +126,7 @@ def load_model_and_code(platform: Platform, file: Path) -> tuple[CanvasModel, Co
 
 
 def _with_stored_names(platform: Platform, file: Path, model: CanvasModel) -> CanvasModel:
+    model = replace(model, services=())  # a run finds them by name, with their tables' schemas
     names = platform.names(TABLE, "FeatureService", "ModelFamily")
     folder = find_project_dir(file)
     project = detect_project(folder) or _applied_project(platform, folder, model.family)
