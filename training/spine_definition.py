@@ -8,6 +8,7 @@ from datetime import date, timedelta
 from typing import Any
 
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
+from tondo.features.definitions.hints import reject_frame
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.periods import Period, validate_time
 from tondo.features.definitions.sources import Source
@@ -83,6 +84,7 @@ class Spine:
     complete_until: date | str | int | None = None
 
     def __post_init__(self) -> None:
+        reject_frame("Spine", "table", self.table)
         self._reject_aggregations()
         check_fields(self, **dict.fromkeys({*TIMING_OPTIONS} - {"label_known_at", "on_grid"}, Any))
         if isinstance(self.label, str) and not self.label:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Any
 
+from tondo.features.errors import DefinitionError
 from tondo.features.language.attributes import UnknownAttribute
 from tondo.features.language.expressions import Expr
 from tondo.features.values.naming import did_you_mean
@@ -92,6 +93,18 @@ def _attribute_hint(definition: Any, name: str) -> str:
         return f"Refer to this column as col({name!r})."
     attributes = (each for each in dir(definition) if not each.startswith("_"))
     return _DEFINITION_HINTS.get(name) or did_you_mean(name, attributes, "attributes")
+
+
+def reject_frame(context: str, name: str, value: Any) -> None:
+    """Raises DefinitionError if an argument is a data frame, where a source is needed."""
+    if any(
+        hasattr(type(value), method) for method in ("__arrow_c_stream__", "group_by", "groupby")
+    ):
+        raise DefinitionError(
+            f"{context}: {name}= cannot be a {type(value).__name__}: definitions hold no data",
+            "Define source = Source.from_frame('name', frame, event_time='column') and use that. "
+            "Load its rows with store.ingest(source, frame).",
+        )
 
 
 def unknown_name_error(package: str, name: str, exports: Collection[str]) -> UnknownAttribute:

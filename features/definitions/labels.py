@@ -7,7 +7,7 @@ from dataclasses import KW_ONLY, dataclass, replace
 from datetime import date, timedelta
 from typing import Any
 
-from tondo.features.definitions.hints import SuggestsAttributes
+from tondo.features.definitions.hints import SuggestsAttributes, reject_frame
 from tondo.features.definitions.periods import (
     Period,
     Times,
@@ -80,6 +80,7 @@ class Label(ByValue, SuggestsAttributes):
     complete_until: date | str | int | None = None
 
     def __post_init__(self) -> None:
+        reject_frame("label", "source", self.source)
         check_type("label", "source", self.source, Source)
         context = f"the label of source {self.source.name!r}"
         if self.source.has_facts:

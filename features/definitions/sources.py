@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
 
-from tondo.features.definitions.creations import record_creation
+from tondo.features.definitions.creations import collect_creations, record_creation
 from tondo.features.definitions.derivations import RayData, Select, check_derived_source
 from tondo.features.definitions.expectations import Expect
 from tondo.features.definitions.facts import ARRIVAL_COLUMN, VALID_FROM_COLUMN
-from tondo.features.definitions.hints import SuggestsAttributes
+from tondo.features.definitions.hints import SuggestsAttributes, reject_frame
 from tondo.features.durations import DAY, duration
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.language.expressions import Expr
@@ -180,6 +180,8 @@ class Source(ByValue, SuggestsAttributes):
     joined: Mapping[str, DType] = field(init=False, compare=False, default=FrozenMap())
 
     def __post_init__(self) -> None:
+        for option in ("name", "table", "at"):
+            reject_frame("Source", option, getattr(self, option))
         validate_name("source", self.name)
         for option in ("event_time", "available_at", "sequence", "before_image", "bucket_by"):
             value = getattr(self, option)
@@ -222,6 +224,31 @@ class Source(ByValue, SuggestsAttributes):
         if self.schema is not None:
             self._set_schema(self.schema)
         record_creation(self)
+
+    @classmethod
+    def from_frame(
+        cls, name: str, frame: Any, *, event_time: str | None = "", **options: Any
+    ) -> Source:
+        """Defines a source with a frame's columns. Load the rows with ``store.ingest``.
+
+        Args:
+            name: The source's name. Its table defaults to ``lake.<name>``.
+            frame: A pandas or Polars frame, an Arrow table, or other rows or files to ingest.
+            event_time: The event timestamp column, or None if the rows are facts. It is required
+                if any column looks like a time.
+            **options: Other arguments of ``Source``. ``schema`` overrides the types of the columns
+                that it lists. Times without a zone are read as UTC, unless ``times`` is set.
+        """
+        from tondo.features.frames.schema import with_frame_schema
+
+        reject_frame("Source.from_frame", "name", name)
+        overrides = options.pop("schema", None)
+        check_type(f"source {name!r}", "schema", overrides, Mapping | None)
+        if options.get("at") is None:
+            options.setdefault("table", f"lake.{name}")
+        with collect_creations(None):
+            source = cls(name, event_time="" if event_time is None else event_time, **options)
+        return with_frame_schema(source, frame, overrides or {}, may_be_facts=event_time is None)
 
     def _set_format(self) -> None:
         context = f"source {self.name!r}"

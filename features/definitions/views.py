@@ -13,7 +13,7 @@ from typing import Any
 from tondo.features.definitions.computed import Computed
 from tondo.features.definitions.creations import record_creation
 from tondo.features.definitions.facts import check_fact_view
-from tondo.features.definitions.hints import SuggestsAttributes
+from tondo.features.definitions.hints import SuggestsAttributes, reject_frame
 from tondo.features.definitions.key_mappings import (
     KeyMapping,
     check_key_type,
@@ -103,6 +103,7 @@ class FeatureView(Computed, SuggestsAttributes):
     def __post_init__(self) -> None:
         validate_name("feature view", self.name)
         check_type(f"view {self.name!r}", "entity", self.entity, Entity)
+        reject_frame(f"view {self.name!r}", "source", self.source)
         check_type(f"view {self.name!r}", "source", self.source, Source)
         set_fields(
             self,
