@@ -8,6 +8,8 @@ import zipfile
 from concurrent.futures import ThreadPoolExecutor
 
 import numpy as np
+import pandas as pd
+import polars as pl
 import pyarrow as pa
 import pyarrow.compute as pc
 import pytest
@@ -17,12 +19,14 @@ from tests.support.app.edge_shop import ROWS, EdgeShop, comparable, flip_bit, re
 from tests.support.app.replay_shop import FAMILY, orders
 from tondo.app.access.roles import Identity, Role
 from tondo.app.edge.service.embedded import LocalModel
+from tondo.app.edge.service.frames import with_predictions
 from tondo.app.edge.service.model_file import ModelFile
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound, TondoError, Usage
 from tondo.app.models.service.exchange import export_version
 from tondo.app.models.service.exported_features import FeatureChoice, _select_entities
 from tondo.features.definitions.library import resolve
 from tondo.features.durations import DAY, HOUR
+from tondo.training.package.answer import Answer
 
 pytestmark = pytest.mark.thorough
 VERSION = f"{FAMILY}:1"
@@ -56,6 +60,72 @@ def test_windows_move_as_on_the_platform_until_they_are_stale(tmp_path):
             shop.clock.advance(2 * DAY)
     assert levels == [0] * 7 + [1] * 2  # the windows are 14 days long
     assert len(values) > 5
+
+
+def test_a_frame_is_predicted_like_its_rows(shop, file):
+    rows = [
+        *ROWS,
+        {"entities": {"customer_id": None}, "request": {"amount": None, "country": None}},
+    ]
+    order = np.random.default_rng(0).integers(len(rows), size=10_001)
+    frame = pd.DataFrame([row["entities"] | row["request"] for row in rows]).iloc[order]
+    frame = frame.rename(columns={"amount": "Amount"}).assign(unused=pd.Timedelta(1))
+    with load(shop, file) as model:
+        expected = np.array([model.predict_raw(row)["predictions"][0] for row in rows])[order]
+        assert len({*expected}) > 10
+        assert model.predict(frame)["predictions"] == [*expected]
+        for size in (0, 1, 200):
+            part = frame[:size].astype({"country": "category"})
+            for table in (
+                part,
+                part.set_index("customer_id"),
+                pl.from_pandas(part),
+                pa.table(part),
+            ):
+                result = model.predict_frame(table)
+                assert type(result) is type(table)
+                assert [*np.asarray(result["prediction"])] == [*expected[:size]]
+                assert model.predict(table)["predictions"] == [*expected[:size]]
+            assert model.predict_frame(part).drop(columns="prediction").equals(part)
+
+
+def test_a_frame_can_have_only_the_keys_or_only_the_request(shop, file):
+    keys, fields = (pd.DataFrame([row[part] for row in ROWS]) for part in ("entities", "request"))
+    with load(shop, file) as model:
+        for entities, request, rows in (
+            (keys, fields, ROWS),
+            (keys[3:4], fields[3:4].reset_index(drop=True), ROWS[3:4]),
+            (keys.iloc[3], fields.iloc[3], ROWS[3:4]),
+            (keys, ROWS[3]["request"], [ROWS[3] | {"entities": r["entities"]} for r in ROWS]),
+            (ROWS[3]["entities"], fields, [ROWS[3] | {"request": r["request"]} for r in ROWS]),
+        ):
+            response = model.predict(entities, request=request, explain=True)
+            assert type(response) is dict
+            assert comparable(response) == shop.answers(rows)
+        with pytest.raises(BadInput, match="no column 'amount'"):
+            model.predict(keys)
+        with pytest.raises(BadInput, match="length or index"):
+            model.predict(keys, request=fields[::-1])
+    shop.clock.advance(HOUR)
+    with load(shop, file, max_age=1) as model, pytest.warns(UserWarning, match=r"spent \(stale"):
+        model.predict_frame(keys.join(fields))
+
+
+@pytest.mark.parametrize(
+    "answer",
+    [
+        Answer("classes", ("a", "b")),
+        Answer("quantiles", ("0.1", "0.9")),
+        Answer("embedding", width=2),
+    ],
+)
+def test_a_frame_gets_predictions_with_several_numbers(answer):
+    scores, table = np.array([[0.25, 0.75], [0.875, 0.125]]), pa.table({"prediction": [1, 2]})
+    predictions, classes = answer.to_json(scores), answer.predicted_classes(scores)
+    expected = {"prediction": predictions} | ({"predicted_class": classes} if classes else {})
+    for frame in (table, table.to_pandas(), pl.from_arrow(table)):
+        response = {"predictions": predictions, "predicted_classes": classes}
+        assert pa.table(with_predictions(frame, response, answer)).to_pydict() == expected
 
 
 def test_an_old_file_reports_its_stored_features_as_stale(shop, file):
@@ -137,6 +207,19 @@ def test_python_functions_run_only_from_a_trusted_file(tmp_path):
     with load(shop, path, trust=[shop.store.signing_key()]) as model:
         assert "before this process was forked" in in_forked_child(model)
         assert comparable(model.predict_raw({"rows": ROWS}, explain=True)) == expected
+
+
+def test_a_frame_waits_for_a_slow_function(tmp_path):
+    function = (
+        "import time\n\n@f.function\ndef half(x: float) -> float:\n"
+        "    if x % 1 == 0.125:\n        time.sleep(0.003)\n    return x / 2\n\nhistory = {"
+    )
+    shop = EdgeShop(tmp_path, ("history = {", function), (": amount}", ": half(amount)}"))
+    shop.store.export_model(VERSION, path := tmp_path / "m.tondo", features="all")
+    frame = pd.DataFrame({"customer_id": 1, "country": "de", "amount": np.arange(1_000) + 0.125})
+    with load(shop, path, trust=[shop.store.signing_key()]) as model:
+        rows = model.predict(frame, explain=True)["provenance"]
+    assert [row["basket__amount"]["value"] for row in rows] == [*frame["amount"] / 2]
 
 
 def test_a_python_model_answers_from_a_trusted_file(tmp_path):

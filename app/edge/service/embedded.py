@@ -43,6 +43,9 @@ if TYPE_CHECKING:
 DEFAULT_MAX_AGE = "1d"
 _CACHE_US = FOREVER // 4
 """The file never changes, so its cells are cached for as long as there is room."""
+_BATCH_ROWS = 1_000
+"""A frame is predicted in parts, since a request is limited in size and time."""
+_ROW_TYPES = frozenset({dict, type(None)})
 _PLAIN_TYPES = frozenset({str, int, bool, type(None)})
 
 
@@ -107,21 +110,27 @@ class LocalModel:
 
     def predict(
         self,
-        entities: Mapping[str, Any] | None = None,
+        entities: Any = None,
         *,
-        request: Mapping[str, Any] | None = None,
+        request: Any = None,
         at: TimestampLike | None = None,
         explain: bool = False,
     ) -> PredictionResponse:
-        """Returns one prediction, with the model version and degradation level.
+        """Returns one prediction per row, with the model version and degradation level.
 
         Args:
-            entities: The entity keys, such as ``{"customer_id": "c7"}``.
-            request: The values of the request fields, if the model has any.
+            entities: The entity keys, such as ``{"customer_id": "c7"}``, or a frame with a column
+                for each key and request field.
+            request: The values of the request fields. With a frame, they apply to every row.
             at: The time of the request, if the feature service has ``clock="replay"``.
             explain: Whether to include each feature's value and state.
         """
         try:  # `boundary` would add a tenth to the time
+            if type(entities) not in _ROW_TYPES or type(request) not in _ROW_TYPES:
+                from tondo.app.edge.service.frames import is_frame
+
+                if is_frame(entities) or is_frame(request):
+                    return self._predict_rows(entities, request, at, explain)
             body: dict[str, Any] = {
                 "entities": _to_row("entities", entities),
                 "request": _to_row("request", request),
@@ -131,6 +140,25 @@ class LocalModel:
             return self._predict(body, explain)
         except Exception as error:
             raise wrap_error(error) from error.__cause__
+
+    @boundary
+    def predict_frame(
+        self, frame: Any, *, request: Any = None, at: TimestampLike | None = None
+    ) -> Any:
+        """Returns a copy of a pandas, Polars or Arrow frame with the column ``prediction``.
+
+        The arguments are those of ``predict``. Every row gets the current features, whatever times
+        it contains. Stale or missing features cause a warning.
+        """
+        from tondo.app.edge.service.frames import collect_frame, with_predictions
+
+        frame = collect_frame(frame)
+        response = self._predict_rows(frame, request, at, explain=False)
+        if states := response["degradation"]["features"]:
+            examples = ", ".join(f"{name} ({states[name]})" for name in [*states][:3])
+            hint = "predict(frame, explain=True) shows all. If they are stale, export again."
+            warnings.warn(f"features are degraded, such as {examples}. {hint}", stacklevel=3)
+        return with_predictions(frame, response, self._predictor.model(self.family).answer)
 
     @boundary
     def predict_raw(self, body: Mapping[str, Any], *, explain: bool = False) -> PredictionResponse:
@@ -152,6 +180,26 @@ class LocalModel:
         """Stops any processes of the model's Python code, and removes the unpacked files."""
         self._refusal = f"{self.family} has been closed", "Load the file again."
         self._release()
+
+    def _predict_rows(
+        self, entities: Any, request: Any, at: TimestampLike | None, explain: bool
+    ) -> PredictionResponse:
+        from tondo.app.edge.service.frames import merge_responses, request_rows
+
+        self._require_open()
+        model = self._predictor.model(self.family)
+        rows = request_rows(model.plan, entities, request)
+        time = {} if at is None else {"at": format_time_arg(at)}
+        responses = [
+            self._predict({"rows": rows[start : start + _BATCH_ROWS], **time}, explain)
+            for start in range(0, len(rows), _BATCH_ROWS)
+        ]
+        if responses:
+            return merge_responses(responses)
+        empty: dict[str, Any] = {"predictions": [], "model": model.version.data()}
+        empty |= {"degradation": {"level": 0, "features": {}}, "request_id": ""}
+        empty |= {"predicted_classes": []} if model.answer.kind == "classes" else {}
+        return cast("PredictionResponse", empty | ({"provenance": []} if explain else {}))
 
     def _predict(self, body: object, explain: bool) -> PredictionResponse:
         self._require_open()

@@ -1,0 +1,119 @@
+"""Converts frames to prediction requests, and responses to frames, without importing pandas."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, cast
+
+import pyarrow as pa
+
+from tondo.app.client.arguments import to_json_row
+from tondo.app.errors import BadInput
+from tondo.features.frames.frame import is_table, read_frame, read_rows
+from tondo.features.frames.values import is_library_instance
+from tondo.features.reading.names import match_columns
+from tondo.features.values.naming import did_you_mean
+from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, Answer
+
+if TYPE_CHECKING:
+    from tondo.serving.inputs.fields import Field
+    from tondo.serving.inputs.plan import RequestShape
+    from tondo.serving.results import PredictionResponse
+
+
+def is_frame(rows: Any) -> bool:
+    """Whether an argument is a table or a column, as opposed to a row such as ``frame.iloc[0]``."""
+    if is_library_instance("pandas", rows, "Series"):
+        return read_frame(rows).rows != 1
+    return is_table(rows)
+
+
+def request_rows(plan: RequestShape, entities: Any, request: Any) -> list[dict[str, Any]]:
+    """Returns a request's rows. One argument is a frame; a mapping applies to all of its rows."""
+    if is_frame(request) and not is_frame(entities):
+        keys = to_json_row("entities", entities)
+        return [{"entities": keys, "request": row} for row in _read_fields(request, plan.fields)]
+    if is_frame(request):
+        key_rows, field_rows = _read_fields(entities, plan.keys), _read_fields(request, plan.fields)
+        if len(key_rows) != len(field_rows) or _indexes_differ(entities, request):
+            hint = "Pass one frame with both the keys and the request fields."
+            raise BadInput("entities and request differ in their length or index", hint)
+        return [{"entities": k, "request": f} for k, f in zip(key_rows, field_rows, strict=True)]
+    constants, key_names = to_json_row("request", request), [key.name for key in plan.keys]
+    fields = [
+        field
+        for field in plan.fields
+        if field.name not in constants and not (field.is_optional and field.name in key_names)
+    ]
+    return [
+        {
+            "entities": {name: row[name] for name in key_names if name in row},
+            "request": {f.name: row[f.name] for f in fields if f.name in row} | constants,
+        }
+        for row in _read_fields(entities, [*plan.keys, *fields])
+    ]
+
+
+def _indexes_differ(a: Any, b: Any) -> bool:
+    is_pandas = all(is_library_instance("pandas", each, "DataFrame", "Series") for each in (a, b))
+    return is_pandas and len(a) > 1 and not a.index.equals(b.index)
+
+
+def _read_fields(rows: Any, fields: Sequence[Field]) -> list[dict[str, Any]]:
+    """Returns the fields of each row as JSON data, ignoring other columns."""
+    frame = read_frame(rows)
+    columns = {column.name: column for column in frame.columns}
+    headers = match_columns("the table", [field.name for field in fields], [*columns])
+    for field in fields:
+        if field.name not in headers and not field.is_optional:
+            hint = did_you_mean(field.name, columns, "columns")
+            raise BadInput(f"the table has no column {field.name!r}", hint)
+    frame = replace(frame, columns=[replace(columns[h], name=n) for n, h in headers.items()])
+    json_rows = [to_json_row("the table", row) for row in read_rows(frame)]
+    for name in (field.name for field in fields if field.dtype.startswith("map<")):
+        for row in json_rows:
+            # Arrow gives maps as pairs, and pads dictionaries with the keys of other rows.
+            if isinstance(row.get(name), list):
+                row[name] = dict(row[name])
+            elif isinstance(row.get(name), dict) and frame.rows > 1:
+                row[name] = {key: value for key, value in row[name].items() if value is not None}
+    return json_rows
+
+
+def merge_responses(responses: Sequence[Mapping[str, Any]]) -> PredictionResponse:
+    """Joins the responses to consecutive parts of a frame, and keeps the worst degradation."""
+    merged = dict(responses[0])
+    for key in merged.keys() & {"predictions", "predicted_classes", "provenance"}:
+        merged[key] = [value for response in responses for value in response[key]]
+    degradations = sorted((r["degradation"] for r in responses), key=lambda each: each["level"])
+    features = {name: state for each in degradations for name, state in each["features"].items()}
+    merged["degradation"] = {**degradations[-1], "features": features}
+    return cast("PredictionResponse", merged)
+
+
+def collect_frame(rows: Any) -> Any:
+    """Returns a pandas or Polars frame or an Arrow table, which can be read more than once."""
+    if is_library_instance("polars", rows, "LazyFrame"):
+        return rows.collect()
+    if is_library_instance("pandas", rows, "Series") and isinstance(rows.name, str):
+        return rows.to_frame()
+    if any(is_library_instance(library, rows, "DataFrame") for library in ("pandas", "polars")):
+        return rows
+    return pa.table({column.name: column.values for column in read_frame(rows).columns})
+
+
+def with_predictions(frame: Any, response: PredictionResponse, answer: Answer) -> Any:
+    """Returns a copy of a collected frame with the prediction columns."""
+    dtype = answer.arrow
+    if pa.types.is_map(dtype):  # Polars has no maps, and pandas reads structs as dictionaries
+        dtype = pa.struct([(name, pa.float64()) for name in answer.names])
+    columns = {PREDICTION: pa.array(response["predictions"], dtype)}
+    if answer.kind == "classes":
+        columns[PREDICTED_CLASS] = pa.array(response.get("predicted_classes", []), pa.string())
+    if is_library_instance("pandas", frame, "DataFrame"):
+        return frame.assign(**{n: c.to_numpy(zero_copy_only=False) for n, c in columns.items()})
+    if is_library_instance("polars", frame, "DataFrame"):
+        return frame.with_columns(sys.modules["polars"].Series(*each) for each in columns.items())
+    return pa.table(dict(zip(frame.column_names, frame.columns, strict=True)) | columns)
