@@ -1,6 +1,7 @@
 """Tondo: define a feature once, train on it as it was, serve it as it is.
 
 ``tondo.open()`` opens a local installation, and ``tondo.connect()`` connects to a remote one.
+``tondo.init()`` drafts a project from data frames or files.
 ``tondo.load()`` predicts from an exported file, without any installation.
 Define features with ``tondo.features`` and models with ``tondo.training``.
 """
@@ -15,9 +16,10 @@ if TYPE_CHECKING:
 
     from tondo.app.client.opening import Store, connect, open
     from tondo.app.edge.service.embedded import LocalModel, load
+    from tondo.app.starter.client import init
 
 __version__: str
-__all__ = ["LocalModel", "Store", "__version__", "connect", "load", "open"]
+__all__ = ["LocalModel", "Store", "__version__", "connect", "init", "load", "open"]
 
 # The packages are next to this file, in a checkout (tondo.py) and a wheel (tondo/__init__.py).
 __path__ = [os.path.dirname(os.path.abspath(__file__))]
@@ -33,6 +35,10 @@ def __getattr__(name: str) -> Any:
         from tondo.app.edge.service import embedded
 
         return getattr(embedded, name)
+    if name == "init":
+        from tondo.app.starter.client import init
+
+        return init
     if name in __all__:
         from tondo.app.client import opening
 

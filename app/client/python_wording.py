@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import re
+import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -22,6 +24,16 @@ _OPTION_VALUE_PATTERNS = {
 _OPTION_PATTERN = re.compile(
     r"--(times?|dates|decimal|encoding|sheet|label-on|label-id|stream|run)\b"
 )
+_INIT_OPTION_PATTERN = re.compile(
+    r"(?<![\w'-])--(blank-is-no|ahead|answer|data|drop|duplicates|every|id|keep|key|label-delay"
+    r"|link|next|predict|time|where|within)(?![\w-])"
+    # The next word is the option's value, unless it continues the sentence.
+    r"(?:(?<!is-no) (?!--|old\b|(?:and|any|applies|both|cannot|compares|does|is|only|or|requires"
+    r"|takes|to|would)\s)((?:'[^']*'|\"'\")+|[^\s']*[^\s'.,;:)]))?"
+)
+_INIT_OPTIONS_PATTERN = re.compile(
+    f"{_INIT_OPTION_PATTERN.pattern}(?: {_INIT_OPTION_PATTERN.pattern})*"
+)
 
 
 @contextmanager
@@ -38,10 +50,33 @@ def rewrite_errors_for_python(*, is_in_memory: bool) -> Iterator[None]:
             hint = error.hint if "tondo " in error.hint else _options_to_kwargs(error.hint)
             if is_in_memory:
                 hint = hint.replace(" the file", " the table")
-            if error.args[:2] == (error.what, error.hint):
-                error.args = (message, hint, *error.args[2:])
-            error.what, error.hint = message, hint
+            reword_error(error, message, hint)
         raise
+
+
+def reword_error(error: TondoError, message: str, hint: str) -> None:
+    """Replaces an error's message and hint in place."""
+    if error.args[:2] == (error.what, error.hint):
+        error.args = (message, hint, *error.args[2:])
+    error.what, error.hint = message, hint
+
+
+def init_options_to_kwargs(text: str) -> str:
+    """Rewrites ``--predict churn --next 7d`` in a text to ``predict="churn", next="7d"``."""
+    return _options_to_kwargs(_INIT_OPTIONS_PATTERN.sub(_format_init_kwargs, text))
+
+
+def _format_init_kwargs(options: re.Match[str]) -> str:
+    values_by_name: dict[str, list[str]] = {}
+    for name, value in _INIT_OPTION_PATTERN.findall(options[0]):
+        values = values_by_name.setdefault(name.replace("-", "_"), [])
+        values += shlex.split(value) if value.startswith("'") else value.split()
+    arguments = []
+    for name, values in values_by_name.items():
+        literal = ", ".join(json.dumps(value, ensure_ascii=False) for value in values)
+        literal = "True" if name == "blank_is_no" else literal
+        arguments.append(f"{name}=[{literal}]" if values[1:] else f"{name}={literal}")
+    return ", ".join(arguments)
 
 
 def _hide_file_names(message: str) -> str:

@@ -77,6 +77,13 @@ def is_table(rows: Any) -> bool:
     )
 
 
+def has_unnamed_time_index(rows: Any) -> bool:
+    """Checks whether a pandas frame has times in an index that ``read_frame`` ignores."""
+    index: Any = getattr(rows, "index", None)
+    is_time = is_library_instance("pandas", index, "DatetimeIndex", "PeriodIndex")
+    return is_time and index.name is None
+
+
 def read_rows(rows: Any, required_columns: Collection[str] | None = None) -> list[dict[str, Any]]:
     """Converts any input that ``read_frame`` accepts to dictionaries of Python values.
 

@@ -12,8 +12,7 @@ from typing import TYPE_CHECKING, Any
 import pyarrow as pa
 
 from tondo.features.errors import BadInput, DefinitionError
-from tondo.features.frames.frame import Frame, read_frame
-from tondo.features.frames.values import is_library_instance
+from tondo.features.frames.frame import Frame, has_unnamed_time_index, read_frame
 from tondo.features.reading.casts import arrow_type_kind, cast_column
 from tondo.features.reading.column import AmbiguousValue, BadColumn, ColumnContext
 from tondo.features.reading.files import list_data_files
@@ -160,7 +159,7 @@ def _reject_time_columns(source: Source, columns: Mapping[str, Any]) -> None:
 
 
 def _reject_time_index(source: Source, rows: Any) -> None:
-    if is_library_instance("pandas", getattr(rows, "index", None), "DatetimeIndex", "PeriodIndex"):
+    if has_unnamed_time_index(rows):
         raise DefinitionError(
             f"source {source.name!r} has no event_time=, but the frame's index has times",
             "Name the index with frame = frame.rename_axis('time'), and pass event_time='time'.",

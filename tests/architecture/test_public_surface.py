@@ -171,7 +171,7 @@ def test_what_was_released_is_still_there(today: Any, kind: str) -> None:
 
 def test_the_python_surface_has_these_names() -> None:
     """``tondo``, its methods and ``tondo.training`` change only on purpose."""
-    assert tondo.__all__ == ["LocalModel", "Store", "__version__", "connect", "load", "open"]
+    assert " ".join(tondo.__all__) == "LocalModel Store __version__ connect init load open"
     methods = {name for name, _ in inspect.getmembers(tondo.Store) if not name.startswith("_")}
     assert methods >= STORE
     assert set(tondo.training.__all__) == {

@@ -16,7 +16,7 @@ _HIDDEN_METHODS = {"with_stored_names"}
 _PUBLIC_METHODS = {
     "Aggregation": ("by", "including_request", "over", "where"),
     "FeatureView": ("as_", "test"),
-    "LocalModel": ("close", "describe", "predict", "predict_raw"),
+    "LocalModel": ("close", "describe", "predict", "predict_frame", "predict_raw"),
     "RequestView": ("test",),
     "TrainingSet": ("table",),
 }
@@ -25,7 +25,9 @@ _PUBLIC_METHODS = {
 
 def store() -> Iterator[str]:
     """The package ``tondo``."""
-    yield from _entries("Open, connect and load", tondo, ("open", "connect", "load", "LocalModel"))
+    yield from _entries(
+        "Open, connect and load", tondo, ("open", "connect", "init", "load", "LocalModel")
+    )
     yield from _entries("Methods of a store", tondo.Store, _methods(tondo.Store), "store.")
 
 

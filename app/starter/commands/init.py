@@ -14,7 +14,6 @@ import typer
 from tondo.app.errors import BadInput, usage
 from tondo.app.terminal.output import echo, print_note
 from tondo.app.terminal.shared_options import with_file_format_options
-from tondo.app.times import parse_duration
 
 
 @with_file_format_options
@@ -121,9 +120,10 @@ def init(
 
     The project includes data, definitions, a model, a deployment and a test.
     """
-    from tondo.app.starter.service.templates import create_project, project_name
+    from tondo.app.starter.service.creating import init_project
 
     options: dict[str, Any] = {
+        "predict": predict,
         "ahead": ahead,
         "horizon": horizon,
         "time": time,
@@ -140,22 +140,14 @@ def init(
         "every": every,
         "where": where,
     }
-    options = {name: value for name, value in options.items() if value}
     with usage():
-        if data:
-            from tondo.app.starter.service.draft.project import draft_project
-            from tondo.features.reading.format import Format
-
-            options |= {n: parse_duration(options[n]) for n in ("ahead", "horizon") if n in options}
-            options |= {"format": Format(**written), "ask": _prompt_user}
-            files = [*data, *(more or [])]
-            report = draft_project(folder, project_name(folder), files, predict, **options)
-            lines, commands = report.screen(folder), report.commands
-        elif more or predict or options:
+        if more and not data:
             raise BadInput("no training data specified", "Pass your files with --data.")
-        else:
-            create_project(folder, template, datetime.now(UTC))
-            lines, commands = [], ["tondo deploy"]
+        files, now = [*(data or []), *(more or [])], datetime.now(UTC)
+        report = init_project(
+            folder, files, options, written=written, template=template, now=now, ask=_prompt_user
+        )
+    lines, commands = (report.screen(folder), report.commands) if report else ([], ["tondo deploy"])
     for line in lines:
         print_note(line)
     echo(f"Created the project {folder.resolve().name} in {folder}. Next:")

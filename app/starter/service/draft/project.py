@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +18,7 @@ from tondo.app.starter.service.draft.options.event_labels import (
 from tondo.app.starter.service.draft.prepare.event_time import time_option_columns
 from tondo.app.starter.service.draft.prepare.stage import prepare_tables
 from tondo.app.starter.service.draft.read.stage import read_tables
+from tondo.app.starter.service.draft.read.table_files import TablePaths
 from tondo.app.starter.service.draft.read.unread_input import (
     unread_file_findings,
     unused_option_findings,
@@ -30,7 +31,7 @@ from tondo.features.findings.finding import run_checks
 
 
 def draft_project(
-    folder: Path, name: str, data: Sequence[Path], predict: str, **typed: Any
+    folder: Path, name: str, data: TablePaths, predict: str, **typed: Any
 ) -> DraftReport:
     """Generates a project, copies the data into it and returns a report.
 
@@ -60,10 +61,11 @@ def draft_project(
     else:
         draft = draft_label_column(prepared, options)
         code = column_files(draft, name)
+    paths = [p for each in data.values() for p in each] if isinstance(data, Mapping) else data
     findings = [
         *draft.findings,
         *run_checks(TABLE_CHECKS, draft),
-        *unread_file_findings(data, [file for table in tables for file in table.files]),
+        *unread_file_findings(paths, [file for table in tables for file in table.files]),
         *unused_option_findings(arguments.format, tables),
     ]
     report = build_report(draft, options, findings, rows, commands)

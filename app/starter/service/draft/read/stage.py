@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -19,7 +19,11 @@ from tondo.app.starter.service.draft.read.file_differences import (
 )
 from tondo.app.starter.service.draft.read.inferred_types import NO_VALUES_REASON, InferredType
 from tondo.app.starter.service.draft.read.raw_columns import RawColumn, read_raw_columns
-from tondo.app.starter.service.draft.read.table_files import TableFiles, group_table_files
+from tondo.app.starter.service.draft.read.table_files import (
+    TableFiles,
+    TablePaths,
+    group_table_files,
+)
 from tondo.app.starter.service.draft.read.unread_input import unread_part_findings
 from tondo.app.starter.service.draft.tables import MAX_BYTES, MAX_ROWS, DraftColumn, Step, Table
 from tondo.features.findings import Finding
@@ -37,7 +41,7 @@ _UTC_NAME_PATTERN = re.compile(r"(^|_)(gmt|zulu|utc)$|^utc_?\D")
 
 
 def read_tables(
-    paths: Iterable[Path],
+    paths: TablePaths,
     format: Format,
     time: str | Sequence[str] = "",
     predict: str = "",

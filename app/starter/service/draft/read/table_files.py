@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -23,6 +23,8 @@ from tondo.features.reading.spelled_dates import is_month_name
 from tondo.features.reading.table import open_file
 from tondo.features.system.files import is_partition
 
+TablePaths = Sequence[Path] | Mapping[str, Sequence[Path]]
+"""Files and folders, or those of each table by its name."""
 _WORD_PATTERN = re.compile(r"\d+|[^\W\d_]+")
 _PARTITION_WORDS = frozenset({"q", "h", "w", "kw", "week", "month", "part", "chunk", "batch"})
 """Words that come before the number of a period or part."""
@@ -43,21 +45,30 @@ class TableFiles:
     files: Sequence[DataFile]
 
 
-def group_table_files(paths: Iterable[Path], format: Format) -> list[TableFiles]:
-    """Groups files into tables.
+def group_table_files(paths: TablePaths, format: Format) -> list[TableFiles]:
+    """Groups files into tables, unless the caller has named the tables.
 
     Files belong to the same table if their names differ only by a date or number and they share
     most columns. Otherwise, each file or subfolder becomes a separate table. Raises NotFound for a
     missing path, and BadInput for an unreadable file.
     """
+    if isinstance(paths, Mapping):
+        return [_table_files(name, entries, format) for name, entries in paths.items()]
     candidates = {entry.resolve(): entry for path in paths for entry in _candidate_paths(path)}
     series: dict[str, list[TableFiles]] = {}
     for entry in candidates.values():
-        files = list(map(data_file, _list_data_files(entry))) if entry.is_dir() else []
-        _require_headers(files, format)
-        table = TableFiles(_to_table_name(_stem(entry)), entry, files or list_data_files([entry]))
+        table = _table_files(_stem(entry), [entry], format)
         series.setdefault(_series_name(entry), []).append(table)
     return [table for name, parts in series.items() for table in _merge_parts(name, parts, format)]
+
+
+def _table_files(name: str, entries: Sequence[Path], format: Format) -> TableFiles:
+    files: list[DataFile] = []
+    for entry in entries:
+        children = list(map(data_file, _list_data_files(entry))) if entry.is_dir() else []
+        _require_headers(children, format)
+        files += children or list_data_files([entry])
+    return TableFiles(_to_table_name(name), entries[0], files)
 
 
 def _candidate_paths(path: Path) -> Iterator[Path]:

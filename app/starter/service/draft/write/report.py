@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -54,6 +54,15 @@ class DraftReport:
     def warnings(self) -> list[Finding]:
         """The findings that the user should look at."""
         return [finding for finding in self.findings if finding.severity == "warning"]
+
+    def reworded(self, edit: Callable[[str], str]) -> DraftReport:
+        """Applies ``edit`` to all texts but the commands."""
+        return DraftReport(
+            {heading: edit(text) for heading, text in self.summary.items()},
+            [finding.reworded(edit) for finding in self.findings],
+            [*map(edit, self.assumptions)],
+            self.commands,
+        )
 
     def screen(self, folder: Path) -> list[str]:
         """Returns the summary, the questions that fit beside it, and where the rest is."""

@@ -1,0 +1,44 @@
+"""Creates a project for ``tondo init`` and ``tondo.init``, from tables or from a template."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.templates import create_project, project_name
+from tondo.app.times import parse_duration
+
+if TYPE_CHECKING:
+    from tondo.app.starter.service.draft.read.table_files import TablePaths
+    from tondo.app.starter.service.draft.write.report import DraftReport
+
+
+def init_project(
+    folder: Path,
+    data: TablePaths,
+    options: Mapping[str, Any],
+    *,
+    written: Mapping[str, Any],
+    template: str,
+    now: datetime,
+    ask: Callable[[str, Sequence[str]], str],
+) -> DraftReport | None:
+    """Writes a project into an empty folder. Returns the report, or None for a template.
+
+    ``options`` are fields of ``InitArguments``, with durations as strings.
+    """
+    options = {name: value for name, value in options.items() if value}
+    if not data:
+        if options:
+            raise BadInput("no training data specified", "Pass your files with --data.")
+        create_project(folder, template, now)
+        return None
+    from tondo.app.starter.service.draft.project import draft_project
+    from tondo.features.reading.format import Format
+
+    options |= {n: parse_duration(options[n]) for n in ("ahead", "horizon") if n in options}
+    options |= {"format": Format(**written), "ask": ask}
+    return draft_project(folder, project_name(folder), data, options.pop("predict", ""), **options)
