@@ -19,19 +19,26 @@ if TYPE_CHECKING:
 Result = TypeVar("Result")
 _STORES_VARIABLE = "_TONDO_CODE_STORES"
 _MAX_PASSED_STORES = 16
-_CAPTURED: dict[str, Bundle] = {}
+_CAPTURED: dict[str, list[Bundle]] = {}
 _STORES: dict[str, int] = {}
 _REGISTRATIONS = count()
 
 
 def remember_bundle(bundle: Bundle) -> None:
     """Records a bundle that was captured in this process."""
-    _CAPTURED[bundle.digest] = bundle
+    # Earlier copies are kept, because this one's data files may be in a temporary project.
+    copies = (each for each in _CAPTURED.get(bundle.digest, ()) if each.files != bundle.files)
+    _CAPTURED[bundle.digest] = [bundle, *filter(_has_files, copies)]
 
 
 def captured_bundle(digest: str) -> Bundle | None:
     """Returns the bundle with this digest, if it was captured in this process."""
-    return _CAPTURED.get(digest)
+    copies = _CAPTURED.get(digest)
+    return next(filter(_has_files, copies), copies[-1]) if copies else None
+
+
+def _has_files(bundle: Bundle) -> bool:
+    return all(map(os.path.isfile, bundle.files.values()))
 
 
 def register_store(location: str) -> None:

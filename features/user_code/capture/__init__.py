@@ -10,10 +10,11 @@ import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 from tondo.features.errors import DefinitionError
-from tondo.features.user_code.bundles import MAX_CODE_BYTES, Bundle, build_manifest
+from tondo.features.user_code.bundles import CODE, FILES, MAX_CODE_BYTES, Bundle, build_manifest
 from tondo.features.user_code.capture.imports import project_modules
 from tondo.features.user_code.capture.module_writer import ModuleWriter
 from tondo.features.user_code.capture.originals import Original, remember_original
@@ -49,6 +50,24 @@ def capture(
     )
     remember_bundle(bundle)
     remember_original(bundle.digest, original)
+    return bundle
+
+
+def read_bundle(
+    folder: Path, *, entry: str, load: str | None = None, requirements: Sequence[str] = ()
+) -> Bundle:
+    """Reads code that is already captured from ``code/`` and ``files/`` in a folder.
+
+    Projects that Tondo wrote call this, so its name and arguments must not change.
+    """
+    code = {
+        file.relative_to(folder / CODE).as_posix(): file.read_text(encoding="utf-8")
+        for file in sorted((folder / CODE).rglob("*.py"))
+    }
+    paths = filter(Path.is_file, sorted((folder / FILES).rglob("*")))
+    files = {file.relative_to(folder / FILES).as_posix(): file for file in paths}
+    manifest = build_manifest(entry, load, check_requirements(requirements), code, files)
+    remember_bundle(bundle := Bundle(manifest, code, files))
     return bundle
 
 

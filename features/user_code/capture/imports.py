@@ -64,15 +64,6 @@ def public_location(value: Any) -> tuple[str, str] | None:
     return None
 
 
-def reject_tondo(module: str) -> None:
-    """Raises DefinitionError if captured code would have to import Tondo."""
-    if module.partition(".")[0] == "tondo":
-        raise DefinitionError(
-            f"its code uses {module}, which is not available where the code runs",
-            "Use plain Python there, such as timedelta(days=1) instead of days(1).",
-        )
-
-
 class Imports:
     """Collects the project modules that code imports lazily.
 
@@ -80,8 +71,17 @@ class Imports:
     need requirements that this process lacks.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, allows_tondo: bool = False) -> None:
+        self._allows_tondo = allows_tondo
         self.project_modules: dict[str, str] = {}
+
+    def reject_tondo(self, module: str) -> None:
+        """Raises DefinitionError if captured code would have to import Tondo."""
+        if module.partition(".")[0] == "tondo" and not self._allows_tondo:
+            raise DefinitionError(
+                f"its code uses {module}, which is not available where the code runs",
+                "Use plain Python there, such as timedelta(days=1) instead of days(1).",
+            )
 
     def follow(self, tree: ast.AST, package: str) -> None:
         """Records the imports in a syntax tree, and makes relative ones absolute."""
@@ -99,7 +99,7 @@ class Imports:
         name, *children = dotted_name.split(".")
         spec = _find_project_module(name)
         if spec is None:
-            reject_tondo(name)
+            self.reject_tondo(name)
         while spec is not None:
             self._copy(name, spec)
             if not children or spec.submodule_search_locations is None:

@@ -19,12 +19,7 @@ from typing import Any
 from tondo.features.errors import DefinitionError
 from tondo.features.user_code.capture import source, syntax
 from tondo.features.user_code.capture.class_members import class_constants, take_method_defaults
-from tondo.features.user_code.capture.imports import (
-    Imports,
-    is_library,
-    public_location,
-    reject_tondo,
-)
+from tondo.features.user_code.capture.imports import Imports, is_library, public_location
 from tondo.features.user_code.capture.reflection import reject_reflection
 from tondo.features.user_code.capture.scopes import MISSING, Scope
 from tondo.features.user_code.capture.values import LOAD_HINT, ValueWriter, is_nan
@@ -40,8 +35,8 @@ _PATH_HINT = (
 class ModuleWriter:
     """Builds the text of a module. Its methods raise DefinitionError for unsupported values."""
 
-    def __init__(self) -> None:
-        self.imports = Imports()
+    def __init__(self, *, allows_tondo: bool = False) -> None:
+        self.imports = Imports(allows_tondo=allows_tondo)
         self.requirements: list[str] = []
         self._values = ValueWriter(self.reference)
         self._statements: list[str] = []
@@ -54,11 +49,11 @@ class ModuleWriter:
         self._assigned: set[Hashable] = set()
         self._current_name = ""
 
-    def reference(self, value: Any) -> str:
+    def reference(self, value: Any, default_name: str = "value") -> str:
         """Returns the name of a value in the module, after defining it."""
         if id(value) not in self._objects:
             preferred_name = str(getattr(value, "__name__", "")).rpartition(".")[2]
-            name = self._new_name(preferred_name if preferred_name.isidentifier() else "value")
+            name = self._new_name(preferred_name if preferred_name.isidentifier() else default_name)
             self._objects[id(value)], self._pending[name] = (name, value), (value, None)
         name = self._objects[id(value)][0]
         self._define_pending(name)
@@ -210,12 +205,12 @@ class ModuleWriter:
                 f"its code uses the module {module.__name__} as a value",
                 "Read its attributes by name, or import it inside the function.",
             )
-        reject_tondo(module.__name__)
+        self.imports.reject_tondo(module.__name__)
         alias = "" if name == module.__name__ else f" as {name}"
         self._statements.append(f"import {module.__name__}{alias}")
 
     def _import_name(self, name: str, module: str, attribute: str) -> None:
-        reject_tondo(module)
+        self.imports.reject_tondo(module)
         alias = "" if name == attribute else f" as {name}"
         if alias or module != "builtins":
             self._statements.append(f"from {module} import {attribute}{alias}")
@@ -322,7 +317,7 @@ class ModuleWriter:
         kind, write = type(value), self._values.write
         bases = [base for base in kind.__mro__[:-1] if base.__module__ not in ("abc", "typing")]
         if any(is_library(base.__module__) for base in bases):
-            reject_tondo(kind.__module__)
+            self.imports.reject_tondo(kind.__module__)
             raise DefinitionError(
                 f"its code uses {self._current_name or name}, but a value of type {kind.__name__} "
                 "cannot be stored with the code",

@@ -1,0 +1,128 @@
+"""Recovers the constructor arguments of a definition or a model, as a person would pass them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import MISSING, fields, replace
+from typing import Any
+
+from tondo.app.projects.service.writing.comparison import is_equal
+from tondo.app.projects.service.writing.spellings import python_time, python_type
+from tondo.features.definitions.derivations import RayData, Select
+from tondo.features.definitions.labels import Label
+from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Entity, Source
+from tondo.features.definitions.views import FeatureView, RequestView
+from tondo.features.durations import SECOND, Duration
+from tondo.features.errors import DefinitionError
+from tondo.features.language.aggregations import Aggregation
+from tondo.features.language.expressions import Aggregated, Call, DurationLit
+
+_DURATIONS = frozenset(
+    {"active_within", "after", "duplicates_within", "every", "expires_after", "fresh", "half_life"}
+    | {"hop", "keep", "label_delay", "lag", "lateness", "load_limit", "lookback", "max_staleness"}
+    | {"time_limit", "ttl", "wait", "within", "train", "validate", "test"}
+)
+_TIMES = ("anchor", "complete_from", "complete_until")
+_LISTS = ("event_id", "joins", "optional", "tags", "unique", "views")
+
+
+def constructor_arguments(value: Any, **changes: Any) -> dict[str, Any]:
+    """Returns a dataclass's arguments by name, without defaults. ``changes`` replace fields."""
+    changes, arguments = _before_validation(value) | changes, {}
+    for field in (each for each in fields(value) if each.init):
+        name, argument = field.name, changes.get(field.name, getattr(value, field.name))
+        default = field.default if field.default_factory is MISSING else field.default_factory()
+        if type(argument) is type(default) and is_equal(argument, default):
+            continue
+        if isinstance(argument, int) and not isinstance(argument, bool):
+            if name in _DURATIONS and argument:
+                argument = Duration(argument)
+            elif name in _TIMES:
+                argument = python_time(argument)
+        is_list = name in _LISTS and isinstance(argument, tuple)
+        arguments[name] = [*argument] if is_list else argument
+    return arguments
+
+
+def _before_validation(value: Any) -> dict[str, Any]:
+    """Undoes what a constructor fills in or converts."""
+    match value:
+        case Entity():
+            types = [*map(python_type, value.types)] or [str]
+            return {
+                "key": _single([*value.keys]) or None,
+                "type": types[0] if len({*types}) == 1 else types,
+            }
+        case Source():
+            available_at = APPENDED_AT_COLUMN if value.stream else value.event_time
+            is_topic = value.topic and value.stream == value.name
+            return {
+                "table": "" if value.at else value.table,
+                "event_time": "" if value.has_facts else value.event_time,
+                "available_at": "" if value.available_at == available_at else value.available_at,
+                "schema": value.schema and _python_types(value.given_columns),
+                "joins": [
+                    each if each.key or each.role != each.view.name else each.view
+                    for each in value.joined_views
+                ]
+                or None,
+                **({"stream": value.topic, "topic": None} if is_topic else {}),
+            }
+        case FeatureView():
+            return {
+                "features": _restore_units(value, "features"),
+                "key": _restore_units(value, "key"),
+            }
+        case RequestView():
+            features = _restore_units(value, "features")
+            return {"request": _python_types(value.request), "features": features}
+        case Label():
+            is_renamed = any(key != column for key, column in value.keys.items())
+            return {"on": value.keys if is_renamed else _single([*value.keys])}
+        case Select(inputs=Mapping() as inputs) | RayData(inputs=Mapping() as inputs):
+            if all(name == source.name for name, source in inputs.items()):
+                return {"inputs": [*inputs.values()]}
+    return {}
+
+
+def _single(names: list[str]) -> str | list[str]:
+    return names[0] if len(names) == 1 else names
+
+
+def _python_types(columns: Mapping[str, str]) -> dict[str, Any]:
+    return {name: python_type(dtype) for name, dtype in columns.items()}
+
+
+def _restore_units(view: Any, field: str) -> Any:
+    """Turns seconds back into durations such as ``days(1)``, if the view converts them again."""
+    expressions = getattr(view, field)
+    restored = {name: _unconverted(each) for name, each in expressions.items()}
+    if not is_equal(restored, expressions):
+        with suppress(DefinitionError):
+            if is_equal(replace(view, **{field: restored}), view):
+                return restored
+    return expressions
+
+
+def _unconverted(node: Any) -> Any:
+    match node:
+        case Aggregation():
+            return node.map_expressions(_unconverted)
+        case Aggregated(aggregation):
+            return Aggregated(_unconverted(aggregation))
+        case DurationLit(float(seconds)) if node.unit == SECOND and abs(seconds) < 1e12:
+            return DurationLit(round(seconds * SECOND), "int")
+        case Call(
+            "cast",
+            (
+                Call(
+                    "add" | "sub" as op, (Call("cast", (time,), ("int",)), DurationLit() as length)
+                ),
+            ),
+            ("time",),
+        ):
+            return Call(op, (_unconverted(time), length))
+        case Call(op, args, params):
+            return Call(op, tuple(map(_unconverted, args)), params)
+    return node

@@ -1,0 +1,36 @@
+"""Compares definitions and models by what is stored of them."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import fields, is_dataclass
+from datetime import UTC, datetime
+from pathlib import PurePath
+from typing import Any
+
+import numpy as np
+
+from tondo.features.definitions.serial import to_data
+from tondo.features.durations import as_duration
+
+
+def is_equal(a: Any, b: Any) -> bool:
+    """Whether two values are equal in type, order and content. NaN equals NaN, but 1 is not 1.0."""
+    return a is b or json.dumps(a, default=_encode) == json.dumps(b, default=_encode)
+
+
+def _encode(value: Any) -> Any:
+    if (data := to_data(value)) is not value or (data := as_duration(value)) is not value:
+        return data
+    if isinstance(value, np.generic | np.ndarray):
+        return value.tolist()
+    if isinstance(value, Mapping):
+        return dict(value)
+    if isinstance(value, datetime) and value.tzinfo:
+        return datetime.isoformat(value.astimezone(UTC))  # without the nanoseconds of pandas
+    if isinstance(value, set | frozenset):
+        return sorted(value, key=repr)
+    if is_dataclass(value):
+        return [type(value).__name__, *(getattr(value, each.name) for each in fields(value))]
+    return str(value) if isinstance(value, PurePath) else repr(value)

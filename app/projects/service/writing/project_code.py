@@ -1,0 +1,184 @@
+"""Writes ``definitions.py`` and the model files, and checks what they define."""
+
+from __future__ import annotations
+
+import ast
+import sys
+from collections.abc import Collection, Iterator
+from dataclasses import fields
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, NamedTuple
+
+from tondo.app.projects.service.loading.execution import run_file
+from tondo.app.projects.service.writing.comparison import is_equal
+from tondo.app.projects.service.writing.functions import FunctionWriter
+from tondo.app.projects.service.writing.modules import Module, unique_name
+from tondo.app.projects.service.writing.steps import STEPS_MODULE, write_steps
+from tondo.app.projects.service.writing.values import SyntaxWriter
+from tondo.features.definitions.derivations import RayData
+from tondo.features.definitions.views import Definition
+from tondo.features.errors import DefinitionError
+from tondo.features.language.derivation import error_context
+from tondo.features.language.expressions import Call
+from tondo.features.system.project_folders import DEFINITIONS_FILE, MODEL_FILE
+from tondo.features.user_code.capture.originals import find_original, remember_original
+from tondo.features.user_code.specs import PYTHON_OP
+from tondo.features.values.naming import short_name
+from tondo.training.canvas import STEPS, CanvasModel
+
+
+class Difference(NamedTuple):
+    """An object that loaded differently, and the first field that shows it."""
+
+    subject: str
+    field: str
+    original: Any
+    loaded: Any
+
+
+class _Variable(NamedTuple):
+    name: str
+    definition: Definition
+    user: str
+
+
+class ProjectCode:
+    """The Python files of a project. ``verbatim`` has the digests to write as bundles.
+
+    Attributes:
+        models: The models by the name of their folder.
+    """
+
+    def __init__(
+        self, objects: Collection[Definition | CanvasModel], verbatim: Collection[str]
+    ) -> None:
+        self.files: dict[str, bytes | Path] = {}
+        self.models: dict[str, CanvasModel] = {}
+        self._writer = SyntaxWriter(Module("The project's sources and features."), self._refer)
+        self.functions = FunctionWriter(self._writer, self.files, verbatim)
+        self._variables: dict[tuple[type, str], _Variable] = {}
+        self._users = ["the call"]
+        for each in objects:
+            if isinstance(each, CanvasModel):
+                self._add_model(each)
+            else:
+                self._define(each)
+        self.files[DEFINITIONS_FILE] = self._writer.module.content()
+
+    def _refer(self, value: Any) -> ast.expr | None:
+        if isinstance(value, Definition):
+            return ast.Name(self._define(value))
+        if isinstance(value, Call) and value.op == PYTHON_OP:
+            return self.functions.write_call(value)
+        return self.functions.write_derivation(value) if isinstance(value, RayData) else None
+
+    def _define(self, definition: Definition) -> str:
+        """Returns a definition's variable, after writing it and its dependencies."""
+        key, user = (type(definition), definition.name), self._users[-1]
+        if key not in self._variables:
+            self._users.append(_describe(definition))
+            call = self._writer.construct(definition)
+            self._users.pop()
+            name = short_name(definition.name).lower()
+            name = self._writer.module.assign(name, call, _kind(definition))
+            self._variables.setdefault(key, _Variable(name, definition, user))
+        variable = self._variables[key]
+        if not is_equal(variable.definition, definition):
+            users = " and ".join(dict.fromkeys([variable.user, user]))
+            raise DefinitionError(
+                f"{_describe(definition)} has two definitions with different "
+                f"{_changed_field(variable.definition, definition)}=, in {users}",
+                "If you changed its cell, objects that were created earlier still hold the old "
+                "one: run their cells again, in order. To keep both, rename one.",
+            )
+        return variable.name
+
+    def _add_model(self, model: CanvasModel) -> None:
+        if any(each is model for each in self.models.values()):
+            return
+        if any(each.family == model.family for each in self.models.values()):
+            raise DefinitionError(
+                f"{_describe(model)} is passed twice, but a project has one model per family",
+                "Pass the one that you want to keep, or give the other a family of its own.",
+            )
+        self._users.append(_describe(model))
+        for each in (*model.services, *model.spine.sources()):
+            self._define(each)
+        self._users.pop()
+        problem = model.family.rpartition(".")[2]
+        folder = unique_name(model.family, self.models) if problem in self.models else problem
+        self.models[folder] = model
+        with error_context(_describe(model)):
+            files = self._model_files(model)
+        self.files.update({f"models/{folder}/{name}": text for name, text in files.items()})
+
+    def _model_files(self, model: CanvasModel) -> dict[str, bytes]:
+        module, files = Module(f"The model {model.family}."), dict[str, bytes]()
+
+        def refer(value: Any) -> ast.expr | None:
+            is_definition = isinstance(value, Definition)
+            return module.imported("definitions", self._define(value)) if is_definition else None
+
+        changes: dict[str, Any] = {"services": ()}
+        if model.metric == model.kind.metrics[0]:
+            changes["metric"] = ""
+        if steps := {step: function for step in STEPS if (function := getattr(model, step))}:
+            files, names = write_steps(steps)
+            changes |= {step: module.imported(STEPS_MODULE, name) for step, name in names.items()}
+        module.assign("MODEL", SyntaxWriter(module, refer).construct(model, **changes))
+        return files | {MODEL_FILE: module.content()}
+
+    def differences(self) -> list[Difference]:
+        """Runs the files and compares their objects. Raises DefinitionError if a file fails."""
+        originals = {digest: find_original(digest) for digest in self.functions.digests}
+        with TemporaryDirectory(prefix="tondo-project-") as temporary:
+            folder = Path(temporary).resolve()
+            for name, content in self.files.items():
+                (folder / name).parent.mkdir(parents=True, exist_ok=True)
+                if isinstance(content, Path):
+                    (folder / name).symlink_to(content)
+                else:
+                    (folder / name).write_bytes(content)
+            try:
+                return [
+                    Difference(_describe(original), field, original, loaded)
+                    for original, loaded in self._load(folder)
+                    if (field := _changed_field(original, loaded))
+                ]
+            except DefinitionError as error:
+                message = f"the objects fail as a project: {error.what.replace(f'{folder}/', '')}"
+                raise DefinitionError(message, error.hint) from error
+            finally:  # a plan must try the user's functions, not these copies
+                for digest, original in originals.items():
+                    if original is not None:
+                        remember_original(digest, original)
+
+    def _load(self, folder: Path) -> Iterator[tuple[Any, Any]]:
+        variables = _run(folder / DEFINITIONS_FILE)
+        for variable in self._variables.values():
+            yield variable.definition, variables[variable.name]
+        for name, model in self.models.items():
+            yield model, _run(folder / "models" / name / MODEL_FILE)["MODEL"]
+
+
+def _run(file: Path) -> dict[str, Any]:
+    return vars(sys.modules.pop(run_file(file).__name__))
+
+
+def _changed_field(a: Any, b: Any) -> str:
+    """Returns the first field that differs, or ""."""
+    ignored = ("services", *STEPS) if isinstance(a, CanvasModel) else ()
+    names = (each.name for each in fields(a) if each.compare and each.name not in ignored)
+    name = next((n for n in names if not is_equal(getattr(a, n), getattr(b, n))), "")
+    return {"keys": "key", "types": "type"}.get(name, name)
+
+
+def _kind(definition: Definition) -> str:
+    return type(definition).__name__.removeprefix("Feature").removeprefix("Request").lower()
+
+
+def _describe(value: Definition | CanvasModel) -> str:
+    if isinstance(value, CanvasModel):
+        return f"model {value.family!r}"
+    return f"{_kind(value)} {value.name!r}"
