@@ -35,6 +35,7 @@ _AREA_BY_MODULE = {
     "erasure.operations": ApiArea("Data", None),  # an agent's transcript would keep the keys
     "operations.files_and_work": ApiArea("Data", "files"),
     "models.operations": _MODELS_AREA,
+    "inspection.operations": _MODELS_AREA,
     "diagnostics.operations": _PLATFORM_AREA,
     "deployments.operations": _PLATFORM_AREA,
     "followers.operations": _PLATFORM_AREA,

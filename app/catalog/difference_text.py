@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from tondo.app.catalog.results import FieldDifference
+if TYPE_CHECKING:  # the thin client has no Pydantic
+    from tondo.app.catalog.results import FieldDifference
 
 _MAX_LINE_WIDTH = 92
 """Maximum width of a diff line, so that it fits in 100 columns when indented."""

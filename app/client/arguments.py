@@ -28,6 +28,8 @@ TimeRangeLike = date | str | tuple[date | TimestampLike, date | TimestampLike]
 """A time range: a day, a ``FROM/UNTIL`` string, or a (start, exclusive end) pair."""
 DurationLike = timedelta | str | int
 """A duration: a timedelta, a string such as ``7d``, or µs."""
+VersionLike = str | Mapping[str, Any]
+"""A model version: ``FAMILY[:VERSION|@ALIAS]``, or the result of the run that registered it."""
 
 
 class Written(TypedDict, total=False):
@@ -146,6 +148,22 @@ def nest_format_options(options: Mapping[str, Any]) -> dict[str, Any]:
 def stringify_values(values: Mapping[str, Any]) -> dict[str, str]:
     """Converts a run's parameter values to strings."""
     return {name: str(value) for name, value in values.items()}
+
+
+def format_version_arg(version: VersionLike) -> str:
+    """Returns the version that a result names. Strings pass through."""
+    if not isinstance(version, Mapping):
+        return version
+    family, number = version.get("family") or version.get("model"), version.get("version")
+    if isinstance(number, str):  # already a reference, as in a comparison's rows
+        return number
+    if not (family and number):
+        subject = f"run {version['run']}" if "run" in version else "this result"
+        raise BadInput(
+            f"{subject} has no model version",
+            "Pass a finished training run. A backtest or a run on a sample registers no version.",
+        )
+    return f"{family}:{number}"
 
 
 def format_range_arg(time_range: TimeRangeLike | None) -> str | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextvars import ContextVar
 from functools import partial
 from html import escape
@@ -15,6 +15,7 @@ from tondo.features.findings.severities import with_project_severities
 from tondo.features.values.project_file import read_project_section
 
 if TYPE_CHECKING:
+    import pandas as pd
     import pyarrow as pa
 
 Row = TypeVar("Row", bound=Mapping[str, Any])
@@ -37,15 +38,22 @@ class Result(dict[str, Any]):
         return f"<table>{rows}</table>"
 
 
-def as_result(data: Row) -> Row:
+def as_result(data: Row, wrap: Callable[[Any], Result] = Result) -> Row:
     """Reports the data's findings, and wraps it in a ``Result`` that keeps its static type."""
-    result = Result(with_project_severities(data, partial(read_project_section, "spec")))
+    result = wrap(with_project_severities(data, partial(read_project_section, "spec")))
     try:
         report_findings(read_findings(result))
     except FindingError as error:
         error.result = result
         raise
     return cast(Row, result)
+
+
+def to_frame(rows: Iterable[Mapping[str, Any]]) -> pd.DataFrame:
+    """Converts rows of plain values to a pandas DataFrame."""
+    import pandas as pd
+
+    return pd.DataFrame(list(rows))
 
 
 class Listing(list[Row]):

@@ -15,6 +15,7 @@ from tondo.app.diagnostics.client import DiagnosticMethods
 from tondo.app.discovery.client import DiscoveryMethods
 from tondo.app.experiments.client import ExperimentMethods
 from tondo.app.followers.client import FollowerMethods
+from tondo.app.inspection.client import InspectionMethods
 from tondo.app.keys.client import KeyMethods
 from tondo.app.llm.client import LlmMethods
 from tondo.app.models.client import ModelMethods
@@ -49,6 +50,7 @@ class Installation(
     DiscoveryMethods,
     ExperimentMethods,
     FollowerMethods,
+    InspectionMethods,
     KeyMethods,
     LlmMethods,
     ModelMethods,

@@ -11,9 +11,11 @@ from typing import TYPE_CHECKING, Any, Unpack
 from tondo.app.client.arguments import (
     DurationLike,
     TimestampLike,
+    VersionLike,
     Written,
     format_duration_arg,
     format_time_arg,
+    format_version_arg,
     nest_format_options,
 )
 from tondo.app.client.calls import OperationClient
@@ -70,42 +72,54 @@ class ModelMethods(OperationClient):
         params = {"condition": [*conditions], "sort": sort, "limit": limit, "after": after}
         return Listing(self._run_operation(operations.search, **params))
 
-    def model(self, reference: str) -> ModelDetails:
+    def model(self, reference: VersionLike) -> ModelDetails:
         """Returns a model version's details.
 
         Args:
             reference: ``FAMILY[:VERSION|@ALIAS]``. Defaults to the champion, or to the latest
                 version if the family has no champion.
         """
+        reference = format_version_arg(reference)
         return as_result(self._run_operation(operations.show, reference=reference))
 
-    def compare_models(self, reference: str, other: str) -> Listing[ComparedModelMetric]:
+    def compare_models(
+        self, reference: VersionLike, other: VersionLike
+    ) -> Listing[ComparedModelMetric]:
         """Returns the metrics of two model versions side by side."""
+        reference, other = map(format_version_arg, (reference, other))
         return Listing(self._run_operation(operations.compare, reference=reference, other=other))
 
-    def measure_difference(self, reference: str, other: str) -> ModelDifference:
+    def measure_difference(self, reference: VersionLike, other: VersionLike) -> ModelDifference:
         """Compares two versions' primary metric on the newer version's test rows.
 
         ``low`` and ``high`` bound the 95% interval of the difference. ``mayBeChance`` is true if
         the difference is not significant.
         """
+        reference, other = map(format_version_arg, (reference, other))
         title = f"compare {reference}"
         return as_result(
             self._run_long_operation(operations.difference, title, reference=reference, other=other)
         )
 
-    def lineage(self, reference: str) -> ModelLineage:
+    def lineage(self, reference: VersionLike) -> ModelLineage:
         """Returns a model version's inputs and the versions derived from it."""
+        reference = format_version_arg(reference)
         return as_result(self._run_operation(operations.lineage, reference=reference))
 
-    def label(self, reference: str, /, **labels: str | None) -> ModelLabels:
+    def label(self, reference: VersionLike, /, **labels: str | None) -> ModelLabels:
         """Updates a version's labels and returns the full set. Pass None to remove a label."""
+        reference = format_version_arg(reference)
         return as_result(
             self._run_operation(operations.label, reference=reference, request={"labels": labels})
         )
 
     def promote(
-        self, reference: str, alias: str = "champion", reason: str = "", *, force: bool = False
+        self,
+        reference: VersionLike,
+        alias: str = "champion",
+        reason: str = "",
+        *,
+        force: bool = False,
     ) -> ModelPromotion:
         """Points an alias at a version, which updates deployments that follow the alias.
 
@@ -113,7 +127,7 @@ class ModelMethods(OperationClient):
         returned in ``remarks``.
 
         Args:
-            reference: The version, as ``FAMILY:VERSION``.
+            reference: The version, as ``FAMILY:VERSION`` or as the result of ``train``.
             alias: The alias to move.
             reason: The reason, for the audit log.
             force: Make the version champion even if it failed its gates. Requires ``reason``.
@@ -132,7 +146,7 @@ class ModelMethods(OperationClient):
 
     def predict_rows(
         self,
-        reference: str,
+        reference: VersionLike,
         rows: Any = None,
         *,
         at: TimestampLike | None = None,
@@ -155,12 +169,13 @@ class ModelMethods(OperationClient):
             return with_added_columns(rows, folder / "predicted.arrow", write)
 
     def write_predictions(
-        self, reference: str, rows: Any, out: str | Path, *, run: str = "", **options: Any
+        self, reference: VersionLike, rows: Any, out: str | Path, *, run: str = "", **options: Any
     ) -> BatchPredictionResult:
         """Runs batch prediction and writes the rows and their predictions to the file ``out``.
 
         Accepts the same options as ``predict_rows``.
         """
+        reference = format_version_arg(reference)
         files, at = {} if rows is None else {"rows": rows}, options.pop("at", None)
         params: dict[str, Any] = {"reference": reference, "files": files}
         params["request"] = {"run": run, **nest_format_options(options)}
@@ -173,20 +188,27 @@ class ModelMethods(OperationClient):
         )
 
     def write_report(
-        self, reference: str, out: str | Path, *, false_alarm: float = 1.0, miss: float = 1.0
+        self,
+        reference: VersionLike,
+        out: str | Path,
+        *,
+        false_alarm: float = 1.0,
+        miss: float = 1.0,
     ) -> Path:
         """Writes a model version's HTML evaluation report to ``out``.
 
         ``false_alarm`` and ``miss`` are the costs of a false positive and a false negative. They
         determine the recommended decision threshold.
         """
+        reference = format_version_arg(reference)
         params = {"false_alarm": false_alarm, "miss": miss}
         page = self._run_operation(operations.report, reference=reference, **params)
         Path(out).write_text(page, encoding="utf-8")
         return Path(out)
 
-    def rebuild(self, reference: str) -> RebuiltModel:
+    def rebuild(self, reference: VersionLike) -> RebuiltModel:
         """Retrains a version from its recorded inputs and checks that it is identical."""
+        reference = format_version_arg(reference)
         return as_result(
             self._run_long_operation(
                 operations.rebuild, f"rebuild {reference}", reference=reference
@@ -194,9 +216,10 @@ class ModelMethods(OperationClient):
         )
 
     def compress(
-        self, reference: str, *, max_loss: float | None = None, register: bool = False
+        self, reference: VersionLike, *, max_loss: float | None = None, register: bool = False
     ) -> CompressionResult:
         """Evaluates compressed variants of a model version and selects one."""
+        reference = format_version_arg(reference)
         request = {"maxLoss": max_loss, "register": register}
         title = f"compress {reference}"
         return as_result(
@@ -257,7 +280,7 @@ class ModelMethods(OperationClient):
             )
 
     def export_model(
-        self, reference: str, out: str | Path, *, features: Any = None
+        self, reference: VersionLike, out: str | Path, *, features: Any = None
     ) -> ExportedModel:
         """Exports a model version as a signed file that another installation can import.
 
@@ -269,6 +292,7 @@ class ModelMethods(OperationClient):
         """
         from tondo.features.offline.outputs import check_writable
 
+        reference = format_version_arg(reference)
         check_writable(Path(out))
         if features is None:
             result = self._run_long_operation(

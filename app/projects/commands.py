@@ -12,6 +12,7 @@ from tondo.app.catalog.kinds import parse_kind
 from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.session import current_client
 from tondo.app.errors import TondoError, Usage, usage
+from tondo.app.projects.service.plan_text import format_fields, format_heading, format_totals
 from tondo.app.terminal.findings import format_findings
 from tondo.app.terminal.output import (
     Output,
@@ -28,19 +29,9 @@ from tondo.features.findings.results import read_findings
 if TYPE_CHECKING:
     from tondo.app.catalog.results import (
         ChangeSet,
-        ResourceAction,
         ResourceChange,
         ResourceDiff,
     )
-
-_ACTION_SYMBOLS = {"create": "+", "meaning": "~", "text": "=", "delete": "-", "unchanged": " "}
-_ACTION_LABELS = {
-    "create": "new",
-    "meaning": "behavior changed",
-    "text": "edited, behavior unchanged",
-    "delete": "removed from the project",
-    "unchanged": "unchanged",
-}
 
 PathsArgument = Annotated[
     list[Path], typer.Argument(help="Project directories, or their Python or YAML files.")
@@ -144,41 +135,20 @@ def format_plan(planned: ChangeSet) -> str:
     for change in planned["changes"]:
         if change["action"] == "unchanged":
             continue
-        lines.append(f"{_format_heading(change)}{_format_fingerprints(change)}")
+        lines.append(f"{format_heading(change)}{_format_fingerprints(change)}")
         lines += [f"    {consequence}" for consequence in change["consequences"]]
-    counts = planned["counts"]
-    totals = [f"{n} {_COUNT_LABELS[action]}" for action, n in counts.items() if n]
     lines += format_findings(read_findings(planned))
-    return "\n".join([*lines, ", ".join(totals) or "nothing to apply"])
+    return "\n".join([*lines, format_totals(planned["counts"])])
 
 
 def format_diff(changes: Sequence[ResourceDiff], warnings: Sequence[Finding]) -> str:
     """Formats changes field by field, followed by the warnings."""
-    from tondo.app.catalog.difference_text import format_differences
-
     lines = []
     for change in changes:
-        lines.append(_format_heading(change))
-        if change["action"] != "delete":
-            lines += [f"    {line}" for line in format_differences(change["fields"])]
-        lines += [f"    {line}" for line in change.get("code", ())]
-        lines += [f"    through {part}" for part in change["parts"]]
+        lines.append(format_heading(change))
+        lines += [f"    {line}" for line in format_fields(change)]
     lines += format_findings(warnings)
     return "\n".join(lines) or "no difference"
-
-
-def _format_heading(change: ResourceAction) -> str:
-    symbol, label = _ACTION_SYMBOLS[change["action"]], _ACTION_LABELS[change["action"]]
-    return f"{symbol} {change['kind']}/{change['name']}  {label}"
-
-
-_COUNT_LABELS = {
-    "create": "to create",
-    "meaning": "with behavior changes",
-    "text": "with text-only changes",
-    "delete": "to delete",
-    "unchanged": "unchanged",
-}
 
 
 def _format_fingerprints(change: ResourceChange) -> str:

@@ -16,6 +16,7 @@ from tondo.app.client.arguments import (
 from tondo.app.client.calls import OperationClient, as_documents
 from tondo.app.client.display import as_result
 from tondo.app.client.lazy_operations import lazy_operations
+from tondo.app.client.summarized import SummarizedReplay
 from tondo.app.errors import Usage
 from tondo.features.durations import is_duration
 from tondo.features.findings import Finding
@@ -120,7 +121,7 @@ class ReplayMethods(OperationClient):
             report["notes"] += map(str, warnings)
         for path in paths:
             write_report(path, report, show_values=show_values)
-        return as_result(report)
+        return as_result(report, SummarizedReplay)
 
 
 def _format_bound(value: Any) -> str | None:

@@ -7,14 +7,20 @@ from collections.abc import Callable, Collection, Mapping
 import numpy as np
 import pyarrow.compute as pc
 
-from tondo.features.errors import BadInput
+from tondo.features.errors import BadInput, DamagedData
 from tondo.features.findings.results import with_findings
+from tondo.features.offline.joining.splits import serialize_split
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split
 from tondo.training.evaluation_page.answers import output_sections
 from tondo.training.evaluation_page.importance import feature_importances
 from tondo.training.evaluation_page.remarks import evaluation_warnings
-from tondo.training.evaluation_page.results import PageMeasurements, PageNumbers, SegmentSize
+from tondo.training.evaluation_page.results import (
+    FeatureImportance,
+    PageMeasurements,
+    PageNumbers,
+    SegmentSize,
+)
 from tondo.training.gates.promotion import Decision, Promote
 from tondo.training.package import Package, Runtime
 from tondo.training.package.answer import Answer
@@ -102,7 +108,31 @@ def build_page_data(
         "popularity": dict(popularity or {}),
         "notes": list(notes),
         "naive": naive,
+        "layout": {
+            "time": model.spine.time,
+            "group": model.spine.group or "",
+            "splits": {name: serialize_split(each) for name, each in model.split.bounds().items()},
+        },
     }
+
+
+def check_format(page_data: PageNumbers, version: str) -> None:
+    """Raises DamagedData if this release cannot read a version's page data."""
+    if page_data.get("format") != FORMAT_VERSION:
+        raise DamagedData(
+            f"the evaluation of {version} has an unknown format",
+            "Upgrade Tondo if it was created by a newer release.",
+        )
+
+
+def sort_by_importance(features: Collection[FeatureImportance]) -> list[FeatureImportance]:
+    """Sorts features by permutation importance, then by SHAP value and gain, largest first."""
+    return sorted(
+        features,
+        key=lambda row: [
+            -(value or 0.0) for value in (row["permutation"], row["shap"], row["gain"])
+        ],
+    )
 
 
 def _score_sample(model: CanvasModel, split: Split, runtime: Runtime) -> Outcomes:

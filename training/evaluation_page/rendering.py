@@ -10,9 +10,8 @@ from typing import Final
 
 import jinja2
 
-from tondo.features.errors import DamagedData
 from tondo.training.evaluation_page.drawing import describe_metric, learning_charts, output_charts
-from tondo.training.evaluation_page.numbers import FORMAT_VERSION
+from tondo.training.evaluation_page.numbers import check_format, sort_by_importance
 from tondo.training.evaluation_page.results import FeatureImportance, PageNumbers
 from tondo.training.evaluation_page.thresholds import (
     Costs,
@@ -28,11 +27,7 @@ _OUTPUT_TITLES = {"class": "Class", "target": "Value", "quantile": "Quantile"}
 
 def render(page_data: PageNumbers, version: ModelVersion, costs: Costs | None = None) -> str:
     """Renders a version's evaluation page. Raises DamagedData for an unknown data format."""
-    if page_data.get("format") != FORMAT_VERSION:
-        raise DamagedData(
-            f"the evaluation of {version.name} has an unknown format",
-            "Upgrade Tondo if it was created by a newer release.",
-        )
+    check_format(page_data, version.name)
     costs, points = costs or Costs(), page_data.get("points")
     title = describe_metric(page_data["metric"])[0]
     page = {
@@ -113,12 +108,8 @@ def _feature_context(features: Sequence[FeatureImportance]) -> dict[str, object]
     """Returns the template context for the features, most important first."""
     keys: Final = ("permutation", "shap", "gain")
     max_by_key = {key: max((row[key] or 0.0 for row in features), default=0.0) for key in keys}
-
-    def sort_key(row: FeatureImportance) -> tuple[float, ...]:
-        return tuple(-(row[key] or 0.0) for key in keys)
-
     return {
-        "features": sorted(features, key=sort_key),
+        "features": sort_by_importance(features),
         "most": max_by_key,
         "has_shap": any(row["shap"] is not None for row in features),
     }

@@ -88,6 +88,14 @@ class PageMeasurements(AnswerSections):
     findings: NotRequired[list[FindingData]]
 
 
+class RowLayout(TypedDict):
+    """The time and group columns and the splits, to find the test rows without the model's code."""
+
+    time: str
+    group: str
+    splits: dict[str, Any]
+
+
 class PageNumbers(PageMeasurements):
     """The complete data for rendering an evaluation page."""
 
@@ -105,3 +113,4 @@ class PageNumbers(PageMeasurements):
     popularity: NotRequired[dict[str, float | None]]
     notes: NotRequired[list[str]]
     naive: NotRequired[NaiveScore | None]
+    layout: NotRequired[RowLayout]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 import numpy as np
@@ -30,12 +31,17 @@ def retrieval_items(dataset: Dataset) -> pa.Table | None:
     if dataset.answer.kind != "retrieval":
         return None
     splits = dataset.splits().values()
-    label = np.concatenate([split.label for split in splits])
+    return select_items([split.table for split in splits], [split.label for split in splits])
+
+
+def select_items(tables: Sequence[pa.Table], labels: Sequence[Floats]) -> pa.Table:
+    """Returns the ``retrieval_items``, given each split's rows and labels, the test split last."""
+    label = np.concatenate(labels)
     order = np.arange(len(label))
-    test_start = len(label) - len(dataset.test.label)
+    test_start = len(label) - len(labels[-1])
     order[:test_start] = order[:test_start][::-1]
     _, first_indexes = np.unique(label[order], return_index=True)
-    return pa.concat_tables([split.table for split in splits]).take(pa.array(order[first_indexes]))
+    return pa.concat_tables(tables).take(pa.array(order[first_indexes]))
 
 
 def evaluation_runtime(package: Package, items: pa.Table | None) -> Runtime:

@@ -15,6 +15,7 @@ from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.session import current_client, parse_pairs
 from tondo.app.data.commands import preview
 from tondo.app.data.commands.statistics import stats
+from tondo.app.data.service.ingest_text import format_ingest_result
 from tondo.app.errors import TondoError, Usage
 from tondo.app.terminal.output import Output, OutputOption, print_note, show_result
 from tondo.app.terminal.progress import progress
@@ -22,7 +23,6 @@ from tondo.app.terminal.shared_options import ProjectOption, with_file_format_op
 from tondo.app.terminal.text import align_columns, format_count, format_yaml
 
 if TYPE_CHECKING:
-    from tondo.app.data.results.loading import IngestResult
     from tondo.app.data.results.online import MaterializeResult, OnlineValues
 
 app = typer.Typer()
@@ -72,7 +72,7 @@ def ingest(
         print_note(
             f"new rows for view {view} are not online yet. Run: tondo features materialize {view}"
         )
-    show_result(result, output, lambda: _format_ingest_result(result))
+    show_result(result, output, lambda: format_ingest_result(result))
     suggest_next_command()
 
 
@@ -231,30 +231,6 @@ def _format_values(data: OnlineValues) -> str:
     states = data["states"]
     cells = [[n, json.dumps(v, default=str), states[n]] for n, v in data["values"].items()]
     return "\n".join(align_columns([["FEATURE", "VALUE", "STATE"], *cells]))
-
-
-def _format_ingest_result(result: IngestResult) -> str:
-    if result["nothingToDo"]:
-        return f"nothing to do: {result['table']} already contains these files (--again reloads)"
-    broken_rules = result.get("brokenRules", {})
-    rejections = {
-        "with a future timestamp": result["refused"] - sum(broken_rules.values()),
-        **{f"violating rule {name!r}": count for name, count in broken_rules.items()},
-        "malformed": result["malformed"],
-        "too late": result.get("late", 0),
-        "in conflict with stored rows": result.get("conflicting", 0),
-    }
-    reasons = [f"{count} {reason}" for reason, count in rejections.items() if count > 0]
-    rejected_note = f" (sent to the dead-letter table: {', '.join(reasons)})" if reasons else ""
-    replaced_note = f", replacing {result['replaced']:,}" if result.get("replaced") else ""
-    skipped_note = f"; {result['known']:,} more were already loaded" if result.get("known") else ""
-    skipped_note += (
-        f"; {result['duplicates']:,} more had a duplicate id" if result.get("duplicates") else ""
-    )
-    if skipped_files := result.get("skipped"):
-        skipped_note += f"; skipped {format_count(len(skipped_files), 'file')} already loaded"
-    rows = format_count(result["rows"], "row")
-    return f"{rows} into {result['table']}{replaced_note}{rejected_note}{skipped_note}"
 
 
 def _format_materialize_result(result: MaterializeResult) -> str:

@@ -13,6 +13,7 @@ import typer
 
 from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.session import current_client, parse_pairs
+from tondo.app.runs.service.run_text import format_outcome
 from tondo.app.terminal.findings import format_findings, print_findings
 from tondo.app.terminal.output import Output, OutputOption, print_note, prompt_yes_no, show_result
 from tondo.app.terminal.progress import progress
@@ -142,15 +143,7 @@ def format_training_result(done: TrainingResult | FinishedRun) -> str:
     """Formats a run's result: the version, metric and gate decision."""
     if done.get("nothingToDo") or "backtest" in done:
         return done["why"]
-    verdict = "eligible for promotion" if done["promotable"] else "held back from promotion"
-    value = f"{done['metric']} {format_cell(done['value'])}"
-    lines = [f"{done['family']}:{done['version']}  {value}", f"{verdict}: {done['why']}"]
-    if done["version"] is None:
-        lines = [f"{done['family']}  {value}" if done["value"] is not None else done["family"]]
-        lines += [f"{done['why']}; no version was registered"]
-    if naive := done.get("naive"):
-        lines += [f"best naive rule: {format_cell(naive['value'])} ({naive['rule']})"]
-    lines += [*_format_ranking_metrics(done), *done.get("notes", ())]
+    lines = [*format_outcome(done), *_format_ranking_metrics(done), *done.get("notes", ())]
     lines += [f"cached steps: {', '.join(done['cached'])}"] if done["cached"] else []
     lines += format_findings(read_findings(done))
     lines += [f"left out: {format_omitted_features(done['leftOut'])}"] if done["leftOut"] else []

@@ -45,3 +45,9 @@ def read_gains(path: Path, inputs: int) -> Floats:
     """Returns each input's total split gain."""
     booster = lightgbm.Booster(model_str=path.read_text())
     return np.asarray(booster.feature_importance("gain"), dtype=np.float64)
+
+
+def load_booster(path: Path, input_names: Sequence[str]) -> lightgbm.Booster:
+    """Loads a model and names its inputs."""
+    head, key, rest = path.read_text().partition("\nfeature_names=")
+    return lightgbm.Booster(model_str=head + key + " ".join(input_names) + rest[rest.index("\n") :])

@@ -29,9 +29,7 @@ class OnnxRuntime(Runtime):
         options.execution_mode = onnxruntime.ExecutionMode.ORT_SEQUENTIAL
         options.log_severity_level = _LOG_LEVEL_FATAL
         if device == CPU:
-            self._session = onnxruntime.InferenceSession(
-                path.read_bytes(), options, providers=["CPUExecutionProvider"]
-            )
+            self._session = load_session(path, options)
         else:
             self._session = _open_gpu_session(path.read_bytes(), options)
         self._input_name = self._session.get_inputs()[0].name
@@ -44,6 +42,15 @@ class OnnxRuntime(Runtime):
         if self._is_single and scores.ndim > 1:
             scores = scores[:, -1]  # the second of two classes is the positive class
         return np.asarray(scores, dtype=np.float64)
+
+
+def load_session(
+    path: Path, options: onnxruntime.SessionOptions | None = None
+) -> onnxruntime.InferenceSession:
+    """Loads a model for the CPU."""
+    return onnxruntime.InferenceSession(
+        path.read_bytes(), options, providers=["CPUExecutionProvider"]
+    )
 
 
 def check_gpu_operators(path: Path) -> None:

@@ -114,3 +114,10 @@ def read_gains(path: Path, input_count: int) -> Floats:
     for name, gain in booster.get_score(importance_type="total_gain").items():
         gains[int(name.removeprefix("f"))] = gain
     return gains
+
+
+def load_booster(path: Path, input_names: Sequence[str]) -> xgboost.Booster:
+    """Loads a model and names its inputs."""
+    booster = xgboost.Booster(model_file=path)
+    booster.feature_names = list(input_names)
+    return booster

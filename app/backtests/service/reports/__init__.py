@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tondo.app.backtests.service.reports.page import render_html
+from tondo.app.backtests.service.reports.page import render_html, summarize
 from tondo.app.backtests.service.reports.text import format_markdown, format_report
 from tondo.app.reports.files import write_report_file
 from tondo.training.backtest.results import BacktestResult
 
-__all__ = ["format_markdown", "format_report", "render_html", "write_report"]
+__all__ = ["format_markdown", "format_report", "render_html", "summarize", "write_report"]
 
 
 def write_report(path: Path, result: BacktestResult) -> Path:

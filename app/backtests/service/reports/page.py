@@ -1,13 +1,20 @@
-"""Renders a backtest as a self-contained HTML page."""
+"""Renders a backtest as a self-contained HTML page, or as a summary with its first chart."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from tondo.app.backtests.service.reports.text import MODELS, describe_scope, format_estimate
+from tondo.app.backtests.service.reports.text import (
+    MODELS,
+    describe_scope,
+    format_estimate,
+    format_title,
+    summary_blocks,
+)
 from tondo.app.reports.numbers import format_number, format_times
 from tondo.app.reports.pages import render_page
+from tondo.app.reports.summary import Summary
 from tondo.app.reports.time_chart import Estimate, TimeChart, TimeSeries
 from tondo.app.terminal.text import format_count
 from tondo.training.backtest.results import BacktestEstimate, BacktestPeriod, BacktestResult
@@ -31,6 +38,14 @@ def render_html(result: BacktestResult) -> str:
         period_rows=list(zip(starts, result["periods"], strict=True)),
         charts=_charts(result, title, starts),
     )
+
+
+def summarize(result: BacktestResult) -> Summary:
+    """Returns the conclusion, the three models' metrics and the chart of the periods."""
+    starts = format_times([period["start"] for period in result["periods"]])
+    chart = next(iter(_charts(result, describe_metric(result["metric"])[0], starts)), None)
+    table, scope = summary_blocks(result)
+    return Summary(format_title(result), [result["conclusion"], scope], table, chart)
 
 
 def _badge(result: BacktestResult) -> tuple[str, str]:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Literal
 
 from tondo.app.reports.numbers import MISSING, format_interval, format_number, format_times
-from tondo.app.reports.text import Block, Table, to_markdown, to_terminal
+from tondo.app.reports.text import Table, to_markdown, to_terminal
 from tondo.app.terminal.findings import format_findings
 from tondo.app.terminal.text import format_count
 from tondo.features.findings.results import read_findings
@@ -22,10 +22,10 @@ def format_report(result: BacktestResult) -> str:
     """Formats a backtest for the terminal, where the conclusion stays in view if it comes last."""
     return to_terminal(
         [
-            f"Backtest of {result['family']}, retrained every {result['every']}",
+            format_title(result),
             _period_table(result, result["periods"]),
             _period_notes(result),
-            *_summary(result),
+            *summary_blocks(result),
             format_findings(read_findings(result)),
             result["conclusion"],
         ]
@@ -35,14 +35,19 @@ def format_report(result: BacktestResult) -> str:
 def format_markdown(result: BacktestResult) -> str:
     """Formats a backtest for a pull request."""
     return to_markdown(
-        f"Backtest of {result['family']}, retrained every {result['every']}",
+        format_title(result),
         [
             result["conclusion"],
-            *_summary(result),
+            *summary_blocks(result),
             [*result["warnings"], *_period_notes(result)],
             _period_table(result, result["periods"][-_MAX_MARKDOWN_PERIODS:]),
         ],
     )
+
+
+def format_title(result: BacktestResult) -> str:
+    """Names the model and how often it was retrained."""
+    return f"Backtest of {result['family']}, retrained every {result['every']}"
 
 
 def describe_scope(result: BacktestResult) -> str:
@@ -64,7 +69,8 @@ def format_estimate(estimate: BacktestEstimate | None, *, signed: bool = False) 
     return f"{value} ({format_interval(estimate['low'], estimate['high'], signed=signed)})"
 
 
-def _summary(result: BacktestResult) -> list[Block]:
+def summary_blocks(result: BacktestResult) -> tuple[Table, str]:
+    """Returns the table of the three models, and a sentence about what it covers."""
     summary, title = result["summary"], describe_metric(result["metric"])[0]
     gains = None, summary["retraining_gain"], summary["baseline_gain"]
     rows = [
@@ -74,10 +80,10 @@ def _summary(result: BacktestResult) -> list[Block]:
     ]
     direction = "Higher" if result["higher_is_better"] else "Lower"
     baseline = f" The baseline is {result['baseline']}." if summary["baseline"] else ""
-    return [
+    return (
         Table(["Model", f"{title} (95% interval)", "Retrained is better by"], rows),
         f"{describe_scope(result)} {direction} is better.{baseline}" if rows else "",
-    ]
+    )
 
 
 def _period_table(result: BacktestResult, periods: Sequence[BacktestPeriod]) -> Table:

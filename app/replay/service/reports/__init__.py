@@ -5,11 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 from tondo.app.replay.results.replay import ReplayReport
-from tondo.app.replay.service.reports.page import render_html
+from tondo.app.replay.service.reports.page import render_html, summarize
 from tondo.app.replay.service.reports.text import format_markdown, format_report
 from tondo.app.reports.files import write_report_file
 
-__all__ = ["format_markdown", "format_report", "render_html", "write_report"]
+__all__ = ["format_markdown", "format_report", "render_html", "summarize", "write_report"]
 
 
 def write_report(path: Path, report: ReplayReport, show_values: bool = False) -> Path:

@@ -1,8 +1,9 @@
-"""Renders a replay as a self-contained HTML page."""
+"""Renders a replay as a self-contained HTML page, or as a summary with its first chart."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from itertools import groupby
 from pathlib import Path
 from typing import Literal
@@ -10,8 +11,10 @@ from typing import Literal
 from tondo.app.replay.results.comparison import ReplayComparison
 from tondo.app.replay.results.replay import LOG_GAPS_NOTE, ReplayReport
 from tondo.app.replay.service.reports import sentences
+from tondo.app.replay.service.reports.text import summarize_verdict
 from tondo.app.reports.numbers import format_times
 from tondo.app.reports.pages import render_page
+from tondo.app.reports.summary import Summary
 from tondo.app.reports.time_chart import Estimate, TimeChart, TimeSeries
 from tondo.app.terminal.text import format_count
 from tondo.app.times import format_time, parse_time
@@ -37,6 +40,12 @@ def render_html(report: ReplayReport) -> str:
             for row in report["versions"]
         ),
     )
+
+
+def summarize(report: ReplayReport) -> Summary:
+    """Returns the verdict, and the chart of the changes if they vary over time."""
+    chart = next(_charts(report["comparison"]), None) if report["comparison"] else None
+    return replace(summarize_verdict(report), chart=chart)
 
 
 def _charts(comparison: ReplayComparison) -> Iterator[TimeChart]:

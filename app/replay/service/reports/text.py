@@ -9,6 +9,7 @@ from tondo.app.replay.results.comparison import ReplayCheck, ReplayComparison, R
 from tondo.app.replay.results.replay import LOG_GAPS_NOTE, ReplayReport
 from tondo.app.replay.service.reports import sentences
 from tondo.app.reports.numbers import MISSING, format_interval, format_number, format_share
+from tondo.app.reports.summary import Summary
 from tondo.app.reports.text import Block, Table, to_markdown, to_terminal
 
 _MAX_ROWS = 12
@@ -47,6 +48,22 @@ def format_markdown(report: ReplayReport, *, show_values: bool = False) -> str:
             f"Requests from {sentences.describe_period(report)}. {LOG_GAPS_NOTE}"
             + ("" if show_values else " Keys and row values are hidden; --show-values adds them."),
         ],
+    )
+
+
+def summarize_verdict(report: ReplayReport) -> Summary:
+    """Returns the verdict and its checks, without the keys or values of any row."""
+    verdict = report["verdict"]
+    checks = sorted(verdict["checks"], key=lambda check: check["passed"])
+    rows = [_format_check(check, "ok", "warn", "FAIL").split(" ", 1) for check in checks]
+    return Summary(
+        f"{_title(report)}: {'passed' if verdict['passed'] else 'failed'}",
+        [
+            f"Requests from {sentences.describe_period(report)}.",
+            *_summary(report["comparison"]),
+            " ".join(sentences.collect_notes(report)),
+        ],
+        Table(["Result", "Check"], rows),
     )
 
 

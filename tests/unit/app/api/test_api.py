@@ -115,6 +115,8 @@ BODIES: dict[tuple[str, str], dict[str, Any]] = {
     ("POST", "/views/{view}/statistics"): {},
     ("POST", "/models/{reference}/compression"): {},
     ("POST", "/models/{reference}/differences/{other}"): {},
+    ("POST", "/models/{reference}/differences"): {"others": []},
+    ("POST", "/models/{reference}/test-rows"): {},
     ("POST", "/families/{family}/imports"): {"file": "0" * 32},
     ("POST", "/families/{family}/quality"): {},
     ("POST", "/deployments/{deployment}/replay"): {},

@@ -55,6 +55,7 @@ WITHOUT_DATA = {
     "experiments.operations": "experiment_report",
     "followers.operations": "followers signing_key",
     "followers.routes": "heartbeat report_lookups report_refusals upload_predictions",
+    "inspection.operations": "compare_runs evaluation",
     "keys.operations": "list_keys",
     "llm.operations": "costs list_llm_keys list_models list_prompts show_prompt spend",
     "models.operations": "aliases compare difference lineage report search show versions",

@@ -36,6 +36,7 @@ CALLS: dict[str, tuple[Any, ...]] = {
     "check_rollout": ("d",),
     "compare_models": ("f:1", "f:2"),
     "measure_difference": ("f:1", "f:2"),
+    "compare_runs": ("f:1", "f:2"),
     "compress": ("f:1",),
     "create_key": ("ci",),
     "create_llm_key": ("ci",),
@@ -94,11 +95,17 @@ OTHERS = {
     "_why_here",
     "write_report",
     "serve_llm",
+    *("fitted_model", "importances", "segments"),
+    *("test_explanations", "test_inputs", "test_predictions"),
 }
 """Methods that ask for nothing by themselves, or need a real answer."""
 LOADING = {"GET /definitions"}
 """The methods of these load projects, and know their folders."""
-ANSWERING = {"GET /models/{reference}/report"}
+ANSWERING = {
+    "GET /models/{reference}/report",
+    "GET /models/{reference}/evaluation",
+    "POST /models/{reference}/test-rows",
+}
 SENDING = {
     f"{o.method} {o.path}" for o in vars(files_and_work).values() if isinstance(o, Operation)
 }
@@ -124,6 +131,7 @@ class Recorder(Installation):
             "stored": "p@1",
             "phase": "Succeeded",
             "run": "r",
+            "runs": [],
         }
         plan = {"changes": [{"action": "create"}], "warnings": [], "position": 0}
         is_list = get_origin(operation.signature.return_annotation) is list

@@ -1,0 +1,1 @@
+"""Looks into trained versions: importances, test rows, and comparisons on the same rows."""
