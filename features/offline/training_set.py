@@ -8,7 +8,7 @@ from __future__ import annotations
 import hashlib
 import os
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -27,6 +27,7 @@ from tondo.features.definitions.subject import Subject
 from tondo.features.errors import Conflict, DamagedData, NotFound
 from tondo.features.language.zones import TZDATA_VERSION, uses_zones
 from tondo.features.offline.join import Join, JoinReport, create_local_join, resolve_snapshots
+from tondo.features.offline.joining.partial_join import EarlierJoin, PartialJoin
 from tondo.features.offline.joining.spine import EVENT_TIME, spine_parts
 from tondo.features.offline.joining.splits import (
     Split,
@@ -40,12 +41,15 @@ from tondo.features.offline.outputs import write_tables
 from tondo.features.reading.files import file_digest
 from tondo.features.system.boundary import boundary
 from tondo.features.system.clock import Clock, SystemClock
-from tondo.features.system.files import atomic_write, sync_folder, write_file
+from tondo.features.system.files import atomic_write, sync_folder, unique_temp_path, write_file
 from tondo.features.values.naming import did_you_mean
 
 RECORD_FILE, SPINE_FILE, DATA_FILE = "record.json", "spine.parquet", "data.parquet"
 _BAD_VALUES_FILE = "bad-values.json"
 """Error and NaN counts, if any. A separate file, because the record's fields are fixed."""
+_RECENT_VIEWS_FILE = "recent-views.json"
+"""Maps the key of a joined view to the id and digest of the newest set that has it."""
+_MAX_RECENT_VIEWS = 1_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,7 +124,8 @@ def build_training_set(
 ) -> TrainingSet:
     """Builds a training set from a spine and stores it atomically in ``folder/<id>``.
 
-    If a training set with the same plan, spine and snapshots exists, returns that one.
+    If a training set with the same plan, spine and snapshots exists, returns that one. Otherwise,
+    views that a recent set has for the same rows and snapshots are copied instead of joined.
     ``spine_snapshots`` are those that the spine was computed from. They are recorded, and features
     of the same tables read them too.
     """
@@ -144,24 +149,22 @@ def build_training_set(
         destination = Path(folder).absolute() / training_set_id
         if destination.is_dir():
             return load_training_set(destination)
-        report = (join or create_local_join(lake))(
-            plan,
-            staging_dir / SPINE_FILE,
+        job = PartialJoin(plan, staging_dir / SPINE_FILE, time_column, inclusive, snapshots)
+        rows, bad_values = job.run(
+            join or create_local_join(lake),
             staging_dir / DATA_FILE,
-            time_column=time_column,
-            inclusive=inclusive,
-            snapshots=snapshots,
+            _find_earlier_joins(Path(folder), job.view_keys),
         )
         record |= {
             "id": training_set_id,
             "service": plan.name,
             "fingerprint": plan.fingerprint,
-            "rows": report.rows,
+            "rows": rows,
             "digest": file_digest(staging_dir / DATA_FILE),
             "created_at": (clock or SystemClock()).now(),
         }
         (staging_dir / RECORD_FILE).write_bytes(orjson.dumps(record, option=orjson.OPT_INDENT_2))
-        if bad_values := report.bad_values:
+        if bad_values:
             (staging_dir / _BAD_VALUES_FILE).write_bytes(
                 orjson.dumps(
                     {
@@ -177,7 +180,37 @@ def build_training_set(
         except OSError:
             if not destination.is_dir():  # else another process created the same set first
                 raise
+    keys = job.reusable_keys(bad_values)
+    _remember_views(Path(folder), keys, training_set_id, str(record["digest"]))
     return load_training_set(destination)
+
+
+def _find_earlier_joins(folder: Path, view_keys: Mapping[str, str]) -> Iterator[EarlierJoin]:
+    recent_views, views_by_set = _read_recent_views(folder), dict[tuple[str, str], set[str]]()
+    for view, key in view_keys.items():
+        if key in recent_views:
+            views_by_set.setdefault(recent_views[key], set()).add(view)
+    for (set_id, digest), views in views_by_set.items():
+        with suppress(NotFound, DamagedData, OSError):
+            if not (earlier := load_training_set(folder / set_id)).erased:
+                yield EarlierJoin(earlier.path, digest, views, read_bad_values(folder / set_id))
+
+
+def _read_recent_views(folder: Path) -> dict[str, tuple[str, str]]:
+    try:
+        entries = orjson.loads((folder / _RECENT_VIEWS_FILE).read_bytes())
+        return {key: (str(set_id), str(digest)) for key, (set_id, digest) in entries.items()}
+    except (OSError, ValueError, TypeError, AttributeError):
+        return {}
+
+
+def _remember_views(folder: Path, keys: Collection[str], set_id: str, digest: str) -> None:
+    """Takes no lock, since an entry that is lost only causes a view to be joined again."""
+    entries = [entry for entry in _read_recent_views(folder).items() if entry[0] not in keys]
+    entries += [(key, (set_id, digest)) for key in keys]
+    path = folder / _RECENT_VIEWS_FILE
+    with suppress(OSError), atomic_write(path, unique_temp_path(path)) as temp_path:
+        temp_path.write_bytes(orjson.dumps(dict(entries[-_MAX_RECENT_VIEWS:])))
 
 
 @boundary

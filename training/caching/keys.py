@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 import hashlib
-import platform
-import sys
 from collections.abc import Collection, Sequence
 from dataclasses import MISSING, dataclass, fields, replace
-from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
 from tondo.features.definitions.serial import to_canonical_json, to_data
+from tondo.features.system.installed_code import environment_fingerprint, source_digest
 from tondo.training.caching.code import TracedCode, trace_code
 from tondo.training.caching.values import ValueWriter
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.dataset import TrainingFrame
-from tondo.training.package.digest import combined_digest, file_digest, tree_digest
+from tondo.training.package.digest import file_digest, tree_digest
 from tondo.training.spine_definition import TIMING_OPTIONS
 
 _METADATA_FIELDS = (
@@ -114,9 +112,8 @@ def serialize_definition(model: CanvasModel) -> dict[str, Any]:
 
 def digest_with_environment(*parts: Any) -> str:
     """Hashes ``parts`` together with the Python environment and Tondo's source code."""
-    return hashlib.sha256(
-        to_canonical_json([*parts, _environment_fingerprint(), _release_digest()])
-    ).hexdigest()
+    code = environment_fingerprint(), source_digest("features"), source_digest("training")
+    return hashlib.sha256(to_canonical_json([*parts, *code])).hexdigest()
 
 
 def frame_digest(frame: TrainingFrame) -> str:
@@ -129,25 +126,3 @@ def frame_digest(frame: TrainingFrame) -> str:
 
 def _field_default(field: Any) -> Any:
     return field.default_factory() if field.default is MISSING else field.default
-
-
-@lru_cache(maxsize=1)
-def _environment_fingerprint() -> list[str]:
-    """Returns the Python version, CPU architecture and installed package versions."""
-    # Ray and setuptools add folders of their own when they are imported. Counting those would make
-    # the keys depend on what a process has done before.
-    folders = [Path(folder) for folder in sys.path if Path(folder).is_dir()]
-    installed = [folder for folder in folders if any(folder.glob("*.dist-info"))]
-    folders = [folder for folder in installed if folder.parent.parent not in installed]
-    distributions = {info.name for folder in folders for info in folder.glob("*.dist-info")}
-    return [platform.python_version(), platform.machine(), *sorted(distributions)]
-
-
-@lru_cache(maxsize=1)
-def _release_digest() -> str:
-    """Hashes the Tondo source files that the default steps depend on."""
-    root = Path(__file__).resolve().parents[2]
-    files = (
-        file for package in ("features", "training") for file in (root / package).rglob("*.py")
-    )
-    return combined_digest(root, sorted(files))

@@ -12,6 +12,7 @@ from tondo.features.definitions.fingerprint import plan_covers
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput, TondoError, Unavailable
 from tondo.features.findings import Finding
+from tondo.features.offline.joining.view_inputs import shared_views, without_views
 from tondo.features.values.naming import did_you_mean
 from tondo.features.values.number_text import format_score
 from tondo.training import steps
@@ -146,8 +147,9 @@ def compare_with_champion(
         problem = f"it {verb} on {count_text} {row_count:,} test rows or on later data"
         if is_certain:
             return Comparison(problem=f"{problem}; test on newer rows, or use the champion's split")
+    is_joined = model.prepare is None and not model.spine.served
     try:
-        champion_outcomes = predict_test_rows(dataset, package, champion.join)
+        champion_outcomes = predict_test_rows(dataset, package, champion.join, is_joined)
     except Unavailable as error:
         raise type(error)(
             f"the champion could not be evaluated: {error.what}", error.hint
@@ -264,14 +266,14 @@ def unseen_rows(model: CanvasModel, test: Split, seen_rows: SeenRows | None) -> 
 
 
 def predict_test_rows(
-    dataset: Dataset, package: Package, join: FeatureJoiner | None = None
+    dataset: Dataset, package: Package, join: FeatureJoiner | None = None, is_joined: bool = False
 ) -> Outcomes:
     """Returns any package's predictions for all test rows. Prediction errors propagate."""
     test, answer = dataset.test, package.manifest.answer
-    rows = join_champion_features(test.table, dataset.plan, package.plan, join)
+    rows = join_champion_features(test.table, dataset.plan, package.plan, join, is_joined)
     items = retrieval_items(dataset)
     if items is not None:
-        items = join_champion_features(items, dataset.plan, package.plan, join)
+        items = join_champion_features(items, dataset.plan, package.plan, join, is_joined)
     scores = evaluation_runtime(package, items).predict(package.prepare_table(rows))
     answer.check(scores)
     if answer != dataset.answer:  # the classes of other training rows
@@ -288,8 +290,13 @@ def join_champion_features(
     candidate_plan: ServicePlan,
     champion_plan: ServicePlan,
     join: FeatureJoiner | None,
+    is_joined: bool = False,
 ) -> pa.Table:
-    """Returns the candidate's rows with the champion's features, in the same order."""
+    """Returns the candidate's rows with the champion's features, in the same order.
+
+    ``is_joined`` says that the rows are the unchanged result of a join, so that the views which
+    both plans share need not be joined again.
+    """
     if plan_covers(candidate_plan, champion_plan):
         return rows
     if join is None:
@@ -297,6 +304,8 @@ def join_champion_features(
             f"the features of service {champion_plan.name!r} have changed since the champion "
             "was trained"
         )
-    outputs = {output.column for output in candidate_plan.outputs}
+    plan = replace(champion_plan, lag=candidate_plan.lag)
+    views = shared_views(candidate_plan, plan) if is_joined else set()
+    outputs = {output.column for output in candidate_plan.outputs if output.view not in views}
     spine = rows.select([name for name in rows.column_names if name not in outputs])
-    return join(replace(champion_plan, lag=candidate_plan.lag), spine)
+    return join(without_views(plan, views) if views else plan, spine)

@@ -239,9 +239,9 @@ def test_a_change_of_a_models_files_repeats_its_training(runner, tmp_path, monke
 
 def test_keys_count_installed_packages_but_not_those_inside_them(tmp_path, monkeypatch):
     """Importing Ray puts the packages that it brings along on the path."""
-    fingerprints = [keys._environment_fingerprint.__wrapped__()]
+    fingerprints = [keys.environment_fingerprint.__wrapped__()]
     for package in ("outer-1.dist-info", "outer/vendored/inner-1.dist-info"):
         (tmp_path / package).mkdir(parents=True)
         monkeypatch.syspath_prepend((tmp_path / package).parent)
-        fingerprints.append(keys._environment_fingerprint.__wrapped__())
+        fingerprints.append(keys.environment_fingerprint.__wrapped__())
     assert fingerprints[0] != fingerprints[1] == fingerprints[2]

@@ -103,7 +103,7 @@ def test_a_key_is_nowhere_afterwards(erased: Platform, before: Before, tmp_path:
 
 def test_a_proof_claims_no_change_that_was_not_made(erased: Platform, before: Before) -> None:
     """Training sets are called erased only if they are, and an unknown key rewrites no table."""
-    sets = (load_training_set(path) for path in erased.home.training_sets.iterdir())
+    sets = (load_training_set(path) for path in erased.home.training_sets.glob("*/"))
     places = [place for place in before.proof["places"] if place["kind"] == "training set"]
     claimed = {place["name"] for place in places if "erased" in place["how"]}
     assert claimed == {each.id for each in sets if each.erased}
@@ -144,7 +144,7 @@ def test_training_sets_say_that_they_are_erased(erased: Platform, tmp_path: Path
     A shop's features counted the card's events: that set held no key, but cannot be made again.
     """
     join = create_local_join(erased.lake())
-    found = [load_training_set(path) for path in erased.home.training_sets.iterdir()]
+    found = [load_training_set(path) for path in erased.home.training_sets.glob("*/")]
     whole, of_shop, of_cards = sorted(found, key=lambda one: (one.erased, one.rows))
     assert (whole.erased, of_shop.erased, of_cards.erased) == (False, True, True)
     assert (of_shop.rows, of_cards.table()["card"].to_pylist()) == (1, ["c0", "c1"])
