@@ -16,6 +16,7 @@ from tondo.app.client.arguments import (
 )
 from tondo.app.client.display import as_result
 from tondo.app.client.lazy_operations import lazy_operations
+from tondo.app.client.summarized import as_backtest
 from tondo.app.errors import Usage
 from tondo.app.runs.client import RunMethods
 
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
     from tondo.app.backtests.results import BacktestPredictions
     from tondo.app.runs.results import FinishedRun
     from tondo.training.backtest.results import BacktestResult
+    from tondo.training.canvas import CanvasModel
 else:
     operations = lazy_operations("tondo.app.backtests.operations")
 
@@ -33,7 +35,7 @@ class BacktestMethods(RunMethods):
 
     def backtest(
         self,
-        model: str,
+        model: str | CanvasModel,
         *,
         every: DurationLike,
         start: TimestampLike | date | None = None,
@@ -50,7 +52,7 @@ class BacktestMethods(RunMethods):
         No version is registered. Repeating an interrupted call resumes it.
 
         Args:
-            model: The model family.
+            model: A family's name, or a model object, whose features need not be applied.
             every: The time between retrainings, such as ``7d`` or ``1mo``.
             start: The first training date. Defaults to at most 12 periods before ``end``.
             end: The end of the last period, exclusive. Defaults to the end of the labeled rows.
@@ -114,7 +116,8 @@ class BacktestMethods(RunMethods):
             result["predictions"] = str(predictions)
         for path in reports:
             write_report(path, result)
-        return as_result(result)
+        request = {"settings": settings, "backtest": {**options, "predictions": True}}
+        return as_backtest(result, self, run["run"], lambda: execute(request))
 
 
 def _format_date_arg(value: Any) -> str | None:

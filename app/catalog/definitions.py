@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
@@ -78,24 +78,27 @@ def service_view_names(service: FeatureService) -> set[str]:
     return names | {ref.partition(":")[0].partition("@")[0] for ref in service.key_references}
 
 
-def refresh_nested_definitions(changed: Resource, others: Iterable[Resource]) -> list[Resource]:
-    """Returns ``changed`` and every resource that embeds it, with nested definitions refreshed.
+def refresh_nested_definitions(
+    changed: Sequence[Resource], others: Iterable[Resource]
+) -> list[Resource]:
+    """Returns ``changed`` and every resource that embeds them, with nested definitions refreshed.
 
     For example, a view embeds its entity and its source. ``others`` are the current resources.
     Raises Conflict if a nested definition no longer exists.
     """
-    if changed.definition is None:
-        return [changed]
+    resources = [resource for resource in changed if resource.definition is None]
+    if len(resources) == len(changed):
+        return resources
     definitions_by_address: dict[str, Definition] = {}
-    resources = []
-    other_resources = (resource for resource in others if resource.address != changed.address)
-    for resource in sort_definitions([changed, *other_resources]):
+    addresses = {resource.address for resource in changed}
+    other_resources = (resource for resource in others if resource.address not in addresses)
+    for resource in sort_definitions([*changed, *other_resources]):
         definition = resource.definition
         assert definition is not None
         updated_definition = definitions_by_address[resource.address] = _refresh_nested(
             definition, definitions_by_address
         )
-        if resource is changed or updated_definition != definition:
+        if resource.address in addresses or updated_definition != definition:
             resources.append(
                 replace(resource, spec=resource_from_definition(updated_definition).spec)
             )

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
+
 from tondo.app.catalog.deployment_status import progress_from_status
-from tondo.app.catalog.run_status import gate_failure_reason
+from tondo.app.catalog.run_status import gate_failure_reason, is_draft_run
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.catalog.store import Catalog
 from tondo.training.gallery import Gallery, ModelVersion
@@ -30,6 +32,19 @@ def gate_block_reason(catalog: Catalog, gallery: Gallery, version: ModelVersion)
     """Returns a version's gate failure reason, or "" if it passed or was promoted anyway."""
     reason = gate_failure_reason(catalog, version)
     return "" if reason and was_champion(gallery, version) else reason
+
+
+def is_draft(catalog: Catalog, gallery: Gallery, version: ModelVersion) -> bool:
+    """Whether a version is from a draft run and was never the champion. Automation ignores it."""
+    run = catalog.find("Run", version.lineage.run_id)
+    return run is not None and is_draft_run(run) and not was_champion(gallery, version)
+
+
+def without_drafts(
+    catalog: Catalog, gallery: Gallery, versions: Iterable[ModelVersion]
+) -> Iterator[ModelVersion]:
+    """Yields the versions that are not drafts."""
+    return (version for version in versions if not is_draft(catalog, gallery, version))
 
 
 def was_champion(gallery: Gallery, version: ModelVersion) -> bool:

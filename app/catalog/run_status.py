@@ -70,6 +70,11 @@ def run_message(run: StoredResource) -> str:
     return condition.message if condition else ""
 
 
+def is_draft_run(run: StoredResource) -> bool:
+    """Whether a run trained a model object, instead of an applied model."""
+    return bool(run.status.detail.get("draft"))
+
+
 def has_active_run(catalog: Catalog, version: ModelVersion) -> bool:
     """Returns whether a version's training run is still active, meaning its gates are pending."""
     run = catalog.find("Run", version.lineage.run_id)

@@ -33,16 +33,19 @@ if TYPE_CHECKING:
     from tondo.features.offline.training_set import TrainingSet
 
 
-def open_in_job(submitter: Submitter, home: Path | None, config: Path | None) -> Store:
+def open_in_job(
+    submitter: Submitter, home: Path | None, config: Path | None, project: str = ""
+) -> Store:
     """Implements ``tondo.open()`` inside a job.
 
     Raises Forbidden if a non-operator tries to open a different installation.
     """
     if is_operator(submitter):
-        return OperatorStore(submitter, local_platform(submitter, "tondo.open()", config, home))
+        platform = local_platform(submitter, "tondo.open()", config, home)
+        return OperatorStore(submitter, replace(platform, project=project or platform.project))
     if home is not None and os.path.realpath(home) != os.path.realpath(submitter.home):
         deny_operator_command(submitter, "tondo.open() with another home")
-    return cast(Store, JobStore(submitter))  # JobStore implements the same methods as Store
+    return cast(Store, JobStore(submitter, project))  # it has the same methods
 
 
 def local_platform(

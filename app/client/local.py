@@ -152,11 +152,18 @@ class Store(Installation):
     ) -> str:
         from tondo.app.runs.service.training import resolve_project
 
+        if "definitions" in request:
+            return str(project)
         return str(
             resolve_project(
                 self._platform, self._build_run_request(model, request, project)
             ).project
         )
+
+    def _current_project(self) -> str:
+        from tondo.app.catalog.names import STORED
+
+        return "" if self._platform.project == STORED else self._platform.project
 
     def _direct_access(self, action: str) -> tuple[Platform, Identity]:
         return self._platform, self._identity
@@ -196,12 +203,17 @@ class Store(Installation):
         advance: ProgressCallback = ignore_progress,
     ) -> FinishedRun:
         """Trains in this process. ``request`` is the ``POST /runs`` body without ``family``."""
+        from tondo.app.runs.service.request import load_run_request
         from tondo.app.runs.service.training import run_in_process
         from tondo.app.runs.service.training_quota import check_training_quota
 
-        with self._audit_failure("", model, "train"):
-            run_request = self._build_run_request(model, request, project)
-            check_training_quota(self._platform, run_request.family, run_request.run_id)
+        if "definitions" in request:  # the operation checks and stores them
+            run = self.start_training(model, {**request, "inJob": True}, project)
+            run_request = load_run_request(self._platform.home.training / run)
+        else:
+            with self._audit_failure("", model, "train"):
+                run_request = self._build_run_request(model, request, project)
+                check_training_quota(self._platform, run_request.family, run_request.run_id)
         run_in_process(self._platform, run_request, advance)
         return self._to_finished_run(self.run(run_request.run_id))
 

@@ -20,7 +20,9 @@ __all__ = ["Store", "connect", "open"]
 
 
 @boundary
-def open(home: str | os.PathLike[str] | None = None, *, config: Path | None = None) -> Store:
+def open(
+    home: str | os.PathLike[str] | None = None, *, config: Path | None = None, project: str = ""
+) -> Store:
     """Opens a local installation.
 
     Inside a job, the client acts as the job's submitter.
@@ -29,6 +31,8 @@ def open(home: str | os.PathLike[str] | None = None, *, config: Path | None = No
         home: The home directory. Defaults to ``TONDO_HOME``, then ``.tondo``.
         config: A settings file that overrides the defaults. While the platform is running,
             the settings that it was started with apply.
+        project: The project that names and objects belong to. Defaults to ``TONDO_PROJECT``, then
+            the project of the working directory.
     """
     from tondo.app.installation.compose import open_platform
 
@@ -36,25 +40,27 @@ def open(home: str | os.PathLike[str] | None = None, *, config: Path | None = No
     if (submitter := current_submitter()) is not None:
         from tondo.app.client.in_job import open_in_job
 
-        return open_in_job(submitter, None if home is None else Path(home), config)
+        return open_in_job(submitter, None if home is None else Path(home), config, project)
     platform = open_platform(config, None if home is None else Path(home))
-    return Store(replace(platform, project=detect_project()))
+    return Store(replace(platform, project=project or detect_project()))
 
 
 @boundary
-def connect(url: str, key: str = "") -> Remote:
+def connect(url: str, key: str = "", *, project: str = "") -> Remote:
     """Connects to a remote installation through its control API.
 
     Args:
         url: The installation's URL, such as ``https://tondo.example.com``.
         key: An API key. Defaults to your ``tondo login`` credentials or, inside a job, the
             submitter's identity. A job needs a key to reach any other platform.
+        project: The project that names and objects belong to. Defaults to ``TONDO_PROJECT``, then
+            the project of the working directory.
     """
     from tondo.app.client.remote import Remote
 
     submitter = None if key else current_submitter()
     if submitter is None:
-        return Remote(url, key)
+        return Remote(url, key, project)
     if not submitter.is_platform_url(url):  # this machine's saved logins belong to another user
         message = f"an API key is required to connect to {url} from a job"
         raise Usage(
@@ -62,4 +68,4 @@ def connect(url: str, key: str = "") -> Remote:
         )
     from tondo.app.client.in_job import JobStore
 
-    return JobStore(submitter)
+    return JobStore(submitter, project)

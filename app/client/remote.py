@@ -15,6 +15,7 @@ from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.access.private_urls import is_secure_url
+from tondo.app.access.roles import ALL_PROJECTS
 from tondo.app.catalog.run_phases import job_id_for_run
 from tondo.app.client.code_uploads import upload_code
 from tondo.app.client.connection import Connection
@@ -43,10 +44,10 @@ _START_TIMEOUT_S = 600.0
 class Remote(Installation):
     """A client for a remote installation. Projects are loaded locally and then uploaded."""
 
-    def __init__(self, url: str, key: str = "") -> None:
+    def __init__(self, url: str, key: str = "", project: str = "") -> None:
         if key and not is_secure_url(url):
             _log.warning("Sending the API key unencrypted to %s. Use https:// if available.", url)
-        self._connection = Connection(url.rstrip("/"), key, detect_project())
+        self._connection = Connection(url.rstrip("/"), key, project or detect_project())
 
     def __repr__(self) -> str:
         return f"tondo.connect({self._connection.url!r})"
@@ -103,6 +104,12 @@ class Remote(Installation):
     def _upload_paths(self, field: str, paths: str | list[str]) -> str | list[str]:
         upload = self._connection.upload_rows if field == ROWS_FIELD else self._connection.send
         return upload(Path(paths)) if isinstance(paths, str) else [upload(Path(p)) for p in paths]
+
+    def _current_project(self) -> str:
+        if self._connection.project not in ("", ALL_PROJECTS):
+            return self._connection.project
+        projects: set[str] = self.ask("GET", "/me")["roles"].keys() - {ALL_PROJECTS}
+        return projects.pop() if len(projects) == 1 else ""
 
     def _applied_views(self) -> Sequence[FeatureView]:
         from tondo.app.catalog.definitions import extract_views

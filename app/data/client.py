@@ -20,10 +20,11 @@ from tondo.app.client.arguments import (
     nest_format_options,
     to_json_row,
 )
-from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
 from tondo.app.client.input_files import as_paths
 from tondo.app.client.lazy_operations import lazy_operations
+from tondo.app.client.objects import ObjectClient
+from tondo.app.client.summarized import as_ingest
 from tondo.app.errors import BadInput
 
 if TYPE_CHECKING:
@@ -51,6 +52,8 @@ if TYPE_CHECKING:
     from tondo.app.data.results.online import MaterializeResult, OnlineValues, OutageSnapshot
     from tondo.app.data.results.statistics import ComputedStatistics
     from tondo.features.definitions.labels import Label
+    from tondo.features.definitions.sources import Source
+    from tondo.features.definitions.views import FeatureView
 else:
     loading_operations = lazy_operations("tondo.app.data.operations.loading")
     join_operations = lazy_operations("tondo.app.data.operations.joins")
@@ -58,7 +61,7 @@ else:
     lake_operations = lazy_operations("tondo.app.data.operations.lake")
 
 
-class DataMethods(OperationClient):
+class DataMethods(ObjectClient):
     """Feature data, training set and lake methods shared by ``Store`` and ``Remote``."""
 
     def preview(
@@ -89,7 +92,7 @@ class DataMethods(OperationClient):
 
     def ingest(
         self,
-        source: str,
+        source: str | Source,
         rows: Any,
         *,
         stream: bool = False,
@@ -102,7 +105,7 @@ class DataMethods(OperationClient):
         """Loads rows into a source's lake table.
 
         Args:
-            source: The source's name.
+            source: The source, which is applied if it is new, or its name.
             rows: Files, folders or an in-memory table.
             stream: Send the rows through the source's event log.
             again: Load data that was already ingested, instead of skipping it.
@@ -113,6 +116,7 @@ class DataMethods(OperationClient):
             project: A project to read the definitions from.
             **written: Parsing options, such as ``times="Europe/Berlin"``.
         """
+        source = self._applied_name(source, create=True)
         request: dict[str, Any] = {
             "stream": stream,
             "again": again,
@@ -133,7 +137,7 @@ class DataMethods(OperationClient):
             result = ingest_valid_columns(
                 rows, lambda table: run_ingest(files={"rows": table}, request=request)
             )
-        return as_result(result)
+        return as_ingest(result)
 
     def join(
         self,
@@ -205,7 +209,7 @@ class DataMethods(OperationClient):
 
     def materialize(
         self,
-        view: str,
+        view: str | FeatureView,
         until: TimestampLike | None = None,
         *,
         full: bool = False,
@@ -214,7 +218,7 @@ class DataMethods(OperationClient):
         """Loads a view's history into the online store.
 
         Args:
-            view: The view's name.
+            view: An applied view, or its name.
             until: Only load rows that were available before this time.
             full: Rebuild from the entire history, instead of adding only the new rows.
             force: Go on if that empties the view, or takes over another installation's store.
@@ -224,6 +228,7 @@ class DataMethods(OperationClient):
             request["full"] = full
         if force:
             request["force"] = force
+        view = self._applied_name(view)
         title = f"materialize {view}"
         return as_result(
             self._run_long_operation(
@@ -258,7 +263,7 @@ class DataMethods(OperationClient):
 
     def stats(
         self,
-        view: str,
+        view: str | FeatureView,
         *,
         since: TimestampLike | None = None,
         until: TimestampLike | None = None,
@@ -267,12 +272,13 @@ class DataMethods(OperationClient):
         """Computes and stores statistics for a view's features.
 
         Args:
-            view: The view's name.
+            view: An applied view, or its name.
             since: Only sample events at or after this time.
             until: Only sample events before this time.
             rows: The maximum number of events to sample.
         """
         request = {"from": format_time_arg(since), "until": format_time_arg(until), "rows": rows}
+        view = self._applied_name(view)
         title = f"statistics of {view}"
         return as_result(
             self._run_long_operation(

@@ -5,23 +5,29 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from tondo.app.client.arguments import project_paths
-from tondo.app.client.calls import OperationClient
+from tondo.app.client.arguments import WrongType, project_paths
 from tondo.app.client.display import as_result
 from tondo.app.client.lazy_operations import lazy_operations
+from tondo.app.client.objects import ObjectClient, flatten, is_definition, is_model
+from tondo.app.client.summarized import as_plan
+from tondo.app.errors import DefinitionError
 from tondo.features.findings import Finding
 from tondo.features.findings.reporting import raise_errors
-from tondo.features.findings.results import read_findings, set_findings
+from tondo.features.findings.results import read_findings, set_findings, with_findings
 from tondo.features.findings.severities import with_local_severities
 
 if TYPE_CHECKING:
     from tondo.app.catalog.results import (
         ChangeSet,
     )
+    from tondo.app.client.local import Store
     from tondo.app.projects import operations
-    from tondo.app.projects.results import ProjectDiff, UndoResult
+    from tondo.app.projects.results import ProjectDiff, UndoResult, WrittenProject
+    from tondo.app.starter.results import DeployedProject
+    from tondo.features.definitions.views import Definition
+    from tondo.training.canvas import CanvasModel
 else:
     operations = lazy_operations("tondo.app.projects.operations")
 
@@ -53,36 +59,38 @@ class PendingChange:
         return self._apply(position if planned_at is None else min(position, planned_at), reason)
 
 
-class ProjectMethods(OperationClient):
+class ProjectMethods(ObjectClient):
     """Plan, apply and undo methods shared by ``Store`` and ``Remote``."""
 
-    def plan(self, *paths: str | Path) -> ChangeSet:
-        """Returns the changes that applying these project directories or files would make."""
+    def plan(self, *paths: str | Path | Definition | CanvasModel) -> ChangeSet:
+        """Returns the changes that applying these projects, files or objects would make."""
         body, warnings = self._build_apply_request(paths)
-        return as_result(
+        return as_plan(
             _with_warnings(self._run_operation(operations.plan, wanted=body), warnings, paths)
         )
 
-    def diff(self, *paths: str | Path) -> ProjectDiff:
-        """Compares project directories or files with the applied resources, field by field."""
+    def diff(self, *paths: str | Path | Definition | CanvasModel) -> ProjectDiff:
+        """Compares projects, files or objects with the applied resources, field by field."""
         body, warnings = self._build_apply_request(paths)
-        return as_result(
+        return as_plan(
             _with_warnings(self._run_operation(operations.diff, wanted=body), warnings, paths)
         )
 
-    def apply(self, *paths: str | Path, reason: str = "") -> ChangeSet:
+    def apply(self, *paths: str | Path | Definition | CanvasModel, reason: str = "") -> ChangeSet:
         """Applies definitions and resources, and returns the changes.
 
         Args:
-            *paths: Project directories, or their Python or YAML files.
+            *paths: Project directories, or their Python or YAML files. Or definitions and models,
+                which are applied with all that they contain, and delete nothing.
             reason: The reason to record with the change.
         """
         change = self.change(*paths)
-        return as_result(change.planned if change.is_empty else change.apply(reason=reason))
+        changes = change.planned if change.is_empty else change.apply(reason=reason)
+        return as_plan(changes, is_applied=True)
 
-    def change(self, *paths: str | Path) -> PendingChange:
-        """Plans changes from project directories or files. Call ``apply()`` on the result."""
-        folder_names = " ".join(path.resolve().name for path in project_paths(paths))
+    def change(self, *paths: str | Path | Definition | CanvasModel) -> PendingChange:
+        """Plans changes from projects, files or objects. Call ``apply()`` on the result."""
+        folder_names = " ".join(path.resolve().name for path in _paths(paths))
         with self._audit_failure("Platform", "resources", "apply", folder_names):
             body, warnings = self._build_apply_request(paths)
             change_set = self._run_operation(operations.plan, wanted=body)
@@ -94,6 +102,63 @@ class ProjectMethods(OperationClient):
             )
 
         return PendingChange(_with_warnings(change_set, warnings, paths), apply)
+
+    def write_project(
+        self, folder: str | Path, *objects: Definition | CanvasModel, overwrite: bool = False
+    ) -> WrittenProject:
+        """Writes models and definitions as a project, ready for review and ``tondo deploy``.
+
+        Args:
+            folder: The project's directory.
+            *objects: Models, and any definitions that they name instead of containing.
+            overwrite: Replace files that differ, instead of raising Conflict.
+        """
+        from tondo.app.projects.service.writing import project_files, write_files
+
+        items = flatten(objects)
+        if not items or not all(map(_is_object, items)):
+            raise WrongType(
+                "a project is written from models and definitions",
+                "Pass the object that you trained: store.write_project(folder, model)",
+            )
+        project = self._load_objects(items).project
+        files = project_files(project, items)
+        write_files(Path(folder), files, overwrite=overwrite)
+        result: WrittenProject = {
+            "project": project,
+            "folder": str(folder),
+            "files": [*files],
+            "warnings": [],
+        }
+        return as_result(with_findings(result, self._omission_warnings(Path(folder))))
+
+    def deploy(self, project: str | Path = ".") -> DeployedProject:
+        """Applies a project, loads its data, and serves each model's champion.
+
+        Like ``tondo deploy``, it starts a local platform, trains the models that have no champion,
+        and skips the steps that are done.
+
+        Args:
+            project: The project's directory.
+        """
+        from tondo.app.client.deploy_steps import deploy
+
+        return as_result(deploy(cast("Store", self), project_paths([project])[0], lambda _: None))
+
+    def _omission_warnings(self, folder: Path) -> list[Finding]:
+        """Warns if the folder lacks parts of its project, which applying it would delete."""
+        try:
+            wanted = self._build_apply_request([folder])[0]
+            changes = self._run_operation(operations.plan, wanted=wanted)["changes"]
+        except DefinitionError as error:
+            problem = f"{folder} cannot be applied as it is: {error.what}"
+        else:
+            deleted = [f"{c['kind']}/{c['name']}" for c in changes if c["action"] == "delete"]
+            if not deleted:
+                return []
+            problem = f"applying or deploying {folder} would delete {', '.join(deleted)}"
+        hint = "Pass the project's other definitions too, or copy the new code into its files."
+        return [Finding("not-applied", problem, hint, subject=str(folder))]
 
     def undo(
         self,
@@ -118,19 +183,31 @@ class ProjectMethods(OperationClient):
             self._run_operation(operations.undo, kind=kind, name=name, request=request)
         )
 
-    def _build_apply_request(
-        self, paths: Sequence[str | Path]
-    ) -> tuple[dict[str, Any], list[Finding]]:
+    def _build_apply_request(self, paths: Sequence[object]) -> tuple[dict[str, Any], list[Finding]]:
         """Loads ``paths`` and returns the request body and any warnings about the files."""
-        resources, full_projects, warnings = self._load(paths)
+        if objects := [*filter(_is_object, flatten(paths))]:
+            if _paths(paths):
+                raise WrongType("files and objects cannot be applied together", "Use two calls.")
+            loaded = self._load_objects(objects)
+            documents = self._encode_resources(loaded.resources)
+            return {"resources": documents, "updateDependents": True}, loaded.warnings
+        resources, full_projects, warnings = self._load(_paths(paths))
         return {"resources": self._encode_resources(resources), "whole": full_projects}, warnings
 
 
+def _is_object(value: object) -> bool:
+    return is_definition(value) or is_model(value)
+
+
+def _paths(arguments: Sequence[object]) -> list[Path]:
+    return project_paths(each for each in flatten(arguments) if not _is_object(each))
+
+
 def _with_warnings(
-    changes: Changes, warnings: Sequence[Finding], paths: Sequence[str | Path]
+    changes: Changes, warnings: Sequence[Finding], paths: Sequence[object]
 ) -> Changes:
     """Adds the warnings about the files. Severities come from the files too, applied or not."""
     findings = [*read_findings(changes), *warnings]
-    for path in project_paths(paths):
+    for path in _paths(paths):
         findings = with_local_severities(findings, path)
     return set_findings(changes, findings)

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 from pydantic import BaseModel, ConfigDict, Field, ValidatorFunctionWrapHandler, field_validator
 
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
+from tondo.app.catalog.definitions import refresh_nested_definitions
 from tondo.app.catalog.documents import to_resource_document
 from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.resources import DEFINITIONS, Resource, StoredResource
@@ -29,12 +30,11 @@ from tondo.app.projects.service.applying import (
     plan_resources,
     validate_against_tables,
 )
+from tondo.app.projects.service.leftovers import Changes, with_object_warnings
 from tondo.app.projects.service.permissions import authorize_change, resolve_resources
 from tondo.app.user_code.service.references import FUNCTION, find_code
 from tondo.features.findings import Finding
 from tondo.features.findings.results import read_findings, set_findings, with_findings
-
-Changes = TypeVar("Changes", ChangeSet, ProjectDiff)
 
 
 class Wanted(BaseModel):
@@ -51,6 +51,13 @@ class Wanted(BaseModel):
     whole: Annotated[
         list[str], Field(description="Projects sent in full; their unlisted resources are deleted.")
     ] = []
+    update_dependents: Annotated[
+        bool,
+        Field(
+            alias="updateDependents",
+            description="Also update the views and services that contain these definitions.",
+        ),
+    ] = False
 
     @field_validator("resources", mode="wrap")
     @classmethod
@@ -99,16 +106,16 @@ def plan(platform: Platform, who: Identity, wanted: Wanted) -> ChangeSet:
     """Returns the changes that applying the resources would make, and their consequences."""
     resources = _parse_resources(platform, who, wanted)
     change_set = plan_resources(_as_caller(platform, who), resources, wanted.whole)
-    return _redact_warnings(
-        who, with_findings(change_set, _try_functions(platform, who, resources))
-    )
+    change_set = with_findings(change_set, _try_functions(platform, who, resources))
+    return _finish(who, wanted, resources, change_set)
 
 
 @operation("POST", "/diff", Role.VIEWER, Scope.CHOSEN, changes=False)
 def diff(platform: Platform, who: Identity, wanted: Wanted) -> ProjectDiff:
     """Compares the given resources with the applied resources, field by field."""
     resources = _parse_resources(platform, who, wanted)
-    return _redact_warnings(who, diff_resources(_as_caller(platform, who), resources, wanted.whole))
+    differences = diff_resources(_as_caller(platform, who), resources, wanted.whole)
+    return _finish(who, wanted, resources, differences)
 
 
 @operation("POST", "/apply", Role.DEVELOPER, Scope.CHOSEN)
@@ -121,7 +128,7 @@ def apply(platform: Platform, who: Identity, wanted: ApplyRequest) -> ChangeSet:
         result = (
             change.planned if change.is_empty else change.apply(wanted.planned_at, wanted.reason)
         )
-        return _redact_warnings(who, with_findings(result, warnings))
+        return _finish(who, wanted, resources, with_findings(result, warnings))
 
 
 @operation("GET", "/definitions", Role.VIEWER, Scope.CHOSEN)
@@ -145,6 +152,11 @@ def _parse_resources(platform: Platform, caller: Identity, request: Wanted) -> l
     """
     resources = resolve_resources(platform, caller, request.resources)
     _require_project_resources(request.whole, resources)
+    if request.update_dependents:
+        with platform.catalog() as catalog:
+            refreshed = refresh_nested_definitions(resources, catalog.resources(*DEFINITIONS))
+        projects = {resource.project for resource in resources}
+        resources = [resource for resource in refreshed if resource.project in projects]
     validate_against_tables(platform, resources)
     return resources
 
@@ -172,6 +184,14 @@ def _require_project_resources(full_projects: Sequence[str], resources: Sequence
                 f"project {project} is listed in the `whole` field but has no Project resource",
                 f"Add Project/{project}, or remove the project from the `whole` field.",
             )
+
+
+def _finish(
+    caller: Identity, request: Wanted, resources: Sequence[Resource], result: Changes
+) -> Changes:
+    if request.update_dependents:
+        result = with_object_warnings(result, resources)
+    return _redact_warnings(caller, result)
 
 
 def _redact_warnings(caller: Identity, result: Changes) -> Changes:

@@ -1,4 +1,4 @@
-"""Result types for the diff and undo operations."""
+"""Result types for comparing, undoing and writing projects."""
 
 from typing import NotRequired
 
@@ -22,3 +22,13 @@ class UndoResult(ChangeSet):
 
     generation: int
     fields: list[ResourceDiff]
+
+
+class WrittenProject(TypedDict):
+    """A project that was written from objects. ``files`` are relative to ``folder``."""
+
+    project: str
+    folder: str
+    files: list[str]
+    warnings: list[str]
+    findings: NotRequired[list[FindingData]]

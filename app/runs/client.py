@@ -7,14 +7,16 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from time import sleep
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.catalog.run_phases import ACTIVE_PHASES, CANCELLED, FAILED
 from tondo.app.client.arguments import DurationLike, format_duration_arg, stringify_values
-from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
 from tondo.app.client.lazy_operations import lazy_operations
+from tondo.app.client.objects import ObjectClient, is_model
+from tondo.app.client.summarized import as_run
 from tondo.app.errors import AppError, TondoError, Usage
 from tondo.app.installation.cluster import in_ray_job
 from tondo.app.installation.current_project import detect_project
@@ -29,18 +31,19 @@ if TYPE_CHECKING:
     from tondo.app.catalog.results import ResourceDocument
     from tondo.app.runs import operations
     from tondo.app.runs.results import FinishedRun, ListedRun, ResultOnlyKeys, RunDetails, RunState
+    from tondo.training.canvas import CanvasModel
 else:
     operations = lazy_operations("tondo.app.runs.operations")
 
 _POLL_INTERVAL_S = 0.5
 
 
-class RunMethods(OperationClient):
+class RunMethods(ObjectClient):
     """Training run methods shared by ``Store`` and ``Remote``."""
 
     def train(
         self,
-        model: str,
+        model: str | CanvasModel,
         *,
         project: str | Path | None = None,
         promote: bool = False,
@@ -52,7 +55,8 @@ class RunMethods(OperationClient):
         """Trains a model and registers a new version. Raises the run's error on failure.
 
         Args:
-            model: The model family.
+            model: A family's name, or a model object, which is trained as a draft: on the features
+                that it contains, which need not be applied.
             project: The project directory. Defaults to the applied code.
             promote: Make the version champion if it passes its gates.
             local: True trains in this process, False as a Ray job. The default depends on data
@@ -71,7 +75,7 @@ class RunMethods(OperationClient):
 
     def tune(
         self,
-        model: str,
+        model: str | CanvasModel,
         *,
         trials: int = 50,
         method: str = "tpe",
@@ -90,7 +94,7 @@ class RunMethods(OperationClient):
         See ``train`` for ``project``, ``promote``, ``local`` and ``why``.
 
         Args:
-            model: The model family.
+            model: A family's name, or a model object.
             trials: The number of trials.
             method: ``tpe``, ``random`` or ``pbt``.
             asha: Stop unpromising trials early.
@@ -193,11 +197,13 @@ class RunMethods(OperationClient):
 
     def _train_and_wait(
         self,
-        model: str,
+        model: Any,
         request: Mapping[str, Any],
         project: str | Path | None,
         is_local: bool | None,
     ) -> FinishedRun:
+        if is_model(model):
+            return self._train_draft(model, request, project, is_local)
         self._warn_if_code_differs(model, project)
         if is_local is None:
             is_local = bool(self._why_here(model, request, project))
@@ -210,6 +216,29 @@ class RunMethods(OperationClient):
                 is_local=is_local,
                 on_interrupt=self.cancel_run,
             )
+
+    def _train_draft(
+        self,
+        model: CanvasModel,
+        request: Mapping[str, Any],
+        project: str | Path | None,
+        is_local: bool | None,
+    ) -> FinishedRun:
+        """Trains a model object as the project that ``write_project`` would write for it."""
+        from tondo.app.projects.service.writing import project_files, write_files
+        from tondo.features.definitions.mistakes.drafts import draft_warnings
+
+        if project is not None:
+            raise Usage("project= does not apply to a model object", "Remove project=.")
+        if request.get("search", {}).get("resume"):  # the interrupted run has the drafts
+            return self._train_and_wait(model.family, request, None, is_local)
+        loaded = self._load_objects([model])
+        definitions = filter(None, (each.definition for each in loaded.resources))
+        report_findings([*loaded.warnings, *draft_warnings(definitions)])
+        request = {**request, "definitions": self._encode_resources(loaded.resources)}
+        with TemporaryDirectory() as folder:
+            write_files(Path(folder), project_files(loaded.project, [model], deployments=False))
+            return self._train_and_wait(model.family, request, folder, is_local)
 
     def _run_to_completion(
         self,
@@ -245,7 +274,7 @@ class RunMethods(OperationClient):
             raise AppError(run["message"], f"Run: tondo why Run/{run['run']}")
         empty_result: ResultOnlyKeys = {}
         finished_run: FinishedRun = {**run, **run.get("result", empty_result)}
-        return as_result(finished_run)
+        return as_run(finished_run, self)
 
     def runs(self, family: str = "", limit: int = 100) -> Listing[ListedRun]:
         """Lists training runs, newest first."""
@@ -253,7 +282,7 @@ class RunMethods(OperationClient):
 
     def run(self, name: str) -> RunDetails:
         """Returns a run's details. ``name`` is its ID, an ID suffix or its model version."""
-        return as_result(self._run_operation(operations.show_run, run=name))
+        return as_run(self._run_operation(operations.show_run, run=name), self)
 
     def follow_run(self, name: str, advance: ProgressCallback = ignore_progress) -> RunDetails:
         """Waits for a run to finish, reporting progress to ``advance``. Returns its details."""
@@ -264,7 +293,7 @@ class RunMethods(OperationClient):
             if run["progress"]:
                 advance(*run["progress"])
             sleep(_POLL_INTERVAL_S)
-        return as_result(run)
+        return as_run(run, self)
 
     def cancel_run(self, name: str) -> ListedRun | RunState:
         """Cancels a training run. No model version is registered."""

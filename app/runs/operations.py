@@ -6,7 +6,7 @@ import shutil
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
@@ -18,10 +18,18 @@ from tondo.app.operations.code_permission import authorize_code_upload
 from tondo.app.operations.declaring import Scope, file_field, operation
 from tondo.app.operations.permissions import require_role, require_visible, scope_to_caller
 from tondo.app.operations.project_lookup import projects_by_family, resource_project
+from tondo.app.projects.service.permissions import resolve_resources
 from tondo.app.runs.results import ListedRun, RunDetails, RunState, StartedRun
 from tondo.app.runs.service import runs, training
 from tondo.app.runs.service.backtesting.options import Backtest
 from tondo.app.runs.service.code_uploads import unpack_project
+from tondo.app.runs.service.drafts import (
+    check_drafts,
+    check_promotable,
+    create_missing_resources,
+    draft_family,
+    save_drafts,
+)
 from tondo.app.runs.service.model_files import (
     find_project_dir,
     latest_uploaded_project,
@@ -38,6 +46,7 @@ from tondo.app.runs.service.request import TuningOptions as SearchPlan
 from tondo.app.runs.service.run_ids import allocate_run_id
 from tondo.app.runs.service.training_quota import check_training_quota
 from tondo.app.times import parse_duration
+from tondo.app.user_code.service.access import prepare_unapplied_code
 from tondo.serving.errors import Forbidden
 from tondo.training.tuning.space import read_space
 
@@ -78,9 +87,17 @@ class Training(BaseModel):
     ] = ""
     search: Search | None = None
     backtest: Backtest | None = None
+    definitions: Annotated[
+        list[Any],
+        Field(
+            max_length=20_000,
+            description="For a draft run: the family in `code`, and features that replace the "
+            "applied ones.",
+        ),
+    ] = []
     in_job: Annotated[
         bool,
-        Field(alias="inJob", description="Set by a Ray job that will train in its own process."),
+        Field(alias="inJob", description="Set by a caller that will train in its own process."),
     ] = False
 
     def to_run_request(self, family: str, project: Path | None, actor: str = "") -> RunRequest:
@@ -106,6 +123,7 @@ class Training(BaseModel):
                 if_new=self.if_new,
                 search=self._build_search_plan({name: settings[name] for name in search_space}),
                 backtest=self._build_backtest(),
+                draft=bool(self.definitions),
             )
 
     def _build_backtest(self) -> BacktestOptions | None:
@@ -153,12 +171,13 @@ def show_run(platform: Platform, run: str) -> RunDetails:
 @operation("POST", "/runs", Role.DEVELOPER, Scope.CHOSEN)
 def train(platform: Platform, who: Identity, request: Training) -> StartedRun:
     """Starts a training run, using uploaded code or the code already on the server."""
-    if not who.name and request.code and Path(request.code).is_dir():
+    drafts = _accept_drafts(platform, who, request) if request.definitions else []
+    if not drafts and not who.name and request.code and Path(request.code).is_dir():
         # A local user can pass a project directory without applying its model first.
         run_request = build_run_request(platform, request, request.family)
         run_request = replace(run_request, project=Path(request.code))
     else:
-        name = _authorize_training(platform, who, request)
+        name = draft_family(drafts).name if drafts else _authorize_training(platform, who, request)
         run_id = allocate_run_id(platform, who, name, request.run)
         run_request = build_run_request(platform, request.model_copy(update={"run": run_id}), name)
     try:
@@ -166,6 +185,8 @@ def train(platform: Platform, who: Identity, request: Training) -> StartedRun:
             run_request = replace(
                 run_request, project=_resolve_project(platform, who, run_request, request.code)
             )
+        if drafts:
+            run_request = _keep_drafts(platform, run_request, drafts)
         run_request = replace(run_request, by=who.name or run_request.by)
         if request.in_job:
             check_training_quota(platform, run_request.family, run_request.run_id)
@@ -177,6 +198,35 @@ def train(platform: Platform, who: Identity, request: Training) -> StartedRun:
             shutil.rmtree(platform.home.training / run_request.run_id, ignore_errors=True)
         raise
     return {"run": run_request.run_id}
+
+
+def _accept_drafts(platform: Platform, caller: Identity, request: Training) -> list[Resource]:
+    """Checks a draft run's definitions and permissions, and returns them with stored names."""
+    if not request.code or (request.search and request.search.resume):
+        raise BadInput(
+            "definitions need the model's code, and cannot resume a search", "Remove definitions."
+        )
+    request.to_run_request(request.family, None)  # invalid options must create nothing
+    drafts = resolve_resources(platform, caller, request.definitions)
+    project = draft_family(drafts).project
+    require_role(caller, Role.OWNER if request.promote else Role.DEVELOPER, project)
+    if not Path(request.code).is_dir():
+        authorize_code_upload(platform.settings, caller, project)
+    prepare_unapplied_code(platform, caller, [each.spec for each in drafts])
+    plan = check_drafts(platform, drafts)
+    if request.promote:
+        check_promotable(platform, plan.name, [each.view.fingerprint for each in plan.views])
+    create_missing_resources(platform, caller, drafts)
+    return drafts
+
+
+def _keep_drafts(platform: Platform, request: RunRequest, drafts: list[Resource]) -> RunRequest:
+    """Puts the drafts and their code into the run's folder, since no other file has them."""
+    folder = project_upload_dir(platform.home, request.run_id)
+    if request.project != folder:
+        shutil.copytree(str(request.project), folder)
+    save_drafts(folder.parent, drafts)
+    return replace(request, project=folder)
 
 
 def _authorize_training(platform: Platform, caller: Identity, request: Training) -> str:

@@ -30,6 +30,8 @@ _TYPES_BY_ANNOTATION: Mapping[str, tuple[Any, str]] = {
     "int": (Integral, "an integer"),
     "str": (str, "a string"),
 }
+_DEFINITION_CLASSES = frozenset({"CanvasModel", "FeatureView", "Source"})
+"""Objects that can stand in for their names."""
 
 
 def diagnose_wrong_argument(
@@ -63,6 +65,9 @@ def _expand_argument(parameter: inspect.Parameter, argument: Any) -> list[tuple[
 def _describe_expected_type(value: Any, annotation: str) -> str:
     """Describes the expected type. Returns "" if the value fits or cannot be checked."""
     names = re.sub(r"\[.*\]", "", annotation).split(" | ")
+    if type(value).__name__ in _DEFINITION_CLASSES.intersection(names):
+        return ""
+    names = [name for name in names if name not in _DEFINITION_CLASSES] or names
     if not all(name in _TYPES_BY_ANNOTATION for name in names):
         return ""
     if not isinstance(value, tuple(_TYPES_BY_ANNOTATION[name][0] for name in names)):

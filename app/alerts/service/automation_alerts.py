@@ -8,7 +8,7 @@ from typing import NamedTuple
 from tondo.app.alerts.policy.findings import Alert, AutomationKind, Finding
 from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.run_phases import FAILED, SUCCEEDED, UNCHANGED
-from tondo.app.catalog.run_status import run_message
+from tondo.app.catalog.run_status import is_draft_run, run_message
 from tondo.app.catalog.store import Catalog
 from tondo.app.check_failures import Unknown
 from tondo.app.installation.home import Home
@@ -115,7 +115,9 @@ def _has_recovered(catalog: Catalog, failure: _TrainingFailure) -> bool:
         run.status.phase == UNCHANGED
         or (run.status.phase == SUCCEEDED and run.status.detail.get("version"))
         for run in catalog.list_by_prefix("Run", f"{failure.family}-")
-        if run.created_at > failure.at and run.resource.spec["model"] == failure.family
+        if run.created_at > failure.at
+        and run.resource.spec["model"] == failure.family
+        and not is_draft_run(run)
     )
 
 

@@ -25,6 +25,7 @@ from tondo.app.automation.service.feed import (
 )
 from tondo.app.automation.service.rule_events import AuditedRegistry, RuleEvent, event_logs
 from tondo.app.catalog.conditions import evaluate
+from tondo.app.catalog.production import is_draft, without_drafts
 from tondo.app.catalog.resources import Status, StatusCondition, StoredResource
 from tondo.app.catalog.run_status import has_active_run
 from tondo.app.catalog.specs import ALERT, CHAMPION, DRIFT, SCHEDULE, RuleSpec
@@ -164,6 +165,9 @@ class RuleEngine:
             version = self._resolve_version(event)
             if has_active_run(self.catalog, version):
                 return None
+            is_registry_event = event.event in ("version", "labelled")
+            if is_registry_event and is_draft(self.catalog, self.gallery, version):
+                return f"{version.name} {event.text}, but it is a draft"
             return self._evaluate(rule, spec, event, version)
         except Unavailable:
             raise
@@ -204,6 +208,9 @@ class RuleEngine:
         if event.version is not None:
             return self.gallery.get(event.family, event.version)
         latest_versions = self.gallery.search(replace(having("family", event.family), limit=1))
+        if latest_versions and is_draft(self.catalog, self.gallery, latest_versions[0]):
+            versions = reversed(self.gallery.list(event.family))
+            latest_versions = [*without_drafts(self.catalog, self.gallery, versions)]
         if not latest_versions:
             raise NotFound(f"{event.family} has no versions")
         return latest_versions[0]

@@ -17,6 +17,7 @@ from tondo.app.automation.policy.schedules import (
     decide_by_time,
 )
 from tondo.app.catalog.cron import occurrences_after
+from tondo.app.catalog.production import without_drafts
 from tondo.app.catalog.resources import Status, StatusCondition, StoredResource
 from tondo.app.catalog.run_phases import (
     ACTIVE_PHASES,
@@ -124,7 +125,7 @@ class TrainingScheduler:
         change_times = self._table_change_times(spec, runs) if spec.new_data else {}
         with self.platform.gallery() as gallery:
             for name in spec.upstream:
-                if (changed_at := _model_change_time(gallery, name)) is not None:
+                if (changed_at := _model_change_time(self.catalog, gallery, name)) is not None:
                     change_times[name] = changed_at
         decision = decide_by_changes(spec, last_started_at, change_times, now, trained_at)
         has_both_reasons = isinstance(decision, NotDue) and spec.cron
@@ -258,11 +259,11 @@ def _build_status(
     return Status(schedule.generation, phase, timestamped_conditions, detail)
 
 
-def _model_change_time(gallery: Gallery, name: str) -> int | None:
+def _model_change_time(catalog: Catalog, gallery: Gallery, name: str) -> int | None:
     """Returns the timestamp of a family's newest version, or of an alias's last update."""
     family, reference = read_reference(name)
     if isinstance(reference, str):
         times = [move.at for move in gallery.history(family) if move.alias == reference]
-    else:
-        times = [version.created_at for version in gallery.list(family)]
-    return max(times, default=None)
+        return max(times, default=None)
+    versions = without_drafts(catalog, gallery, reversed(gallery.list(family)))
+    return next((version.created_at for version in versions), None)

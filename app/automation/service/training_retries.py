@@ -8,7 +8,13 @@ from pathlib import Path
 
 from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.run_phases import FAILED, PENDING, job_id_for_run
-from tondo.app.catalog.run_status import build_run_status, failure_detail, final_status, save_run
+from tondo.app.catalog.run_status import (
+    build_run_status,
+    failure_detail,
+    final_status,
+    is_draft_run,
+    save_run,
+)
 from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
 from tondo.app.retries import backoff_delay
@@ -48,7 +54,8 @@ class TrainingRetries:
         """Returns the family's latest run if it is due for a retry."""
         candidates = self.catalog.list_by_prefix("Run", f"{family}-")
         runs = [run for run in candidates if run.resource.spec["model"] == family]
-        # A later training makes the retry unnecessary, but a backtest does not.
+        # A later training makes the retry unnecessary, but a draft or a backtest does not.
+        runs = [run for run in runs if not is_draft_run(run)] or runs
         runs = [run for run in runs if run.resource.spec.get("why") != BACKTEST_REASON] or runs
         runs.sort(key=lambda run: run.created_at, reverse=True)
         failure_signature = (runs[0].resource.spec.get("why"), FAILED, True)

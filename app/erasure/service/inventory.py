@@ -14,6 +14,7 @@ from tondo.app.data.service.origins import RowLineage, origins_from_summary
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import TABLE_PROJECT_KEY
+from tondo.app.runs.service.drafts import all_drafts
 from tondo.app.runs.service.request import family_from_run_id
 from tondo.features.definitions.fingerprint import matches_fingerprint
 from tondo.features.definitions.library import Library
@@ -291,6 +292,7 @@ def read_inventory(platform: Platform) -> Inventory:
         former_resources = [
             resource for kind in _INVENTORY_KINDS for resource in catalog.replaced(kind)
         ]
+        former_resources[:0] = all_drafts(platform.home)  # their runs have copied rows too
         inventory = Inventory(catalog.list(*_INVENTORY_KINDS, "Run"), former_resources)
     inventory.batches.update(_batch_tables(platform))
     _add_side_tables(platform, inventory)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import orjson
 
 from tondo.app.catalog.model_versions import find_version, overall_test_metrics
-from tondo.app.catalog.production import gate_block_reason
+from tondo.app.catalog.production import gate_block_reason, is_draft
 from tondo.app.catalog.run_status import has_active_run
 from tondo.app.catalog.specs import CHAMPION
 from tondo.app.catalog.store import Catalog
@@ -37,6 +37,7 @@ from tondo.app.models.results import (
     ModelSources,
 )
 from tondo.app.runs.service.costs import prediction_costs
+from tondo.app.runs.service.drafts import check_promotable
 from tondo.app.runs.service.run_search import parse_condition
 from tondo.app.times import format_time, parse_time
 from tondo.features.findings import Finding
@@ -231,6 +232,8 @@ def move_alias(
                     hint = "Wait for the run to finish, or add --force and --reason."
                     raise Conflict(f"{message}, so its gates are still pending", hint)
                 block_reason = gate_block_reason(catalog, gallery, version)
+                if is_draft(catalog, gallery, version):
+                    check_promotable(platform, version.service, version.lineage.features.values())
     promotion: ModelPromotion = {"family": version.family, "alias": alias, "to": version.version}
     if current_version == version.version:
         return {**promotion, "nothingToDo": True}

@@ -140,7 +140,7 @@ def open_undo(
         with platform.catalog() as catalog:
             target_generation, resource = find_earlier_generation(catalog, kind, name, generation)
             resources = refresh_nested_definitions(
-                resource, [stored.resource for stored in catalog.list()]
+                [resource], [stored.resource for stored in catalog.list()]
             )
         if platform.identity is not None:
             restored_resources = [each for each in resources if each.address == resource.address]

@@ -1,15 +1,22 @@
-"""Finds resources that were removed from a file but are not deleted by applying only that file."""
+"""Finds where applying a part of a project leaves the catalog different from its files."""
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
+from typing import TypeVar
 
+from tondo.app.catalog.changes import MEANING
 from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.results import ChangeSet
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.installation.compose import Platform
+from tondo.app.projects.results import ProjectDiff
 from tondo.features.findings import Finding
+from tondo.features.findings.results import read_findings, set_findings
+
+Changes = TypeVar("Changes", ChangeSet, ProjectDiff)
 
 
 def leftover_warnings(
@@ -37,6 +44,21 @@ def leftover_warnings(
             f"{hint} to remove resources.",
             subject=Path(file).name,
         )
+
+
+def with_object_warnings(changes: Changes, resources: Sequence[Resource]) -> Changes:
+    """For resources that were passed as objects: warns if they override a project's files.
+
+    Objects keep the applied origin, but say nothing about the rest of that file.
+    """
+    changed = {(c["kind"], c["name"]) for c in changes["changes"] if c["action"] == MEANING}
+    findings = [each for each in read_findings(changes) if each.code != "not-applied"]
+    for file in dict.fromkeys(r.origin for r in resources if (r.kind, r.name) in changed):
+        if file:
+            message = f"this change is not in {file}, so applying that file will undo it"
+            hint = "Make the same change there."
+            findings.append(Finding("unapplied-features", message, hint, Path(file).name))
+    return set_findings(changes, findings)
 
 
 def _file_id(resource: Resource) -> tuple[str, ...]:

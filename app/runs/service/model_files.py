@@ -6,7 +6,9 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from tondo.app.catalog.names import TABLE
+from tondo.app.catalog.names import TABLE, Names
+from tondo.app.catalog.production import without_drafts
+from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import NotFound
 from tondo.app.installation.cluster import in_ray_job
@@ -46,6 +48,11 @@ def model_file(platform: Platform, family: str, project: Path | None = None) -> 
     except NotFound as error:
         if (upload_dir := latest_uploaded_project(platform, family)) is not None:
             return _find_model_file(platform, family, [upload_dir])
+        if stored_family and origin is None:
+            raise NotFound(
+                f"the code for model {family} was not found",
+                "Run this in the model's project, or pass the model object to store.train().",
+            ) from None
         if origin is None or origin.exists():
             raise error from None
         message = f"the source file for model {family!r} no longer exists: {origin}"
@@ -60,12 +67,10 @@ def latest_uploaded_project(platform: Platform, family: str) -> Path | None:
         stored_family = catalog.find("ModelFamily", family)
     if stored_family is not None and stored_family.resource.origin:
         return None
-    with platform.gallery() as gallery:
-        versions = gallery.list(family)
-    projects = (
-        uploaded_project(platform.home, version.lineage.run_id) for version in reversed(versions)
-    )
-    return next(filter(None, projects), None)
+    with platform.catalog() as catalog, platform.gallery() as gallery:
+        versions = without_drafts(catalog, gallery, reversed(gallery.list(family)))
+        projects = (uploaded_project(platform.home, each.lineage.run_id) for each in versions)
+        return next(filter(None, projects), None)
 
 
 def uploaded_project(home: Home, run_id: str) -> Path | None:
@@ -116,16 +121,20 @@ def load_project_model(platform: Platform, file: Path) -> CanvasModel:
     return _with_stored_names(platform, file, model)
 
 
-def load_model_and_code(platform: Platform, file: Path) -> tuple[CanvasModel, CodeState]:
+def load_model_and_code(
+    platform: Platform, file: Path, drafts: Sequence[Resource] = ()
+) -> tuple[CanvasModel, CodeState]:
     """Loads a model as ``load_project_model`` does, with the state of its code for a version."""
     code = code_state(file.parent)
     with locate_user_errors(find_import_roots(file)[1]):
         model = load_model(file)
     code = replace(code, definition=definition_digests(model, file))
-    return _with_stored_names(platform, file, model), code
+    return _with_stored_names(platform, file, model, drafts), code
 
 
-def _with_stored_names(platform: Platform, file: Path, model: CanvasModel) -> CanvasModel:
+def _with_stored_names(
+    platform: Platform, file: Path, model: CanvasModel, drafts: Sequence[Resource] = ()
+) -> CanvasModel:
     model = replace(model, services=())  # a run finds them by name, with their tables' schemas
     names = platform.names(TABLE, "FeatureService", "ModelFamily")
     folder = find_project_dir(file)
@@ -136,14 +145,16 @@ def _with_stored_names(platform: Platform, file: Path, model: CanvasModel) -> Ca
         return model
     if isinstance(spine.table, str):
         spine = replace(spine, table=names.resolve_reference(TABLE, spine.table, project))
-    services = (
-        names.resolve_reference("FeatureService", baseline, project) for baseline in model.baselines
+    service, *baselines = (
+        Names(drafts).find_stored_name(project, "FeatureService", name)
+        or names.resolve_reference("FeatureService", name, project)
+        for name in (model.service, *model.baselines)
     )
     return replace(
         model,
         family=names.get_or_allocate(project, "ModelFamily", model.family),
-        service=names.resolve_reference("FeatureService", model.service, project),
-        baselines=tuple(services),
+        service=service,
+        baselines=tuple(baselines),
         spine=spine,
     )
 

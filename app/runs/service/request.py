@@ -71,6 +71,7 @@ class RunRequest:
         model_output: The imported model's outputs to serve.
         backtest: The backtest to run instead of training a version.
         as_of: For delayed labels, use only the rows and labels known at this time (UTC µs).
+        draft: Use the definitions in the run's folder instead of the applied ones.
     """
 
     family: str
@@ -93,6 +94,7 @@ class RunRequest:
     model_output: str = ""
     backtest: BacktestOptions | None = None
     as_of: int | None = None
+    draft: bool = False
 
     def __post_init__(self) -> None:
         if self.promote and self.is_trial:
@@ -131,8 +133,8 @@ def save_run_request(folder: Path, request: RunRequest) -> None:
     """Saves a request in its run's folder."""
     folder.mkdir(parents=True, exist_ok=True)
     data = asdict(request)
-    for name in ("backtest", "as_of"):
-        if data[name] is None:  # earlier releases reject the field
+    for name in ("backtest", "as_of", "draft"):
+        if data[name] is None or data[name] is False:  # earlier releases reject the field
             del data[name]
     write_json_atomically(folder / REQUEST_FILE, data)
 

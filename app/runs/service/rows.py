@@ -12,6 +12,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from tondo.app.catalog.resources import Resource
 from tondo.app.data.service.derived_state import (
     check_derived_table,
 )
@@ -22,6 +23,7 @@ from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.app.projects.service.applying import preview_library
+from tondo.app.runs.service.drafts import draft_library
 from tondo.app.runs.service.model_files import find_project_dir
 from tondo.app.runs.service.served_training import (
     SERVED_AT_COLUMN,
@@ -73,6 +75,7 @@ class RowSource:
     report: ProgressReporter
     sample: str = ""
     spine: LabeledSpine | None = None
+    drafts: Sequence[Resource] = ()
 
     def resolve_plans(self) -> dict[str, ServicePlan]:
         """Returns the service plans for the model and its baselines, by service name."""
@@ -88,6 +91,8 @@ class RowSource:
         return plan
 
     def _library(self) -> Library:
+        if self.drafts:
+            return draft_library(self.platform, self.drafts)
         library = self.platform.library()
         if all(service.name != self.model.service for service in library.services()):
             library = preview_library(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -13,6 +13,7 @@ from typing import Any, Final
 import pyarrow as pa
 
 from tondo.app.catalog.production import production_version
+from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.run_phases import CANCELLED, FAILED, RUNNING, SUCCEEDED, UNCHANGED
 from tondo.app.catalog.run_status import build_run_status, failure_detail
 from tondo.app.catalog.specs import CHAMPION
@@ -154,6 +155,7 @@ class Run:
     spine: LabeledSpine | None = None
     labeled_rows: pa.Table | None = None
     edits: ProjectEdits = field(default_factory=ProjectEdits)
+    drafts: Sequence[Resource] = ()
 
     @property
     def folder(self) -> Path:
@@ -205,7 +207,7 @@ class Run:
         """Says which definitions are used before the work starts, which can take hours."""
         if exchange := self._exchange:  # erasures would spare what a killed attempt left there
             open_storage(exchange).clear()
-        if self.recorded_inputs is not None:
+        if self.recorded_inputs is not None or self.drafts:
             return self._execute()
         run = replace(self, edits=find_project_edits(self.platform, self.model, self.file))
         for warning in (warnings := run._edit_warnings()):
@@ -328,6 +330,8 @@ class Run:
         views_to_materialize = unmaterialized_views(
             self.platform.online(), inputs.plans[self.model.service]
         )
+        if self.drafts and not is_promoted:  # its views may not be applied
+            views_to_materialize = []
         return run_result.registered_result(
             result, self.request.run_id, is_promoted, views_to_materialize, digest
         )
@@ -398,6 +402,7 @@ class Run:
             self._report_progress,
             self.request.sample,
             self.spine,
+            self.drafts,
         )
 
     @property
@@ -517,6 +522,7 @@ class Run:
             "parameters": self.model.settings(),
             "code": {"digest": code.digest, "commit": code.commit, "dirty": code.dirty},
             "table": self.model.spine.place,
+            **({"draft": True} if self.drafts else {}),
         }
         if phase != RUNNING:
             detail |= run_costs(usage.total(), self.platform.settings.training)

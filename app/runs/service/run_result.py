@@ -7,6 +7,7 @@ from typing import Any
 
 from tondo.app.catalog.model_versions import overall_test_metrics
 from tondo.app.catalog.run_phases import SUCCEEDED
+from tondo.app.catalog.run_status import is_draft_run
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.runs.results import TrainingDetails, TrainingResult
@@ -140,7 +141,8 @@ def _code_fingerprint(model: CanvasModel, inputs: RunInputs) -> list[Any]:
 def version_with_inputs(platform: Platform, digest: str) -> int | None:
     """Returns the version that was trained from inputs with this digest, if any."""
     with platform.catalog() as catalog:
-        details = [run.status.detail for run in catalog.list_by_phase("Run", SUCCEEDED)]
+        runs = catalog.list_by_phase("Run", SUCCEEDED)
+    details = (run.status.detail for run in runs if not is_draft_run(run))
     return next((detail["version"] for detail in details if detail.get("inputs") == digest), None)
 
 

@@ -31,14 +31,15 @@ from tondo.app.installation.jobs.submitters import (
     resolve_submitter,
     submitter_variables,
 )
+from tondo.app.projects.service.loading.paths import load_model
 from tondo.app.projects.service.training_settings import parse_training_settings
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service import run_folder
+from tondo.app.runs.service.drafts import load_drafts
 from tondo.app.runs.service.model_files import (
     find_project_dir,
     latest_uploaded_project,
     load_model_and_code,
-    load_project_model,
     model_file,
 )
 from tondo.app.runs.service.request import (
@@ -164,9 +165,10 @@ def local_training_reason(platform: Platform, request: RunRequest) -> str:
     """
     if _uploaded_project(platform, request) is not None:
         return ""
-    model = load_project_model(platform, model_file(platform, request.family, request.project))
+    file = model_file(platform, request.family, request.project)
     if platform.cluster() is None:
         return "the platform is down"
+    model = load_model(file)
     if model.framework == "language":  # only a job can resume from its checkpoints
         return ""
     rows = sum(size.rows for size in platform.table_sizes().values())
@@ -219,7 +221,8 @@ def run_in_process(
     """Executes a training run in this process. Only Ray jobs and imports use cluster workers."""
     try:
         file = model_file(platform, request.family, request.project)
-        model, code = load_model_and_code(platform, file)
+        drafts = load_drafts(platform.home.training / request.run_id) if request.draft else []
+        model, code = load_model_and_code(platform, file, drafts)
         model = model.with_settings(parse_training_settings(request.settings))
     except TondoError as error:
         if in_ray_job() and request.run_id:  # otherwise only the job log has the error
@@ -248,7 +251,7 @@ def run_in_process(
     ):
         save_run_request(folder, request)
         run = _run_type(request, model)(
-            platform, request, model, file, cluster, control_service, advance, code
+            platform, request, model, file, cluster, control_service, advance, code, drafts=drafts
         )
         with run_folder.hold_run_lock(folder):
             return run.recorded()

@@ -19,7 +19,7 @@ def deploy(
 
     Prints the command for each step. Skips steps that are done, so it can be run again.
     """
-    from tondo.app.starter.commands.deploy_steps import deploy as run
+    from tondo.app.client.deploy_steps import deploy as run
 
     result = run(current_client(), project, print_note)
     show_result(

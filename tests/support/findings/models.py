@@ -11,9 +11,9 @@ import sklearn
 from sklearn.linear_model import LinearRegression
 
 from tests.support.findings.cases import case, day, resource, row
+from tondo.app.client.deploy_steps import _ensure_champion, _Transcript
 from tondo.app.deployments.service.examples import optional_field_remarks
 from tondo.app.runs.service.language.run import _personal_data_remarks, _step_remarks
-from tondo.app.starter.commands.deploy_steps import _ensure_champion, _Transcript
 from tondo.features import FeatureService, Library, RequestView, col, resolve
 from tondo.training.checks.calibration import calibration_remarks
 from tondo.training.checks.precision import label_precision_warning

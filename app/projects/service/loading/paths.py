@@ -421,11 +421,16 @@ def _module_definitions(module: ModuleType) -> list[Any]:
 
 
 def _family_resource(file: Path, module: ModuleType) -> Resource:
-    from tondo.training.definition.parameters import check_parameters
-
     model = _extract_model(module, file)
     with locate_errors(file):
-        check_parameters(model)
+        return family_resource(model, str(file))
+
+
+def family_resource(model: CanvasModel, origin: str = "") -> Resource:
+    """Checks a model's parameters, and returns its ModelFamily."""
+    from tondo.training.definition.parameters import check_parameters
+
+    check_parameters(model)
     spec: dict[str, object] = {
         "service": model.service,
         "metric": model.metric,
@@ -435,7 +440,7 @@ def _family_resource(file: Path, module: ModuleType) -> Resource:
     if model.answers_several or model.answer_kind == "text":
         spec["answer"] = model.answer_kind
     spec["label_sources"] = label_source_columns(model.spine)
-    metadata = {"owner": model.owner, "description": model.description, "origin": str(file)}
+    metadata = {"owner": model.owner, "description": model.description, "origin": origin}
     return make("ModelFamily", model.family, spec, **metadata)
 
 

@@ -21,9 +21,8 @@ def locate_definition_errors(file: Path, definition: Definition) -> Iterator[Non
     try:
         yield
     except TondoError as error:
-        raise DefinitionError(
-            f"{definition_location(file, definition)}: {error.what}", error.hint
-        ) from error
+        prefix = f"{definition_location(file, definition)}: " if file.name else ""
+        raise DefinitionError(f"{prefix}{error.what}", error.hint) from error
 
 
 def definition_location(file: Path, definition: Definition) -> str:

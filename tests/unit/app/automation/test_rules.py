@@ -379,3 +379,15 @@ def test_rules_read_nothing_while_nothing_happens(bench: Ruled) -> None:
     bench.register()
     bench.look()
     assert len(reads) == 1
+
+
+def test_a_draft_triggers_no_rule(bench: Ruled) -> None:
+    bench.rule(when="version", then="promote")
+    bench.catalog.write([Put(make("Run", "run-1", {"model": FAMILY}), 0)])
+    bench.catalog.set_status("Run", "run-1", build_run_status("Succeeded", "", 1, {"draft": True}))
+    bench.register(champion=False, run="run-1")
+    assert not bench.look()
+    assert "but it is a draft" in bench.why("Waited")
+    bench.register(champion=False)
+    assert bench.look()
+    assert bench.champion == 2

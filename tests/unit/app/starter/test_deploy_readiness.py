@@ -5,8 +5,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from tondo.app.client.deploy_steps import deploy
 from tondo.app.errors import Conflict, Unavailable
-from tondo.app.starter.commands.deploy_steps import deploy
 
 
 @pytest.mark.parametrize(("name", "error"), [("checks", Conflict), ("cluster", Unavailable)])
