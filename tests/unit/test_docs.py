@@ -91,7 +91,7 @@ def test_every_page_with_commands_is_run() -> None:
     pages = [page for page in docs.rglob("*.md") if runnable.search(page.read_text())]
     separate = {
         *("add-a-feature", "backtests", "edge", "features", "fine-tuning", "hosting"),
-        *("load-data", "python-features", "recipes", "replay"),
+        *("load-data", "notebooks", "python-features", "recipes", "replay"),
     }
     names = {str(page.relative_to(docs).with_suffix("")) for page in pages}
     assert names == {*GUIDES, *(f"guides/{name}" for name in separate)}

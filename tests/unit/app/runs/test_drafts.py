@@ -124,7 +124,7 @@ def test_the_written_project_trains_to_the_same_predictions(store, tmp_path):
     model = churn([habits(), habits(90, name="long")])
     run, backtest = store.train(model), store.backtest(model, every="28d")
     assert {*applied()} == {"Source/purchases", "Entity/customer", f"ModelFamily/{FAMILY}"}
-    assert store.rebuild(f"{FAMILY}:1")["equal"]
+    assert store.rebuild(f"{FAMILY}:1")["digest"] == run["digest"]
     assert store.overview()
     assert not store.write_project("shop", model)["warnings"]
 
