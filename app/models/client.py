@@ -22,7 +22,9 @@ from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
 from tondo.app.client.lazy_operations import lazy_operations
 from tondo.app.errors import BadInput
+from tondo.app.models.service.export_names import suffix_warnings
 from tondo.app.models.service.model_source import resolve_model_file
+from tondo.features.findings.results import with_findings
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -308,7 +310,7 @@ class ModelMethods(OperationClient):
                 reference=reference,
                 request={},
             )
-        return as_result(result)
+        return as_result(with_findings(result, suffix_warnings(Path(out))))
 
     def prune_models(
         self, *, keep: int = 10, older_than: DurationLike = "90d", dry_run: bool = False

@@ -160,6 +160,7 @@ ONLY_HERE_MAY = {
     "examples/bench/batching": {"safetensors", "torch"},
     "examples/bench/fine_tuning": {"peft", "transformers"},
     "examples/bench/pipelines": {"joblib", "sklearn"},
+    "examples/bench/retraining": {"mlflow", "xgboost"},
     "examples/bench/store_misses": {"redis"},
     "examples/bench/synthetic_topic": {"fastavro"},
     "app/api/tracking/server": {"a2wsgi", "mlflow"},

@@ -20,10 +20,9 @@ from tests.support.app.shop import replace_in
 from tests.support.loopback import on_port
 from tondo.app.access.roles import Identity, Role
 from tondo.app.api.application import build_app
-from tondo.app.errors import BadInput, NotFound
+from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.app.inspection import operations
 from tondo.app.inspection.service.comparing import match_rows
-from tondo.serving.errors import Forbidden
 
 thorough = pytest.mark.thorough
 
@@ -218,7 +217,7 @@ def test_a_remote_developer_gets_the_same_rows_and_is_audited(shop, run):
         assert developer.compare_runs(run, run) == store.compare_runs(run, run)
         assert viewer.importances(run).equals(store.importances(run))
         assert viewer.fitted_model(run).get_dump() == store.fitted_model(run).get_dump()
-        with pytest.raises(Forbidden, match="developer role"):
+        with pytest.raises(TondoError, match="developer role"):
             viewer.test_predictions(run)
     reads = map(str, store.audit_reads())
     assert any("key:developer" in read and "test predictions" in read for read in reads)
