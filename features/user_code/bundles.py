@@ -89,7 +89,7 @@ def file_digest(file: Path) -> str:
     version = status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
     # A small file can be rewritten within the resolution of its timestamps.
     hash_file = _hash_file if status.st_size > 1_000_000 else _hash_file.__wrapped__
-    return hash_file(file, version)
+    return hash_file(file.resolve(), version)
 
 
 @lru_cache(1_024)

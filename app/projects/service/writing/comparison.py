@@ -17,7 +17,18 @@ from tondo.features.durations import as_duration
 
 def is_equal(a: Any, b: Any) -> bool:
     """Whether two values are equal in type, order and content. NaN equals NaN, but 1 is not 1.0."""
-    return a is b or json.dumps(a, default=_encode) == json.dumps(b, default=_encode)
+    return a is b or _to_json(a) == _to_json(b)
+
+
+def _to_json(value: Any) -> str:
+    return json.dumps(_with_json_keys(value), default=_encode)
+
+
+def _with_json_keys(value: Any) -> Any:
+    """A model's parameters can have keys that JSON lacks, such as NumPy's integers."""
+    if isinstance(value, Mapping):
+        return {_to_json(key): _with_json_keys(item) for key, item in value.items()}
+    return [*map(_with_json_keys, value)] if isinstance(value, list | tuple) else value
 
 
 def _encode(value: Any) -> Any:

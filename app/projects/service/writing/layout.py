@@ -12,6 +12,7 @@ from itertools import pairwise
 
 _WIDTH, _INDENT = 100, "    "
 _TOKEN = re.compile(r"""\w*'(?:[^'\\]|\\.)*'|\w*"(?:[^"\\]|\\.)*"|\d[\w.]*|\w+|[-+*/<>=!]+|.""")
+_LAST_IMPORT = re.compile(r"^( +)(from \S+ )?import .*\w\n(?=\1(?!from |import )\S)", re.MULTILINE)
 _OPERATORS = (
     *(("for", "if", "else"), ("or",), ("and",), ("==", "!=", "<", "<=", ">", ">=")),
     *(("|",), ("&",), ("+", "-"), ("*", "/", "//", "%")),
@@ -36,6 +37,7 @@ def format_statement(statement: ast.stmt) -> str:
     # Users' code can have tokens that are not known here, such as nested f-strings.
     with suppress(SyntaxError, IndexError, ValueError):
         formatted = "\n".join(part for line in text.split("\n") for part in _format_line(line))
+        formatted = _LAST_IMPORT.sub("\\g<0>\n", formatted)
         if ast.dump(ast.parse(formatted)) == ast.dump(ast.parse(text)):
             return formatted
     return text

@@ -103,7 +103,9 @@ class Module:
         for each in self._imports:
             package = each.module.partition(".")[0]
             default = 1 if package in sys.stdlib_module_names else 2
-            sections[{"__future__": 0, "tondo": 3}.get(package, default)].append(each)
+            sections[
+                {"__future__": 0, "definitions": 3, "functions": 3}.get(package, default)
+            ].append(each)
         used = names_in(*self.statements) | {"annotations"}
         for _, imports in sorted(sections.items()):
             yield "\n".join(_import_lines(imports, used))

@@ -103,7 +103,8 @@ class ProjectCode:
                 "Pass the one that you want to keep, or give the other a family of its own.",
             )
         self._users.append(_describe(model))
-        for each in (*model.services, *model.spine.sources()):
+        dependencies: list[Definition] = [*model.services, *model.spine.sources()]
+        for each in dependencies:
             self._define(each)
         self._users.pop()
         problem = model.family.rpartition(".")[2]

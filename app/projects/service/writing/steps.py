@@ -62,7 +62,7 @@ class _StepWriter(ModuleWriter):
             self._assign(name, f"{write(Path)}({str(value)!r})")
         elif isinstance(value, Duration):
             self._assign(name, f"{write(Duration)}({int(value)})")
-        elif hasattr(type(value), "get_params"):
+        elif all(hasattr(type(value), method) for method in ("get_params", "set_params")):
             self._assign(name, self._write_estimator(self._current_name or name, value))
         else:
             super()._define_instance(name, value)
