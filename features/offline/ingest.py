@@ -691,7 +691,9 @@ def replace_range(
 
     with open_duplicate_checker(lake, source) as stored_rows:
         rows = _yield_then_store_dead_letters(lake, plan, validator, validate_rows(stored_rows))
-        summary = {**plan.marks, REPLACED_AT_KEY: str(now)}
+        summary = dict(plan.marks)
+        if lake.describe(source.table).snapshot:  # a first load rewrites no history
+            summary[REPLACED_AT_KEY] = str(now)
         if span == ALL_TIME:
             summary |= marks_for_replace_all(
                 lake.describe(source.table), source, plan.digests, format

@@ -29,7 +29,7 @@ def test_the_notebook_runs_and_then_runs_again_over_a_connection(tmp_path):
         key = f"open({str(Home(platform.home).operator_key)!r}).read().strip()"
         connect = f'tondo.connect({platform.http!r}, {key}, project="fleet")'
         assert OPEN in code[0]
-        again = [f"store = {connect}\nstore.ingest(flights, rows, replace='all')", *code[1:]]
+        again = [f"store = {connect}\nstore.ingest(flights, rows)", *code[1:]]
         notebook.cells += map(nbformat.v4.new_code_cell, [code[1], CHECK, *again, CHECK])
         try:
             NotebookClient(notebook, startup_timeout=300).execute(

@@ -120,12 +120,13 @@ def test_a_draft_replaces_an_applied_view_only_in_its_own_run(store, shop):
 
 @pytest.mark.thorough
 def test_the_written_project_trains_to_the_same_predictions(store, tmp_path):
-    store.ingest(PURCHASES, ROWS)
+    store.ingest(PURCHASES, ROWS, replace="all")
     model = churn([habits(), habits(90, name="long")])
     run, backtest = store.train(model), store.backtest(model, every="28d")
     assert {*applied()} == {"Source/purchases", "Entity/customer", f"ModelFamily/{FAMILY}"}
     assert store.rebuild(f"{FAMILY}:1")["digest"] == run["digest"]
     assert store.overview()
+    assert "hindsight" not in {finding["code"] for finding in backtest["findings"]}
     assert not store.write_project("shop", model)["warnings"]
 
     other = python_api.open(tmp_path / "other")
