@@ -164,7 +164,9 @@ def _irregular_guesses(node: Call, values: list[Any]) -> Iterator[Spelling]:
             by, within = [*node_by(node)], node_within(node)
             options = {"by": by[0] if len(by) == 1 else by, "within": within and Duration(within)}
             yield Spelling("previous", [first], options={k: v for k, v in options.items() if v})
-        case [op] if isinstance(first, Call) and first.op == "in_zone" and hasattr(Operand, op):
+        case [str(op)] if (
+            isinstance(first, Call) and first.op == "in_zone" and hasattr(Operand, op)
+        ):
             yield _method(first.args[0], op)  # a truncated time keeps its zone
 
 
