@@ -9,13 +9,8 @@ from tondo.features.definitions.views import FeatureService, ServiceMember
 from tondo.features.errors import DefinitionError
 
 if TYPE_CHECKING:
-    # To a type checker, a descriptor is a field that accepts more types than it returns.
-    class ServiceName:
-        def __get__(self, model: object, owner: type | None = None) -> str: ...
-        def __set__(
-            self, model: object, value: FeatureService | ServiceMember | Sequence[ServiceMember]
-        ) -> None: ...
-
+    # The field accepts objects but reads as a string, which a frozen dataclass cannot declare.
+    ServiceName = Any
 else:
     ServiceName = str
 

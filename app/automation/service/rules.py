@@ -210,7 +210,7 @@ class RuleEngine:
         latest_versions = self.gallery.search(replace(having("family", event.family), limit=1))
         if latest_versions and is_draft(self.catalog, self.gallery, latest_versions[0]):
             versions = reversed(self.gallery.list(event.family))
-            latest_versions = [*without_drafts(self.catalog, self.gallery, versions)]
+            latest_versions = tuple(without_drafts(self.catalog, self.gallery, versions))
         if not latest_versions:
             raise NotFound(f"{event.family} has no versions")
         return latest_versions[0]

@@ -46,4 +46,5 @@ def _definitions(objects: Sequence[Definition | CanvasModel]) -> Iterator[Defini
         if isinstance(each, Definition):
             yield each
         else:
-            yield from (*each.services, *each.spine.sources())
+            yield from each.services
+            yield from each.spine.sources()
