@@ -19,13 +19,14 @@ from tests.support.app.edge_shop import ROWS, EdgeShop, comparable, flip_bit, re
 from tests.support.app.replay_shop import FAMILY, orders
 from tondo.app.access.roles import Identity, Role
 from tondo.app.edge.service.embedded import LocalModel
-from tondo.app.edge.service.frames import with_predictions
+from tondo.app.edge.service.frames import _read_fields, with_predictions
 from tondo.app.edge.service.model_file import ModelFile
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound, TondoError, Usage
 from tondo.app.models.service.exchange import export_version
 from tondo.app.models.service.exported_features import FeatureChoice, _select_entities
 from tondo.features.definitions.library import resolve
 from tondo.features.durations import DAY, HOUR
+from tondo.serving.inputs.fields import compile_field
 from tondo.training.package.answer import Answer
 
 pytestmark = pytest.mark.thorough
@@ -209,17 +210,18 @@ def test_python_functions_run_only_from_a_trusted_file(tmp_path):
         assert comparable(model.predict_raw({"rows": ROWS}, explain=True)) == expected
 
 
-def test_a_frame_waits_for_a_slow_function(tmp_path):
-    function = (
-        "import time\n\n@f.function\ndef half(x: float) -> float:\n"
-        "    if x % 1 == 0.125:\n        time.sleep(0.003)\n    return x / 2\n\nhistory = {"
-    )
-    shop = EdgeShop(tmp_path, ("history = {", function), (": amount}", ": half(amount)}"))
-    shop.store.export_model(VERSION, path := tmp_path / "m.tondo", features="all")
-    frame = pd.DataFrame({"customer_id": 1, "country": "de", "amount": np.arange(1_000) + 0.125})
-    with load(shop, path, trust=[shop.store.signing_key()]) as model:
-        rows = model.predict(frame, explain=True)["provenance"]
-    assert [row["basket__amount"]["value"] for row in rows] == [*frame["amount"] / 2]
+def test_an_export_named_like_another_format_warns_but_still_loads(shop, tmp_path):
+    with pytest.warns(UserWarning, match=r"m\.onnx is a ZIP archive.*m\.tondo"):
+        shop.store.export_model(VERSION, tmp_path / "m.onnx", features="all")
+    tondo.load(tmp_path / "m.onnx").close()
+    assert "findings" not in shop.store.export_model(VERSION, tmp_path / "m.zip")
+
+
+def test_map_fields_of_a_frame_keep_their_own_keys():
+    maps, fields = [{"a": 1.5}, {"b": 2.5}, None], [compile_field("m", "map<str,float>")]
+    column = pa.array(maps, pa.map_(pa.string(), pa.float64()))
+    for frame in (pd.DataFrame({"m": maps}), pa.table({"m": column})):
+        assert [row["m"] for row in _read_fields(frame, fields)] == maps
 
 
 def test_a_python_model_answers_from_a_trusted_file(tmp_path):

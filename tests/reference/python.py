@@ -18,6 +18,7 @@ _PUBLIC_METHODS = {
     "FeatureView": ("as_", "test"),
     "LocalModel": ("close", "describe", "predict", "predict_frame", "predict_raw"),
     "RequestView": ("test",),
+    "Source": ("from_frame",),
     "TrainingSet": ("table",),
 }
 """Documented names must stay compatible, so internal methods are not listed."""

@@ -77,6 +77,22 @@ def test_repeating_keeps_or_saves_edits(tmp_path: Path, orders: pd.DataFrame) ->
     assert load_paths([folder])[2] == []
 
 
+@pytest.mark.thorough
+@pytest.mark.filterwarnings("ignore::tondo.features.findings.reporting.TondoWarning")
+def test_the_objects_train_after_each_repetition(tmp_path: Path, orders: pd.DataFrame) -> None:
+    store, loaded_rows = tondo.open(tmp_path / "home"), 0
+    for options in (
+        {"predict": "returned"},
+        {"predict": "returned", "drop": "country"},
+        {"predict": "count", "next": "14d"},
+    ):
+        draft = tondo.init(tmp_path / "shop", {"orders": orders}, **options)
+        for name, source in draft.sources.items():
+            loaded_rows += store.ingest(source, draft.data[name])["rows"]
+        assert store.train(draft.model)["version"].startswith(draft["family"])
+    assert loaded_rows == len(orders)
+
+
 def test_a_folder_with_other_files_is_refused(tmp_path: Path) -> None:
     (tmp_path / "definitions.py").write_text("mine")
     with pytest.raises(Conflict, match="not empty"):
