@@ -88,8 +88,10 @@ def test_the_objects_train_after_each_repetition(tmp_path: Path, orders: pd.Data
     ):
         draft = tondo.init(tmp_path / "shop", {"orders": orders}, **options)
         for name, source in draft.sources.items():
+            if loaded_rows:  # other options change the schema
+                store.apply(source)
             loaded_rows += store.ingest(source, draft.data[name])["rows"]
-        assert store.train(draft.model)["version"].startswith(draft["family"])
+        assert store.train(draft.model)["family"] == draft["family"]
     assert loaded_rows == len(orders)
 
 
