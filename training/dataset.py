@@ -31,7 +31,7 @@ from tondo.training.package.columns import (
 )
 from tondo.training.package.manifest import serialize_column
 from tondo.training.package.own_code.values import build_model_frame, unexpanded_columns
-from tondo.training.rows.frame_files import Mask, read_selected_rows
+from tondo.training.rows.frame_files import Mask, read_selected_rows, read_selections
 from tondo.training.rows.spilling import collect_array
 from tondo.training.rows.spine import KNOWN_AT, LABEL
 from tondo.training.splits import RollingSplit
@@ -132,7 +132,7 @@ def make_dataset(model: CanvasModel, frame: TrainingFrame) -> Dataset:
     """
     has_label, masks = _assign_rows(model, frame)
     # All columns: with its keys and request fields, a row can be joined with a champion's features.
-    split_tables = {name: read_selected_rows(frame.paths, mask) for name, mask in masks.items()}
+    split_tables = read_selections(frame.paths, masks)
     is_outside = has_label & ~np.logical_or.reduce([*masks.values()])
     # Rows outside all splits still count toward the length of list columns.
     outside_rows = read_selected_rows(frame.paths, is_outside)

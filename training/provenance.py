@@ -7,6 +7,7 @@ import subprocess
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import cache
 from importlib import metadata
 from pathlib import Path
 
@@ -50,8 +51,14 @@ def library_versions(*others: str) -> dict[str, str]:
     versions = {"python": platform.python_version(), "machine": platform.machine()}
     for library in (*_TRACKED_LIBRARIES, *others):
         with suppress(metadata.PackageNotFoundError):
-            versions[library] = metadata.version(library)
+            versions[library] = _version(library)
     return versions
+
+
+@cache
+def _version(library: str) -> str:
+    """A process keeps the library that it has imported, even if another version is installed."""
+    return metadata.version(library)
 
 
 def _run_git(directory: Path, *arguments: str) -> str | None:

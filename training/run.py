@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import shutil
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -27,6 +27,8 @@ from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.checks.candidate import CANDIDATE_CHECKS, Candidate
 from tondo.training.dataset import Dataset, TrainingFrame, row_slices
 from tondo.training.evaluation_page import build_page_data, measured, write_numbers, write_page
+from tondo.training.evaluation_page.importance import tree_importances
+from tondo.training.evaluation_page.remarks import feature_warnings
 from tondo.training.evaluation_page.results import PageMeasurements
 from tondo.training.gallery import Gallery, Lineage, Metric, ModelVersion
 from tondo.training.gates.comparison import (
@@ -43,17 +45,20 @@ from tondo.training.gates.import_leakage import (
     import_leakage_warning,
 )
 from tondo.training.gates.learned_rows import SeenRows, training_cutoff_override
-from tondo.training.gates.naive import check_against_rules
+from tondo.training.gates.naive import best_rule, check_against_rules
 from tondo.training.gates.promotion import Decision, Hold, Promote, decide
+from tondo.training.head_start import head_starts, result_of, start_early
 from tondo.training.package import Package, load_package, validate_in_child
 from tondo.training.package.arrays import Floats, Ints, Matrix
 from tondo.training.package.child import with_retries
 from tondo.training.package.memory import profile_package
+from tondo.training.package.validation import prepare_validation
 from tondo.training.progress import Progress, ProgressReporter, ignore_progress
 from tondo.training.provenance import CodeState, library_versions
 from tondo.training.refit import Refit, refit_notes, refit_on_all_rows, refit_problem, refit_record
 from tondo.training.results import ModelInputs, NaiveScore
 from tondo.training.rows.population import population_inputs
+from tondo.training.rows.spilling import should_spill
 from tondo.training.scoring.evaluation import Evaluation
 from tondo.training.scoring.joined_segments import join_segments, with_segments
 from tondo.training.scoring.plots import plot_evaluation
@@ -65,7 +70,7 @@ from tondo.training.scoring.popularity import (
 from tondo.training.scoring.retrieval import evaluation_runtime, retrieval_items
 from tondo.training.scoring.segments import segment_rows, small_segment_remarks
 from tondo.training.stepping import CacheContext, CompletedStep, RemoteStepRunner, Stepper
-from tondo.training.steps import RunContext
+from tondo.training.steps import RunContext, drift_baseline
 from tondo.training.trainers.port import FittedModel, Trainer
 
 _PAGE_DATA_FILE, _PLOT_FILE = "evaluation.json", "evaluation.png"
@@ -230,16 +235,36 @@ def _train_and_evaluate(model: CanvasModel, inputs: RunInputs, ports: RunPorts) 
     dataset: Dataset = stepper.outputs["prepare"].value
     segment_rows(model, dataset.plan, dataset.test.table[:1])  # reports a mistake before training
     segments = join_segments(model, dataset, inputs.segment_plan, inputs.join)
-    stepper.run_until("assemble")
-    package: Package = stepper.outputs["assemble"].value
-    refit = refit_on_all_rows(stepper) if model.refits_all else None
-    served = refit.package if refit else package  # validating a refit covers both models
-    validate = partial(validate_in_child, served.path, served.digest)
-    validation = stepper.run_cached("validate", [served.digest], lambda: with_retries(validate))
     with ExitStack() as stack:
+        if _can_overlap(model, dataset) and not stepper.is_cached("train"):
+            stack.enter_context(head_starts())
+            prepare_validation()
+        start_early(drift_baseline, dataset, model.spine.time)
+        start_early(best_rule, model, dataset, inputs.labeled_rows)
+        stepper.run_until("assemble")
+        package: Package = stepper.outputs["assemble"].value
+        start_early(tree_importances, package, dataset.test.matrix)
+        start_early(feature_warnings, dataset, package, model.offset)
+        refit = refit_on_all_rows(stepper) if model.refits_all else None
+        served = refit.package if refit else package  # validating a refit covers both models
+        validate = partial(validate_in_child, served.path, served.digest)
+        validation = stepper.run_cached("validate", [served.digest], lambda: with_retries(validate))
         for each in dict.fromkeys([package, served]):
             stack.enter_context(each.share_runtime(with_retries(each.open_runtime)))
         return _evaluate(stepper, frames, inputs, ports, validation.resident_bytes, refit, segments)
+
+
+def _can_overlap(model: CanvasModel, dataset: Dataset) -> bool:
+    """Whether a run may evaluate on a second thread.
+
+    A custom step could change the dataset meanwhile, or return a model that is not safe to open
+    before its validation. A large dataset needs the memory.
+    """
+    return (
+        model.framework in ("xgboost", "lightgbm")
+        and not any(getattr(model, step) for step in STEPS)
+        and not should_spill(dataset.train.matrix.nbytes)
+    )
 
 
 def _evaluate(
@@ -256,6 +281,8 @@ def _evaluate(
     stepper.run_until("evaluate")
     dataset, fitted_model, package, evaluation = (stepper.outputs[name].value for name in STEPS)
     baselines = _evaluate_baselines(stepper, frames, ports)
+    plotted = evaluation, *baselines.values()
+    start_early(_draw_curves, context, plotted)
     comparison, decision, naive, remarks = _apply_gates(
         model, inputs, dataset, fitted_model, package, evaluation
     )
@@ -287,7 +314,7 @@ def _evaluate(
     if refit:
         draft = replace(draft, inputs=draft.inputs | refit_record(model, dataset, refit))
     draft = _with_metrics(draft, evaluation, baselines, popularity)
-    plot, no_plot_reason = _plot_curves(stepper, evaluation, baselines)
+    plot, no_plot_reason = _plot_curves(stepper, plotted)
     build_result = partial(
         RunResult,
         decision=decision,
@@ -536,32 +563,30 @@ def _unused_features(model: CanvasModel, dataset: Dataset) -> ModelInputs:
     return {"left_out": unused_refs} if unused_refs and model.columns is None else {}
 
 
-def _plot_curves(
-    stepper: Stepper, evaluation: Evaluation, baselines: Mapping[str, Evaluation]
-) -> tuple[Path | None, str]:
+def _plot_curves(stepper: Stepper, evaluations: Sequence[Evaluation]) -> tuple[Path | None, str]:
     """Plots the ROC and calibration curves of a model that predicts a probability.
 
     If Matplotlib is missing, the returned string explains how to install it. The plot is cached,
-    because drawing it takes longer than loading all cached steps.
+    because importing Matplotlib takes longer than loading all cached steps.
     """
     path = stepper.context.folder / _PLOT_FILE
-    evaluations = [evaluation, *baselines.values()]
-
-    def draw() -> tuple[bytes, str]:
-        curves = [(item.curves, item.value("auc")) for item in evaluations if item.curves]
-        title = f"{stepper.context.model.family} on the test period"
-        try:
-            if curves:
-                plot_evaluation(path, f"{title} ({evaluation.rows['test']:,} rows)", curves)
-        except ModuleNotFoundError as error:
-            return b"", f"{error}. {install_hint(error)}"
-        return path.read_bytes() if curves else b"", ""
-
+    draw = partial(result_of, _draw_curves, stepper.context, evaluations)
     digest = digest_with_environment([item.data() for item in evaluations])
     content, reason = stepper.run_cached("plot", [digest], draw)
     if content:
         path.write_bytes(content)
     return (path if content else None), reason
+
+
+def _draw_curves(context: RunContext, evaluations: Sequence[Evaluation]) -> tuple[bytes, str]:
+    curves = [(item.curves, item.value("auc")) for item in evaluations if item.curves]
+    if not curves:
+        return b"", ""
+    title = f"{context.model.family} on the test period ({evaluations[0].rows['test']:,} rows)"
+    try:
+        return plot_evaluation(context.folder / _PLOT_FILE, title, curves).read_bytes(), ""
+    except ModuleNotFoundError as error:
+        return b"", f"{error}. {install_hint(error)}"
 
 
 def _write_report(result: RunResult) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -78,23 +79,12 @@ class Stepper:
 
     def run(self, name: str) -> StepOutput:
         """Runs a step on the outputs of earlier steps, or returns its cached output."""
-        model, inputs = (
-            self.context.model,
-            [self.outputs[upstream] for upstream in _STEP_INPUTS[name]],
-        )
-        function = getattr(model, name) or getattr(steps, name)
-        code = TracedCode()
-        if self.caching is not None:
-            code = self.caching.project.code(model, name)
-            model = model_for_step(name, model, code.names)
-        context = replace(self.context, model=model)
-        digests = [upstream.digest for upstream in inputs]
-        if not digests and self.caching is not None:
-            digests = [frame_digest(context.frame)]
+        function = getattr(self.context.model, name) or getattr(steps, name)
+        code, context, digests = self._dependencies(name)
         resources = self.context.model.step_resources.get(name)
 
         def run_step() -> Any:
-            values = [upstream.value for upstream in inputs]
+            values = [self.outputs[upstream].value for upstream in _STEP_INPUTS[name]]
             if resources is None or self.elsewhere is None:
                 return _require_output(name, function, call_step(name, function, context, values))
             return _require_output(name, function, self.elsewhere(name, resources, context, values))
@@ -111,6 +101,25 @@ class Stepper:
         """Runs ``compute``, caching its result by name, model and input digests."""
         context = replace(self.context, model=model_for_step(name, self.context.model, ()))
         return self._load_or_compute(name, TracedCode(), context, inputs, compute).value
+
+    def is_cached(self, name: str) -> bool:
+        """Whether the cache has an entry for a step whose inputs are ready."""
+        code, context, digests = self._dependencies(name)
+        with suppress(BadInput):
+            if self.caching is not None and all(digests):
+                return step_cache_key(name, code, context.model, digests) in self.caching.cache
+        return False
+
+    def _dependencies(self, name: str) -> tuple[TracedCode, RunContext, list[str]]:
+        model, code = self.context.model, TracedCode()
+        if self.caching is not None:
+            code = self.caching.project.code(model, name)
+            model = model_for_step(name, model, code.names)
+        context = replace(self.context, model=model)
+        digests = [self.outputs[upstream].digest for upstream in _STEP_INPUTS[name]]
+        if not digests and self.caching is not None:
+            digests = [frame_digest(context.frame)]
+        return code, context, digests
 
     def _load_or_compute(
         self,

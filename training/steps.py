@@ -16,6 +16,7 @@ from tondo.features.system.clock import Clock
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split, TrainingFrame, make_dataset, write_split
 from tondo.training.gates.import_leakage import IMPORTED_KEY
+from tondo.training.head_start import result_of
 from tondo.training.package import Bins, Package, PackageContent, bins_of, write_package
 from tondo.training.package.arrays import Floats
 from tondo.training.package.baseline import text_bins, with_codes
@@ -162,7 +163,7 @@ def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Pack
             model=fitted.model,
             objective=model.objective,
             samples=test_rows.take(pa.array(indexes)),  # evenly spaced
-            reference=_drift_baseline(dataset, model.spine.time),
+            reference=result_of(drift_baseline, dataset, model.spine.time),
             score_rows=validation_split.matrix,
             primary_metric=model.metric,
             framework=fitted.framework,
@@ -209,7 +210,7 @@ def _drop_unseen_classes(split: Split) -> Split:
     return Split(split.table.take(pa.array(rows)), split.matrix[rows], split.label[rows])
 
 
-def _drift_baseline(dataset: Dataset, time_column: str) -> dict[str, Bins]:
+def drift_baseline(dataset: Dataset, time_column: str) -> dict[str, Bins]:
     """Returns drift histograms for numeric features, list and map entries, and string inputs."""
     rows = with_maps_as_lists(dataset.plan, dataset.columns, dataset.train.table)
     names = input_names(numeric_outputs(dataset.plan, rows)) + map_entry_names(dataset.columns)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 import numpy as np
@@ -47,12 +47,14 @@ def regular_rows(
     now: int | None = None,
     until: int | None = None,
     scratch: Path | None = None,
+    cache: Callable[[Sequence[object], Callable[[], pa.Table]], pa.Table] | None = None,
 ) -> pa.Table:
     """Returns the key columns and ``time_column``, sorted by time and then by key.
 
     An entity has a row at a time if a feature would count one of its events that passes ``where``,
     in an exact window of ``active_within``. The times end at ``until`` (UTC µs), which defaults to
     the end of the source's data as of ``now``. The result must fit in memory; the events need not.
+    ``cache`` gets all that the rows depend on besides the snapshots, and a function for them.
     """
     if source.has_facts:
         raise BadInput(
@@ -75,16 +77,25 @@ def regular_rows(
     times = schedule.times(coverage.start, until)
     sign_columns = [source.before_image] if source.before_image else []
     columns = [*keys, *events.columns(), *sign_columns]
-    with nested_scratch_dir(scratch) as folder, pin_snapshots(lake, coverage.snapshots):
-        batches = read_valid_events(source, columns, lake, coverage.snapshots, until, Path(folder))
-        changes = (
-            _activity_changes(_filter(batch, source, where), source, keys, schedule, times)
-            for batch in batches
+
+    def compute() -> pa.Table:
+        with nested_scratch_dir(scratch) as folder, pin_snapshots(lake, coverage.snapshots):
+            batches = read_valid_events(
+                source, columns, lake, coverage.snapshots, until, Path(folder)
+            )
+            changes = (
+                _activity_changes(_filter(batch, source, where), source, keys, schedule, times)
+                for batch in batches
+            )
+            for bucket in _by_entity(changes, keys, Path(folder)):
+                room = _MAX_ROWS - sum(part.num_rows for part in parts)
+                parts.append(_expand(bucket, keys, times, time_column, room))
+        return pa.concat_tables(parts).sort_by(
+            [(name, "ascending") for name in (time_column, *keys)]
         )
-        for bucket in _by_entity(changes, keys, Path(folder)):
-            room = _MAX_ROWS - sum(part.num_rows for part in parts)
-            parts.append(_expand(bucket, keys, times, time_column, room))
-    return pa.concat_tables(parts).sort_by([(name, "ascending") for name in (time_column, *keys)])
+
+    inputs = source, [*keys], where, time_column, repr(schedule), coverage.start, until
+    return compute() if cache is None else cache(inputs, compute)
 
 
 def _filter(events: pa.Table, source: Source, where: Expr | None) -> pa.Table:

@@ -38,15 +38,16 @@ class StepCache:
     def __init__(self, folder: Path, max_bytes: int = MAX_CACHE_BYTES) -> None:
         self._folder = folder
         self._max_bytes = max_bytes
+        self._free_bytes = 0
 
     def __contains__(self, key: str) -> bool:
         return (self._folder / key).is_dir()
 
-    def get(self, key: str, packages: Path) -> StepOutput | None:
+    def get(self, key: str, packages: Path | None) -> StepOutput | None:
         """Returns the cached output for ``key``, or None on a cache miss.
 
-        A cached model package is copied to ``packages``. If the entry is corrupt, it is evicted and
-        DamagedData is raised.
+        A cached model package is copied to ``packages``, which is None for other outputs. If the
+        entry is corrupt, it is evicted and DamagedData is raised.
         """
         if (entry := self.find_entry(key)) is None:
             return None
@@ -92,20 +93,27 @@ class StepCache:
             entry = Path(folder) / key
             (entry / "files").mkdir(parents=True)
             yield entry
+            self._free_bytes -= _size(entry)
             shutil.rmtree(self._folder / key, ignore_errors=True)
             entry.rename(self._folder / key)
-        self._evict()
+        if self._free_bytes <= 0:  # a run measures the whole cache once, and again if it fills it
+            self._evict()
 
     def _evict(self) -> None:
         """Evicts the least recently used entries until the cache fits its size limit."""
         used_bytes = 0
         entries = [entry for entry in self._folder.glob("*") if not entry.name.startswith(".")]
         for entry in sorted(entries, key=lambda p: p.stat().st_mtime, reverse=True):
-            size = sum(file.stat().st_size for file in list_files(entry))
+            size = _size(entry)
             if used_bytes + size > self._max_bytes:
                 shutil.rmtree(entry, ignore_errors=True)
             else:
                 used_bytes += size
+        self._free_bytes = self._max_bytes - used_bytes
+
+
+def _size(entry: Path) -> int:
+    return sum(file.stat().st_size for file in list_files(entry))
 
 
 def read_entry_family(folder: Path) -> str:

@@ -84,7 +84,7 @@ class ValueWriter:
         return name
 
 
-def read_value(data: Any, folder: Path, packages: Path) -> Any:
+def read_value(data: Any, folder: Path, packages: Path | None) -> Any:
     """Deserializes the result of ``ValueWriter.data``. Copies a package to ``packages``.
 
     The caller must verify the files first. Raises DamagedData if the format is unknown.
@@ -110,7 +110,7 @@ def read_value(data: Any, folder: Path, packages: Path) -> Any:
             return _load_table(folder / name)
         case {"bytes": name}:
             return (folder / name).read_bytes()
-        case {"package": name, "digest": digest}:
+        case {"package": name, "digest": digest} if packages:
             shutil.rmtree(packages, ignore_errors=True)
             return load_package(Path(shutil.copytree(folder / name, packages)), digest)
         case {"tuple": items}:

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.findings import Finding
@@ -30,8 +29,11 @@ def precision_loss_warning(
         values = (values if column.length is None else values.flatten()).drop_null()
         if not pa.types.is_integer(values.type) and not pa.types.is_floating(values.type):
             return None
-        values = values.filter(pc.is_finite(values))
-        exact_values = np.asarray(values)[:: max(1, len(values) // _SAMPLE_ROWS)]
+        numbers = np.asarray(values)
+        if pa.types.is_integer(values.type) and ((numbers > -(2**24)) & (numbers < 2**24)).all():
+            continue  # float32 holds these exactly
+        numbers = numbers[np.isfinite(numbers)]
+        exact_values = numbers[:: max(1, len(numbers) // _SAMPLE_ROWS)]
         unique_values = np.unique(exact_values)
         float32_count = len(np.unique(narrowed(unique_values.astype(np.float64))))
         if float32_count == len(unique_values):

@@ -10,6 +10,7 @@ import numpy as np
 
 from tondo.training.definition.metric_names import parse_top_k
 from tondo.training.evaluation_page.results import FeatureImportance
+from tondo.training.head_start import result_of
 from tondo.training.package import Package, Runtime
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Matrix
@@ -19,6 +20,7 @@ from tondo.training.package.contributions import (
     feature_names,
     gain_fractions,
 )
+from tondo.training.package.runtimes.trees import CompiledTrees
 from tondo.training.scoring.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
 
 _SHUFFLE_COUNT = 3
@@ -42,7 +44,7 @@ def feature_importances(
     losses = permutation_importances(
         package.manifest.answer, runtime, matrix, rows, metric, columns
     )
-    tree_gains, shap, directions = _tree_importances(package, runtime, matrix, columns)
+    tree_gains, shap, directions = result_of(tree_importances, package, matrix)
     feature_rows = zip(feature_names(package), tree_gains, losses, shap, directions, strict=True)
     return [
         {"name": name, "gain": gain, "permutation": loss, "shap": effect, "direction": direction}
@@ -102,9 +104,11 @@ def _sample_indexes(rows: Outcomes, count: int, rng: np.random.Generator) -> Any
 def _sample_size(runtime: Runtime, matrix: Matrix, column_count: int) -> int:
     """Returns the sample size that fits the time budget, or 0 if it is too small to be useful."""
     sample = matrix[:_MIN_ROWS]
-    start_time = time.perf_counter()
+    # Trees run on this thread, and a wait for another thread must not shrink their sample.
+    clock = time.thread_time if isinstance(runtime, CompiledTrees) else time.perf_counter
+    start_time = clock()
     runtime.predict(sample)
-    seconds_per_row = (time.perf_counter() - start_time) / len(sample)
+    seconds_per_row = max(clock() - start_time, 1e-9) / len(sample)
     count = min(
         len(matrix),
         _MAX_ROWS,
@@ -113,15 +117,15 @@ def _sample_size(runtime: Runtime, matrix: Matrix, column_count: int) -> int:
     return count if count >= min(_MIN_ROWS, len(matrix)) else 0
 
 
-def _tree_importances(
-    package: Package, runtime: Runtime, matrix: Matrix, columns: Sequence[slice]
+def tree_importances(
+    package: Package, matrix: Matrix
 ) -> tuple[Sequence[float | None], Sequence[float | None], Sequence[str]]:
     """Returns gains, SHAP values and effect directions. Only tree models are supported."""
-    tree_gains = gain_fractions(package, matrix.shape[1])
+    tree_gains, columns = gain_fractions(package, matrix.shape[1]), column_slices(package)
     if tree_gains is None:
         return [None] * len(columns), [None] * len(columns), [""] * len(columns)
     sample = matrix[np.unique(np.linspace(0, len(matrix) - 1, _SHAP_ROWS).astype(int))]
-    values = compute_contributions(package, runtime, sample).values
+    values = compute_contributions(package, package.shared_runtime(), sample).values
     shap = np.abs(values).mean(axis=(0, 1))
     directions = [
         _effect_direction(sample[:, span], values[:, 0, k])

@@ -17,6 +17,7 @@ from tondo.training.checks.leaks import LEAK_THRESHOLD, describe_leak
 from tondo.training.checks.precision import label_precision_warning, precision_loss_warning
 from tondo.training.checks.target_remarks import noisy_metric_remarks
 from tondo.training.dataset import Dataset, Split
+from tondo.training.head_start import result_of
 from tondo.training.package import Package
 from tondo.training.package.arrays import Matrix
 from tondo.training.package.contributions import column_slices, feature_names
@@ -31,10 +32,15 @@ _NEAR_PERFECT_SCORE = 0.995
 def evaluation_warnings(model: CanvasModel, dataset: Dataset, package: Package) -> list[Finding]:
     """Returns warnings about suspicious features, periods and labels."""
     return [
-        *_feature_warnings(dataset, package, model.offset.replace("__", ":", 1)),
+        *result_of(feature_warnings, dataset, package, model.offset),
         *_overlap_warnings(model, dataset),
         *_label_warnings(dataset),
     ]
+
+
+def feature_warnings(dataset: Dataset, package: Package, offset: str) -> list[Finding]:
+    """Returns warnings about inputs that are constant, lose precision or may leak the label."""
+    return [*_feature_warnings(dataset, package, offset.replace("__", ":", 1))]
 
 
 def _with_package_columns(dataset: Dataset, package: Package) -> Dataset:

@@ -14,7 +14,8 @@ from tondo.training.canvas import CanvasModel, Gates
 from tondo.training.dataset import Dataset
 from tondo.training.definition.naive_rules import NAIVE_KINDS
 from tondo.training.gates.constant import CONSTANT_NAME, best_constant, constant_scores
-from tondo.training.naive.history import LabelHistory
+from tondo.training.head_start import result_of
+from tondo.training.naive.history import LabelHistory, Rule
 from tondo.training.naive.knowledge import entity_keys, key_columns, label_history
 from tondo.training.naive.rules import choose_rule, rule_scores
 from tondo.training.package.arrays import Floats
@@ -64,13 +65,9 @@ def check_against_rules(
     if reason := _skip_reason(model, dataset, labeled_rows):
         remark = Finding("ignored-option", f"naive= compares only with a constant: {reason}")
         return replace(check, remarks=(remark,) if model.gates.naive else ())
-    history, keys = _history(model, dataset, labeled_rows), entity_keys(model, dataset.plan)
-    train, weights = dataset.train, recency_weights(model, dataset.train)
-    fallback = constant_scores(answer, metric, train.label, train.label[:1], weights)[0]
-    rule = choose_rule(model, history, keys, train.table, dataset.validate.table, fallback)
-    if rule is None:
+    if (best := result_of(best_rule, model, dataset, labeled_rows)) is None:
         return check
-    scores = rule_scores(model, history, rule, train.table, test.table, fallback)
+    rule, scores = best
     naive, candidate = (Predictions(Outcomes(test.label, s), answer) for s in (scores, test_scores))
     if compute_lead(metric, naive, constant) <= 0:
         return check
@@ -87,6 +84,22 @@ def check_against_rules(
             f"than {rule.describe()} ({format_score(value)})",
         )
     return check
+
+
+def best_rule(
+    model: CanvasModel, dataset: Dataset, labeled_rows: pa.Table | None
+) -> tuple[Rule, Floats] | None:
+    """Returns the best rule and its test scores, or None if no rule applies or beats a constant."""
+    metric, answer = model.metric, dataset.answer
+    if answer.kind not in NAIVE_KINDS or _skip_reason(model, dataset, labeled_rows):
+        return None
+    history, keys = _history(model, dataset, labeled_rows), entity_keys(model, dataset.plan)
+    train, weights = dataset.train, recency_weights(model, dataset.train)
+    fallback = constant_scores(answer, metric, train.label, train.label[:1], weights)[0]
+    rule = choose_rule(model, history, keys, train.table, dataset.validate.table, fallback)
+    if rule is None:
+        return None
+    return rule, rule_scores(model, history, rule, train.table, dataset.test.table, fallback)
 
 
 def _skip_reason(model: CanvasModel, dataset: Dataset, labeled_rows: pa.Table | None) -> str:

@@ -113,9 +113,11 @@ def bins_of(values: npt.ArrayLike) -> Bins:
     """Builds a numeric histogram with range limits and at most ten non-empty bins."""
     array = np.asarray(values, dtype=np.float64)
     valid_values = array[~np.isnan(array)]
-    inliers = _drop_outliers(np.sort(valid_values[np.isfinite(valid_values)]))
+    finite_values = np.sort(valid_values[np.isfinite(valid_values)])
+    inliers = _drop_outliers(finite_values)
     edges = _compute_edges(inliers) if inliers.size else np.empty(0)
-    counts = np.bincount(np.searchsorted(edges, valid_values), minlength=len(edges) + 1)
+    ends = finite_values.searchsorted(edges, "right") + np.count_nonzero(valid_values == -np.inf)
+    counts = np.diff(ends, prepend=0, append=len(valid_values))
     bins = Bins(tuple(edges.tolist()), tuple(counts.tolist()), len(array) - len(valid_values))
     if not inliers.size:
         return bins
@@ -130,7 +132,7 @@ def with_codes(bins: Bins, values: Floats, *, is_float: bool = False) -> Bins:
     integers.
     """
     valid_values = values[~np.isnan(values)]
-    codes, first_indexes, counts = np.unique(valid_values, return_index=True, return_counts=True)
+    codes, counts = np.unique(valid_values, return_counts=True)
     is_low_cardinality = len(codes) <= min(_MAX_CODES, len(valid_values) / _ROWS_PER_CODE)
     if (
         bins.limits is None
@@ -143,6 +145,7 @@ def with_codes(bins: Bins, values: Floats, *, is_float: bool = False) -> Bins:
     is_dense = math.floor(high) - math.floor(low) == ((codes > low) & (codes <= high)).sum()
     if is_dense and not (is_float and len(codes) > 1):
         return bins  # the limits already exclude every other integer
+    codes, first_indexes = np.unique(valid_values, return_index=True)  # which is much slower
     cutoff = len(valid_values) * 3 // 4
     new_fraction = counts[first_indexes >= cutoff].sum() / (len(valid_values) - cutoff)
     if new_fraction > _MAX_NEW_CODE_RATE:

@@ -17,6 +17,7 @@ from tondo.features.system.child_failure import ChildFailure
 from tondo.features.system.child_process import ChildProcess, child_environment, with_tondo_on_path
 from tondo.features.system.extras import install_hint
 from tondo.features.system.fast_imports import collect_garbage_rarely
+from tondo.training.package.fork_server import ForkServer
 from tondo.training.package.operating_system import limit_resources
 from tondo.training.package.reasons import summarize_error
 
@@ -40,18 +41,24 @@ class StepTimedOut(DamagedData):
 
 
 def run_in_subprocess(
-    function: str, *arguments: str, timeout: float = CHILD_TIMEOUT_S, memory: int = MAX_CHILD_BYTES
+    function: str,
+    *arguments: str,
+    timeout: float = CHILD_TIMEOUT_S,
+    memory: int = MAX_CHILD_BYTES,
+    server: ForkServer | None = None,
 ) -> bytes:
     """Calls ``function`` (``module:name``) in a child process and returns the resulting bytes.
 
     ``timeout`` is in seconds and ``memory`` in bytes. Raises DamagedData if the function fails or
     the child crashes, and its subclass Unfinished if the child times out or is killed, e.g. when
-    memory runs out.
+    memory runs out. The child is forked from ``server``, if that is running and free.
     """
     limits = str(memory), str(int(max(timeout, CHILD_TIMEOUT_S)))
     command = [sys.executable, "-c", _CHILD_SCRIPT, *limits, function, *arguments]
     try:
-        child = _run(command, _environment(), timeout)
+        child = (server and server.run(command, timeout)) or _run(
+            command, check_environment(), timeout
+        )
     except subprocess.TimeoutExpired:
         raise Unfinished(
             f"the subprocess did not finish within {timeout:.0f} s", BUSY_HINT
@@ -72,8 +79,8 @@ def run_in_subprocess(
     return child.stdout
 
 
-def _environment() -> dict[str, str]:
-    """A child opens untrusted files, so it gets none of the platform's credentials."""
+def check_environment() -> dict[str, str]:
+    """Returns a child's environment, which has no credentials because it opens untrusted files."""
     setup = {name: value for name, value in os.environ.items() if _SETUP_VARIABLES.fullmatch(name)}
     # The memory that a GPU maps would count toward the limit.
     return with_tondo_on_path(child_environment(None) | setup | {"CUDA_VISIBLE_DEVICES": ""})

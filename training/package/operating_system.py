@@ -9,6 +9,9 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
+CAN_FORK = sys.platform == "linux"
+"""Whether a forked process can go on without exec. The libraries of macOS do not allow it."""
+
 
 def limit_resources(memory_bytes: int, cpu_seconds: int) -> None:
     """Limits this process's memory and CPU time, and turns off core dumps.

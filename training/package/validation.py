@@ -7,6 +7,7 @@ checked as plain data first, and only then does its library load it, in the chil
 from __future__ import annotations
 
 from dataclasses import asdict, dataclass
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -14,13 +15,16 @@ import orjson
 
 from tondo.features.errors import DamagedData, Unfinished
 from tondo.training.package.arrays import Floats
-from tondo.training.package.child import CHILD_TIMEOUT_S, run_in_subprocess
+from tondo.training.package.child import CHILD_TIMEOUT_S, check_environment, run_in_subprocess
 from tondo.training.package.columns import input_names
+from tondo.training.package.fork_server import ForkServer
 from tondo.training.package.memory import measure_resident_bytes
 from tondo.training.package.package import load_package
 from tondo.training.package.parity import RECORDED_TOLERANCE, max_score_difference
 from tondo.training.package.runtimes import FILES
 from tondo.training.package.samples import recorded_scores, to_serving_rows
+
+_TREE_SERVER = ForkServer(__name__, "tondo.training.package.structure.trees")
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,14 +39,22 @@ class Validation:
     resident_bytes: int
 
 
+def prepare_validation() -> None:
+    """Starts a fork server, which makes this process's validations of tree models faster."""
+    _TREE_SERVER.start(check_environment())
+
+
 def validate_in_child(path: Path, digest: str, *, timeout: float = CHILD_TIMEOUT_S) -> Validation:
     """Loads a package in a child process and predicts its samples, as rows and as a table.
 
     Raises DamagedData if the child crashes or rejects the package, or if the predictions differ
     from those recorded, and Unfinished if it is killed or takes longer than ``timeout`` seconds.
     """
+    run = partial(
+        run_in_subprocess, f"{__name__}:_compare", str(path.absolute()), digest, timeout=timeout
+    )
     try:
-        output = run_in_subprocess(f"{__name__}:_compare", str(path), digest, timeout=timeout)
+        output = run(server=_TREE_SERVER) if _has_only_trees(path) else run()
     except Unfinished as error:
         raise Unfinished(f"the package could not be validated: {error.what}", error.hint) from None
     except DamagedData as error:
@@ -53,6 +65,12 @@ def validate_in_child(path: Path, digest: str, *, timeout: float = CHILD_TIMEOUT
             "versions.",
         ) from None
     return Validation(**orjson.loads(output))
+
+
+def _has_only_trees(path: Path) -> bool:
+    """Other models need libraries that the server lacks, and may read the current environment."""
+    kinds = {kind for kind, name in FILES.items() if any(path.rglob(name))}
+    return kinds - {"xgboost", "lightgbm"} == {"trees"}
 
 
 def compare_samples(path: Path, digest: str) -> Validation:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -28,9 +29,11 @@ from tondo.features.offline.freshness import DataEnd
 from tondo.features.offline.join import Join, pin_snapshots
 from tondo.features.offline.lake import Lake
 from tondo.features.values.dtypes import to_arrow
+from tondo.training.caching.cache import StepCache
 from tondo.training.canvas import CanvasModel
 from tondo.training.definition.spine_checks import check_spine_inputs, row_source, spine_warnings
 from tondo.training.gates.learned_rows import identity_columns, row_identity_keys
+from tondo.training.rows.label_cache import LabelCache
 from tondo.training.rows.spine import (
     KNOWN_AT,
     columns_to_read,
@@ -96,6 +99,7 @@ def read_labeled_spine(
     join: Join | None = None,
     snapshots: Mapping[str, int] | None = None,
     scratch: Path | None = None,
+    cache: StepCache | None = None,
 ) -> LabeledSpine:
     """Reads the rows whose label is complete by ``now`` (UTC µs) and within the data.
 
@@ -108,6 +112,7 @@ def read_labeled_spine(
     spine, source = model.spine, row_source(model.spine, sources)
     check_spine_inputs(model, plans, source)
     snapshots = _resolve_snapshots(model, lake, snapshots or {})
+    cached = LabelCache(cache, lake, snapshots)
     with pin_snapshots(lake, snapshots):
         labels = spine.window_labels()
         coverages = {n: measure_coverage(labels[n], lake, snapshots, now=now) for n in labels}
@@ -129,6 +134,7 @@ def read_labeled_spine(
                 now=now,
                 until=None if spine.active_within else min(label_ends, default=None),
                 scratch=scratch,
+                cache=cached,
             )
         maturity = _Maturity(read_times(rows, spine.time), np.ones(len(rows), np.bool_), now)
         end = end_of_inputs(spine, source, lake, snapshots[spine.place], now)
@@ -140,21 +146,16 @@ def read_labeled_spine(
         if end and source:
             _add_end_of_inputs(maturity, read_times(rows, source.available_at), source, end)
         for name, label in labels.items():
-            result = label_rows(
-                label,
-                rows,
-                lake,
-                time_column=spine.time,
-                join=join,
-                coverage=coverages[name],
-                scratch=scratch,
+            coverage, prefix = coverages[name], f"Label {name}: " if name else ""
+            result = cached(
+                (label, rows, spine.time, repr(coverage)),
+                partial(_compute_label, label, rows, lake, spine.time, join, coverage, scratch),
             )
-            rows = rows.append_column(window_column(name), result.values)
-            report, prefix = result.report, f"Label {name}: " if name else ""
-            maturity.add(_to_micros(result.complete_at), result.is_mature, report.coverage.until)
-            maturity.immature = max(maturity.immature, report.immature)
-            maturity.notes += [each.about(name, prefix) for each in report.notes()]
-            maturity.remarks += [each.about(name, prefix) for each in report.warnings()]
+            rows = rows.append_column(window_column(name), result.values.column(0))
+            maturity.add(result.complete_at, result.is_mature, coverage.until)
+            maturity.immature = max(maturity.immature, result.immature)
+            maturity.notes += [each.about(name, prefix) for each in result.notes]
+            maturity.remarks += [each.about(name, prefix) for each in result.warnings]
     if source is not None and spine.every is None:
         _add_arrivals(maturity, spine, rows, source)
     known_at = pa.array(maturity.known_at, to_arrow("time"), mask=maturity.known_at == NO_TIME)
@@ -170,6 +171,40 @@ def read_labeled_spine(
             *spine_warnings(model, plans, source, _usual_wait(spine, rows)),
             *_boundary_warnings(spine, coverages),
         ),
+    )
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _WindowLabel:
+    """The result of ``label_rows``, in types that the step cache can store."""
+
+    values: pa.Table
+    complete_at: Ints
+    is_mature: Mask
+    immature: int
+    notes: list[Finding]
+    warnings: list[Finding]
+
+
+def _compute_label(
+    label: Label,
+    rows: pa.Table,
+    lake: Lake,
+    time_column: str,
+    join: Join | None,
+    coverage: Coverage,
+    scratch: Path | None,
+) -> _WindowLabel:
+    result = label_rows(
+        label, rows, lake, time_column=time_column, join=join, coverage=coverage, scratch=scratch
+    )
+    return _WindowLabel(
+        values=pa.table({"label": result.values}),
+        complete_at=_to_micros(result.complete_at),
+        is_mature=result.is_mature,
+        immature=result.report.immature,
+        notes=result.report.notes(),
+        warnings=result.report.warnings(),
     )
 
 

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import struct
+import zlib
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -15,40 +18,123 @@ from tondo.training.tuning.trial import Trial
 
 _TEXT_COLOR, _GRID_COLOR = "#1f2933", "#d9dee5"
 _COLORS = ("#b4431f", "#52708f", "#8a8d3f", "#7a5c94")
+_DPI = 140
+_BOTTOM, _SIDE = 66, 580
+"""The position and size of an evaluation's panels, in pixels."""
 _PLOTS_PER_ROW = 3
 """The number of plots per row in a search figure."""
 
 
 def plot_evaluation(path: Path, title: str, models: Sequence[tuple[Curves, float | None]]) -> Path:
     """Plots ROC and calibration curves. ``models`` has (curves, AUC) pairs, candidate first."""
-    figure = _create_figure(title, 5.2, fontweight="bold")
-    roc_axes, calibration_axes = figure.subplots(1, 2)
-    for axes in (roc_axes, calibration_axes):
-        _apply_style(axes)
-    for index, (curves, auc) in enumerate(models):
-        style = {"color": _COLORS[index % len(_COLORS)], "linewidth": 2}
-        name = f"{curves.name}  (AUC {'undefined' if auc is None else f'{auc:.3f}'})"
-        roc_axes.plot(curves.false_positive, curves.true_positive, label=name, **style)
-        points = [(bucket.promised, bucket.observed) for bucket in curves.calibration]
-        calibration_axes.plot(
-            *zip(*points, strict=True), label=curves.name, marker="o", markersize=5, **style
-        )
+    canvas = _Canvas(1540, 728)
+    canvas.text(770, 698, title, 14, weight="bold")
     max_rate = max(max(b.promised, b.observed) for c, _ in models for b in c.calibration)
-    _label_axes(roc_axes, "ROC", "false positive rate", "true positive rate", 1.0)
     limit = min(1.0, max_rate * 1.15 + 0.02)  # with some room above the highest bin
-    _label_axes(calibration_axes, "Calibration", "predicted probability", "observed rate", limit)
+    roc, calibration = _Panel(canvas, 110, 1.0), _Panel(canvas, 880, limit)
+    roc.draw_axes("ROC", "false positive rate", "true positive rate")
+    calibration.draw_axes("Calibration", "predicted probability", "observed rate")
+    for index, (curves, auc) in enumerate(models):
+        color, row = _COLORS[index % len(_COLORS)], len(models) - index
+        name = f"{curves.name}  (AUC {'undefined' if auc is None else f'{auc:.3f}'})"
+        roc.draw_curve([*zip(curves.false_positive, curves.true_positive, strict=True)], color)
+        points = [(bucket.promised, bucket.observed) for bucket in curves.calibration]
+        calibration.draw_curve(points, color, marker="o", markersize=5)
+        roc.draw_legend(row, name, color)
+        calibration.draw_legend(row, curves.name, color)
     path.parent.mkdir(parents=True, exist_ok=True)
-    figure.savefig(path, metadata={"Software": None})
+    canvas.save(path)
     return path
 
 
-def _create_figure(title: str, height: float, **font: Any) -> Any:
+class _Canvas:
+    """Draws at fixed pixels from the bottom left, which is much faster than laying out a figure."""
+
+    def __init__(self, width: int, height: int) -> None:
+        from matplotlib.backends.backend_agg import RendererAgg
+
+        self._renderer: Any = RendererAgg(width, height, _DPI)
+        np.asarray(self._renderer.buffer_rgba()).fill(255)
+
+    def line(self, points: Any, color: str, width: float, **style: Any) -> None:
+        from matplotlib.lines import Line2D
+
+        x, y = np.transpose(points)
+        Line2D(x, y, color=color, linewidth=width, **style).draw(self._renderer)
+
+    def text(
+        self,
+        x: float,
+        y: float,
+        text: str,
+        size: int,
+        anchor: float = 0.5,
+        angle: int = 0,
+        weight: Any = "normal",
+    ) -> None:
+        """Puts the fraction ``anchor`` of the text before the point. ``angle`` is 0 or 90."""
+        from matplotlib.font_manager import FontProperties
+
+        renderer, font = self._renderer, FontProperties(size=size, weight=weight)
+        shift = anchor * renderer.get_text_width_height_descent(text, font, False)[0]
+        x, y = (x, y - shift) if angle else (x - shift, y)
+        context = renderer.new_gc()
+        context.set_foreground(_TEXT_COLOR)
+        renderer.draw_text(context, x, renderer.height - y, text, font, angle)
+
+    def save(self, path: Path) -> None:
+        """Writes a PNG without row filters, which take most of an image library's time."""
+        pixels = np.asarray(self._renderer.buffer_rgba())
+        height, width, _ = pixels.shape
+        chunks = (
+            b"IHDR" + struct.pack(">IIBB3x", width, height, 8, 6),  # 8-bit RGBA
+            b"IDAT" + zlib.compress(np.pad(pixels.reshape(height, -1), ((0, 0), (1, 0))).data, 1),
+            b"IEND",
+        )
+        framed = (
+            (len(each) - 4).to_bytes(4) + each + zlib.crc32(each).to_bytes(4) for each in chunks
+        )
+        path.write_bytes(b"\x89PNG\r\n\x1a\n" + b"".join(framed))
+
+
+@dataclass(frozen=True, slots=True)
+class _Panel:
+    """A square chart whose axes both go from 0 to ``limit``."""
+
+    canvas: _Canvas
+    left: int
+    limit: float
+
+    def draw_axes(self, title: str, x_label: str, y_label: str) -> None:
+        canvas, left, limit = self.canvas, self.left, self.limit
+        step = next(step for step in (0.005, 0.01, 0.02, 0.05, 0.1, 0.2) if limit <= 7 * step)
+        for tick in np.arange(0, limit + 1e-9, step):
+            self.draw_curve([(tick, 0), (tick, limit)], _GRID_COLOR, 0.8)
+            self.draw_curve([(0, tick), (limit, tick)], _GRID_COLOR, 0.8)
+            canvas.text(left + _SIDE * tick / limit, _BOTTOM - 24, f"{tick:g}", 10)
+            canvas.text(left - 8, _BOTTOM + _SIDE * tick / limit - 7, f"{tick:g}", 10, anchor=1)
+        self.draw_curve([(0, 0), (limit, limit)], "#9aa5b1", 1, linestyle=(0, (4, 3)))
+        canvas.text(left, _BOTTOM + _SIDE + 14, title, 12, anchor=0)
+        canvas.text(left + _SIDE / 2, _BOTTOM - 52, x_label, 10)
+        canvas.text(left - 72, _BOTTOM + _SIDE / 2, y_label, 10, angle=90)
+
+    def draw_curve(self, points: Any, color: str, width: float = 2, **style: Any) -> None:
+        pixels = np.add(np.multiply(points, _SIDE / self.limit), (self.left, _BOTTOM))
+        self.canvas.line(pixels, color, width, **style)
+
+    def draw_legend(self, row: int, name: str, color: str) -> None:
+        right, y = self.left + _SIDE - 14, _BOTTOM + 26 * row
+        self.canvas.line([(right - 36, y), (right, y)], color, 2)
+        self.canvas.text(right - 48, y - 6, name, 9, anchor=1)
+
+
+def _create_figure(title: str, height: float) -> Any:
     from matplotlib.backends.backend_agg import FigureCanvasAgg
     from matplotlib.figure import Figure
 
-    figure = Figure(figsize=(11, height), dpi=140, facecolor="white", layout="constrained")
+    figure = Figure(figsize=(11, height), dpi=_DPI, facecolor="white", layout="constrained")
     FigureCanvasAgg(figure)
-    figure.suptitle(title, fontsize=14, color=_TEXT_COLOR, **font)
+    figure.suptitle(title, fontsize=14, color=_TEXT_COLOR)
     return figure
 
 
@@ -59,17 +145,6 @@ def _apply_style(axes: Any) -> None:
     axes.tick_params(colors=_TEXT_COLOR, length=0)
     for side in axes.spines.values():
         side.set_visible(False)
-
-
-def _label_axes(axes: Any, title: str, x_label: str, y_label: str, limit: float) -> None:
-    axes.plot([0, limit], [0, limit], color="#9aa5b1", linewidth=1, linestyle=(0, (4, 3)))
-    axes.set_xlim(0, limit)
-    axes.set_ylim(0, limit)
-    axes.set_aspect("equal")
-    axes.set_title(title, fontsize=12, color=_TEXT_COLOR, loc="left")
-    axes.set_xlabel(x_label, color=_TEXT_COLOR)
-    axes.set_ylabel(y_label, color=_TEXT_COLOR)
-    axes.legend(frameon=False, fontsize=9, loc="lower right", labelcolor=_TEXT_COLOR)
 
 
 def plot_search(path: Path, trials: Iterable[Trial], space: Space, metric: str) -> Path:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from itertools import pairwise
 
 import numpy as np
 
@@ -35,10 +36,9 @@ def auc(label: Floats, score: Floats) -> float | None:
         return None
     if np.isnan(score).any():  # which would otherwise rank above every number
         return float("nan")
-    _, index, count = np.unique(score, return_inverse=True, return_counts=True)
-    rank = (np.cumsum(count) - (count - 1) / 2)[index]
-    rank_sum = float(rank[label == 1].sum())
-    return (rank_sum - positives * (positives + 1) / 2) / (positives * negatives)
+    others, scores = np.sort(score.compress(label != 1)), np.sort(score.compress(label == 1))
+    twice_wins = int(others.searchsorted(scores).sum() + others.searchsorted(scores, "right").sum())
+    return twice_wins / 2 / (positives * negatives)
 
 
 def log_loss(label: Floats, score: Floats) -> float:
@@ -54,11 +54,24 @@ def brier(label: Floats, score: Floats) -> float:
 
 def calibration(label: Floats, score: Floats) -> tuple[CalibrationBin, ...]:
     """Groups predictions into deciles and returns a calibration bin for each."""
-    order = np.argsort(score, kind="stable")
-    deciles = [indexes for indexes in np.array_split(order, BIN_COUNT) if indexes.size]
+    order, (size, extra) = _stable_order(score), divmod(len(score), BIN_COUNT)
+    score, label = score[order], label[order]
+    bounds = pairwise(index * size + min(index, extra) for index in range(BIN_COUNT + 1))
     return tuple(
-        CalibrationBin(float(score[p].mean()), float(label[p].mean()), len(p)) for p in deciles
+        CalibrationBin(float(score[a:b].sum() / (b - a)), float(label[a:b].sum() / (b - a)), b - a)
+        for a, b in bounds
+        if a < b
     )
+
+
+def _stable_order(score: Floats) -> Ints:
+    """A stable argsort. Most scores are float32, and sort much faster packed with their index."""
+    if len(score) and score.min() >= 0 and score.max() <= 1:
+        narrow = np.abs(score.astype(np.float32))
+        if (narrow == score).all():
+            keys = narrow.view(np.int32).astype(np.int64) << 32 | np.arange(len(score))
+            return np.sort(keys) & 0xFFFF_FFFF
+    return np.argsort(score, kind="stable")
 
 
 def calibration_error(bins: tuple[CalibrationBin, ...]) -> float:

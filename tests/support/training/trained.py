@@ -23,7 +23,10 @@ from tondo.training.trainers.xgboost import LocalTrainer
 @contextmanager
 def tried_here() -> Iterator[None]:
     """Packages are tried in this process: most of the time of a short run is that of its child."""
-    with patch("tondo.training.run.validate_in_child", compare_samples):
+    with (
+        patch("tondo.training.run.validate_in_child", compare_samples),
+        patch("tondo.training.run.prepare_validation"),
+    ):
         yield
 
 

@@ -147,7 +147,7 @@ class _HeadCache(StepCache):
         super().__init__(folder, sys.maxsize)
         self._share, self._driver = share, driver
 
-    def get(self, key: str, packages: Path) -> StepOutput | None:
+    def get(self, key: str, packages: Path | None) -> StepOutput | None:
         """Downloads an output, or returns None on a cache miss."""
         if (files := self._driver.call("read_cache", key)) is None:
             return None
