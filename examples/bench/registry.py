@@ -34,7 +34,7 @@ BASELINES = {
     "startup": "ray start with a minimal Serve application",
     "stores": "the same platform with the embedded online store",
     "stream": "a plain loop over the same events, without windowing",
-    "training": "XGBoost without Ray; Optuna in a plain loop",
+    "training": "a join and a plain fit logged to MLflow; XGBoost without Ray; Optuna in a loop",
     "wide": "a point-in-time join of the same features",
     "writers": "sending events without batching",
 }

@@ -1,8 +1,8 @@
-"""Compares the per-round time and startup overhead of Ray Train with plain XGBoost.
+"""Compares retraining (see ``retraining``) and Ray Train with plain XGBoost.
 
-Both train once, on the same files with the same threads. The time per round is measured between the
-first and the last reported checkpoint. It therefore excludes starting workers and reading files,
-which ``overhead_s`` includes.
+Ray Train and XGBoost train once, on the same files with the same threads. The time per round is
+measured between the first and the last reported checkpoint. It therefore excludes starting workers
+and reading files, which ``overhead_s`` includes.
 """
 
 from __future__ import annotations
@@ -18,9 +18,11 @@ import pyarrow as pa
 import xgboost
 
 from tondo.app.errors import Unavailable
-from tondo.app.installation.cluster import connect
+from tondo.app.installation.cluster import Cluster, connect
 from tondo.app.installation.compose import Platform
-from tondo.examples.bench.report import Json, build_report, resolve_size
+from tondo.app.terminal.output import print_note
+from tondo.examples.bench import retraining
+from tondo.examples.bench.report import Json, build_report, resolve_size, run_in_new_process
 from tondo.examples.bench.training_loops import compare_network, compare_search, compare_slow_search
 from tondo.examples.demo.plain import fit_booster, read_matrices
 from tondo.features.system.extras import is_module_missing
@@ -35,13 +37,42 @@ _PARAMETERS = {"objective": "binary:logistic", "max_depth": 6, "learning_rate": 
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
-    """Trains with Ray Train and with plain XGBoost; ``size`` is the number of rows.
+    """Compares retraining, and Ray Train if the platform is up. ``size`` is the number of rows.
 
-    Raises Unavailable if the platform is not up, BadInput below 1,000 rows.
+    Raises BadInput below 1,000 rows.
     """
     rows, cluster = resolve_size(size, ROW_COUNT, 1_000, "rows"), platform.cluster()
+    values, ratios, baselines = (
+        _compare_on_ray(platform, cluster, rows) if cluster else ({}, {}, [])
+    )
     if cluster is None:
-        raise Unavailable("the training benchmark requires a running platform", "Run tondo up.")
+        if is_module_missing("mlflow"):
+            raise Unavailable(
+                "the training benchmark requires MLflow or a running platform",
+                "Run pip install mlflow, or tondo up.",
+            )
+        print_note("The platform is down, so only retraining is measured. For the rest: tondo up")
+    if not is_module_missing("mlflow"):
+        values |= run_in_new_process(
+            retraining.compare_retraining, size or retraining.ROW_COUNT, SEED
+        )
+        ratios["retrain_time_vs_plain"] = values["retrain_s"] / values["plain_retrain_s"]
+        ratios["retrain_cpu_vs_plain"] = values["retrain_cpu_s"] / values["plain_retrain_cpu_s"]
+        baselines.append(retraining.BASELINE)
+    return build_report(
+        "training",
+        seed=SEED,
+        baseline="; ".join(baselines),
+        values=values,
+        ratios=ratios,
+        packages=("ray", "xgboost"),
+    )
+
+
+def _compare_on_ray(
+    platform: Platform, cluster: Cluster, rows: int
+) -> tuple[dict[str, float], dict[str, float], list[str]]:
+    """Returns the values, the ratios and the descriptions of their baselines."""
     from tondo.training.on_ray import RayTrainer
 
     connect(cluster)
@@ -84,14 +115,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
                 ratio = seconds[f"{kind}_s"] / seconds[f"plain_{kind}_s"]
                 ratios[f"{kind}_time_vs_plain_optuna"] = ratio
             baselines.append("Optuna in a plain loop")
-    return build_report(
-        "training",
-        seed=SEED,
-        baseline="; ".join(baselines),
-        values=values,
-        ratios=ratios,
-        packages=("ray", "xgboost"),
-    )
+    return values, ratios, baselines
 
 
 def _create_job(folder: Path, rows: int) -> TrainingJob:

@@ -25,6 +25,7 @@ from tondo.examples.bench.registry import BASELINES, run_bench
     ("name", "size"),
     [
         ("stream", 1_000),
+        ("training", 1_000),
         pytest.param("gallery", 1_000, marks=pytest.mark.thorough),
         pytest.param("language", 1_000, marks=pytest.mark.thorough),
         pytest.param("models", 100, marks=pytest.mark.thorough),
@@ -58,7 +59,7 @@ def test_what_cannot_be_measured_says_so(tondo: Tondo) -> None:
     ran = tondo("bench", "point-in-tim")
     assert (ran.code, ran.out, "point-in-time" in ran.err) == (1, "", True)
     for name in BASELINES:
-        if name in ("serving", "training"):
+        if name == "serving":
             with pytest.raises(Unavailable) as error:
                 run_bench(open_platform(), name)
             assert "tondo" in error.value.hint
