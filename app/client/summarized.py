@@ -108,7 +108,8 @@ class SummarizedRun(SummarizedResult):
             raise Usage(f"run {self['run']} is not a search", "Start one with store.tune(model).")
         trials = to_frame(self["search"]["trials"])
         parameters = to_frame(trials.pop("parameters"))
-        return trials.join(parameters, rsuffix="_parameter").set_index("trial")
+        parameters = parameters.rename(columns={name: f"{name}_parameter" for name in trials})
+        return trials.join(parameters).set_index("trial")
 
     def _store(self) -> Installation:
         if self._client is None:

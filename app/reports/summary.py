@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 _COLORS = {"model": "#3f83e8", "other": "#cf7f1d", "reference": "#8a8f98"}
 _MAX_TEXT_LINES, _MAX_LINE_LENGTH, _MAX_HTML_ROWS, _MAX_BARS = 10, 240, 50, 8
+_MAX_UNWRAPPED_LENGTH = 30
 _CELL_STYLE = "text-align:left;padding:.25em .7em;vertical-align:top"
 
 
@@ -85,14 +86,16 @@ def _html_table(header: Sequence[str], html_rows: list[list[str]], limit: int) -
     if omitted := len(html_rows[limit:]):
         html_rows = [*html_rows[:limit], [f"… and {omitted:,} more", *[""] * len(header[1:])]]
     head = "".join(f'<th style="{_CELL_STYLE}">{_escape(name)}</th>' for name in header)
-    body = "".join(
-        "<tr>" + "".join(f'<td style="{_CELL_STYLE}">{cell}</td>' for cell in row) + "</tr>"
-        for row in html_rows
-    )
+    body = "".join("<tr>" + "".join(map(_html_cell, row)) + "</tr>" for row in html_rows)
     return (
         '<table style="margin:.5em 0;table-layout:auto">'
         f"<thead><tr>{head}</tr></thead><tbody>{body}</tbody></table>"
     )
+
+
+def _html_cell(html: str) -> str:
+    wrapping = ";white-space:nowrap" if len(html) <= _MAX_UNWRAPPED_LENGTH else ""
+    return f'<td style="{_CELL_STYLE}{wrapping}">{html}</td>'
 
 
 def _draw_chart(chart: TimeChart) -> Iterator[str]:

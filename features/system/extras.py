@@ -52,6 +52,8 @@ _FULL_PACKAGE_HINT = (
 def module_install_hint(module: str | None) -> str:
     """Returns the install hint for a missing module, or "" if no extra provides it."""
     name = (module or "").partition(".")[0]
+    if name == "pandas":  # the client package needs nothing else to return frames
+        return packages_install_hint(name)
     if is_client_package():
         is_for_tables = name in _FOR_TABLES
         return _extra_install_hint("tables") if is_for_tables else _FULL_PACKAGE_HINT

@@ -198,6 +198,8 @@ def test_served_features_get_window_labels(shop: LabeledShop) -> None:
     run = shop.train()
     served = pq.read_table(Path(run["page"]).with_name("served.parquet"))
     assert served["__label"].equals(rows["__label"])
+    compared = shop.client.compare_runs(f"{FAMILY}:1", run)[1]
+    assert (compared["value"], compared["rows"]) == (run["value"], len(run.predictions()))
     assert "lake.purchases" in version(2).lineage.snapshots
     assert shop.client.rebuild(f"{FAMILY}:2")["digest"] == run["digest"]
 

@@ -96,6 +96,9 @@ def load_holdout(platform: Platform, caller: Identity, version: ModelVersion) ->
     changed them.
     """
     evaluation = read_evaluation(platform, version)
+    if version.lineage.origin:  # its IDs must not be taken for those of sets and runs here
+        message = f"the test rows of {version.name} are in the installation that exported it"
+        raise NotFound(message, "Inspect it there, or train the model here.")
     check_not_pruned(version)
     wait_for_erasures(platform.home)
     registered = load_package(platform.artifacts().path(version.digest), version.digest)
@@ -109,7 +112,7 @@ def load_holdout(platform: Platform, caller: Identity, version: ModelVersion) ->
             training_set = get_visible_training_set(platform, caller, version.lineage.training_set)
             path, time, splits = training_set.path, training_set.time_column, training_set.splits
             names = pq.read_schema(training_set.spine).names
-        elif "layout" in evaluation and not version.origin:  # another installation's run ID
+        elif "layout" in evaluation:
             with platform.catalog() as catalog:
                 views = (f"FeatureView/{each.view.name}" for each in registered.plan.views)
                 check_readable(catalog, caller, views)

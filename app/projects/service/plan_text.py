@@ -59,7 +59,7 @@ def summarize_plan(plan: Mapping[str, Any], *, is_applied: bool) -> Summary:
         if omitted := len(details[_MAX_DETAILS:]):
             details = [*details[:_MAX_DETAILS], f"… and {omitted:,} more"]
         address = f"{change['kind']}/{change['name']}"
-        rows.append([address, _ACTION_LABELS[change["action"]], "\n".join(details)])
+        rows.append([address, _ACTION_LABELS[change["action"]], ";\n".join(details)])
     counts = plan.get("counts") or Counter(change["action"] for change in changes)
     return Summary(
         f"{'Applied' if is_applied else 'Plan'}: {format_totals(counts, is_applied=is_applied)}",

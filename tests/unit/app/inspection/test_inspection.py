@@ -16,6 +16,7 @@ from sklearn import metrics
 
 import tondo as python_api
 from tests.support.app.backtest_shop import DELAYED, FAMILY, BacktestShop, sale_rows
+from tests.support.app.released_home import unpacked
 from tests.support.app.shop import replace_in
 from tests.support.loopback import on_port
 from tondo.app.access.roles import Identity, Role
@@ -221,6 +222,36 @@ def test_a_remote_developer_gets_the_same_rows_and_is_audited(shop, run):
             viewer.test_predictions(run)
     reads = map(str, store.audit_reads())
     assert any("key:developer" in read and "test predictions" in read for read in reads)
+
+
+@thorough
+def test_an_estimator_is_returned_as_onnx_and_entities_are_resampled(shop):
+    code = """from sklearn.tree import DecisionTreeClassifier
+def train(context, dataset):
+    return fit_sklearn(DecisionTreeClassifier(max_depth=2), dataset)
+"""
+    label = "label=Label(sales, f.count() > 0, within=f.days(3), on=buyer, wait=f.hours(1))"
+    trees = train(shop, label)
+    run = train(shop, label, 'train=train, columns={"a": f.ref("cart:amount")}', code=code)
+    session = run.fitted_model()
+    scores = session.run(None, {session.get_inputs()[0].name: run.inputs().to_numpy()})[-1]
+    np.testing.assert_allclose(
+        scores.reshape(len(scores), -1)[:, -1], run.predictions()["prediction"]
+    )
+    row, expected = (
+        shop.client.compare_runs(trees, run)[1],
+        shop.client.measure_difference(trees, run),
+    )
+    for name in ("rows", "difference", "low", "high"):
+        assert row[name] == pytest.approx(expected[name])
+
+
+@thorough
+def test_a_version_of_an_earlier_release_has_test_predictions(tmp_path):
+    store = python_api.open(unpacked(tmp_path, 4) / ".tondo")
+    run = store.run("shop.returned:1")
+    assert auc(run.predictions()) == pytest.approx(run["metrics"]["auc"])
+    assert repr(run).startswith("shop.returned:1 auc")
 
 
 @given(st.lists(st.lists(st.none() | st.integers(0, 5), min_size=1), min_size=1, max_size=4))
