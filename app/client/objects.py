@@ -98,6 +98,8 @@ class ObjectClient(OperationClient):
         plan = self._run_operation(operations.plan, wanted=wanted)
         hint = f"Apply it first: store.apply({value.name})"
         for change in (each for each in plan["changes"] if each["action"] == MEANING):
+            if create and not getattr(value, "derived", None):
+                hint += '. To give the loaded rows its new columns, ingest all with replace="all".'
             raise Conflict(f"{change['kind']}/{change['name']} differs from the applied one", hint)
         if any(change["action"] == CREATE for change in plan["changes"]):
             if not create:
