@@ -40,6 +40,7 @@ from tondo.features.derived.side_tables import locate_plan
 from tondo.features.offline.join import Join, create_local_join, resolve_snapshots
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.training_set import build_training_set, staging_folder
+from tondo.training.caching.cache import StepCache
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import TrainingFrame, read_split_columns
 from tondo.training.gallery import Gallery
@@ -123,6 +124,7 @@ class RowSource:
         """
         self._check_tables()
         self.report(Progress("compute labels"))
+        max_bytes = self.platform.settings.training.cache_bytes
         # An erasure removes any staging folder that a killed process left behind.
         with staging_folder(self.platform.home.training_sets) as scratch:
             spine = read_labeled_spine(
@@ -133,6 +135,7 @@ class RowSource:
                 now=self.platform.clock.now(),
                 join=self.create_join(),
                 scratch=scratch,
+                cache=StepCache(self.platform.home.steps, max_bytes) if max_bytes else None,
             )
         if as_of is None:
             return spine
