@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import struct
-import zlib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -83,18 +81,9 @@ class _Canvas:
         renderer.draw_text(context, x, renderer.height - y, text, font, angle)
 
     def save(self, path: Path) -> None:
-        """Writes a PNG without row filters, which take most of an image library's time."""
-        pixels = np.asarray(self._renderer.buffer_rgba())
-        height, width, _ = pixels.shape
-        chunks = (
-            b"IHDR" + struct.pack(">IIBB3x", width, height, 8, 6),  # 8-bit RGBA
-            b"IDAT" + zlib.compress(np.pad(pixels.reshape(height, -1), ((0, 0), (1, 0))).data, 1),
-            b"IEND",
-        )
-        framed = (
-            (len(each) - 4).to_bytes(4) + each + zlib.crc32(each).to_bytes(4) for each in chunks
-        )
-        path.write_bytes(b"\x89PNG\r\n\x1a\n" + b"".join(framed))
+        from matplotlib.image import imsave
+
+        imsave(path, self._renderer.buffer_rgba(), pil_kwargs={"compress_level": 1})
 
 
 @dataclass(frozen=True, slots=True)
