@@ -45,7 +45,7 @@ def start_early(function: Callable[[*Arguments], object], *arguments: *Arguments
 
 def result_of(function: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
     """Waits for this call if it has started early, and otherwise makes it."""
-    scope, ids = _scope.get(), [*map(id, (function, *arguments))]
+    scope, ids = _scope.get(), [id(function), *(id(each) for each in arguments)]
     for call, future in scope.calls if scope else ():
         if [*map(id, call)] == ids and not future.cancel():
             return cast(T, future.result())
