@@ -153,7 +153,9 @@ class Admitted(Deadline):
         in a separate thread.
         """
         timed_call = partial(self.run_timed, answer=answer)
-        return await predictor.answered(timed_call, _LONG_REQUEST_POOL if self.is_long else None)
+        if not self.is_long:
+            return await predictor.answered(timed_call, None)
+        return await predictor.answered(BUSY_LOOP.working_beside()(timed_call), _LONG_REQUEST_POOL)
 
     def run_timed(self, predictor: Predictor, answer: Callable[[Predictor], T]) -> T:
         """Runs ``answer`` and records its duration. Raises DeadlinePassed."""

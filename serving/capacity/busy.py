@@ -7,11 +7,12 @@ their deadlines in socket buffers, and finished responses are not sent.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from time import perf_counter_ns, process_time_ns
 from typing import Any
 
-from tondo.serving.operating_system import socket_wait_ms
+from tondo.serving.operating_system import run_queue_wait_ns, socket_wait_ms
 
 ARRIVAL_KEY = "tondo.came"
 """The key in an ASGI scope for the arrival time of the request (``perf_counter_ns``)."""
@@ -32,7 +33,18 @@ class BusyLoop:
         self.answering = self.refused = 0
         self.model_queue_ns = self.model_busy_ns = 0
         self.lag_ns = 0  # the total time during which requests waited for the loop
+        self.cpu_wait_ns = 0  # the total time that the threads of long requests waited for a core
         self.is_stuck = False
+
+    @contextmanager
+    def working_beside(self) -> Iterator[None]:
+        """Counts a thread's wait for a core as work, so that a starved replica looks busy."""
+        before_ns = run_queue_wait_ns()
+        try:
+            yield
+        finally:
+            wait_ns = max(run_queue_wait_ns() - before_ns, 0)
+            self.cpu_wait_ns += wait_ns
 
     def record_work(self, start_ns: int, end_ns: int) -> None:
         """Records the start and end time (ns) of a request that the loop processed."""
@@ -74,7 +86,7 @@ BUSY_LOOP = BusyLoop()
 
 
 LoadSample = Sequence[int]
-"""A load sample in ns: (wall time, CPU time, time serving requests, rejected work)."""
+"""A load sample in ns: (wall time, CPU time used or awaited, time serving requests, rejected work)."""
 
 
 def utilization(before: LoadSample, after: LoadSample) -> float:
@@ -91,7 +103,8 @@ def utilization(before: LoadSample, after: LoadSample) -> float:
 
 def sample_load() -> LoadSample:
     """Returns a load sample for this process."""
-    return perf_counter_ns(), process_time_ns(), BUSY_LOOP.answering, BUSY_LOOP.refused
+    cpu_ns = process_time_ns() + BUSY_LOOP.cpu_wait_ns
+    return perf_counter_ns(), cpu_ns, BUSY_LOOP.answering, BUSY_LOOP.refused
 
 
 class UtilizationMeter:

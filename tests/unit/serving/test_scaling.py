@@ -3,7 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import subprocess
+import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -125,6 +130,26 @@ def test_a_share_is_of_one_core() -> None:
     moments = iter([nothing, (second, second, 0, 0), (2 * second, second, 0, 0)])
     busy = UtilizationMeter(lambda: next(moments))
     assert [busy(), busy()] == [1.0, 0.0], "since it was asked last"
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports the wait for a core")
+def test_a_long_request_that_shares_its_core_counts_in_full() -> None:
+    """Beside three other processes, its CPU time alone would be a quarter of the core."""
+
+    def work() -> float:
+        os.sched_setaffinity(0, {min(os.sched_getaffinity(0))})  # of this thread and its children
+        with ExitStack() as stack:
+            for _ in range(3):
+                other = stack.enter_context(subprocess.Popen(["sh", "-c", "while :; do :; done"]))
+                stack.callback(other.kill)
+            meter, end = UtilizationMeter(), time.thread_time() + 0.1
+            with BUSY_LOOP.working_beside():
+                while time.thread_time() < end:
+                    pass
+            return meter()
+
+    with ThreadPoolExecutor(1) as pool:
+        assert pool.submit(work).result() > scaling.TARGET_LOAD
 
 
 def test_a_replica_hears_of_what_was_pushed_while_it_started(replica: Any, tmp_path: Path) -> None:
