@@ -86,7 +86,7 @@ BUSY_LOOP = BusyLoop()
 
 
 LoadSample = Sequence[int]
-"""A load sample in ns: (wall time, CPU time used or awaited, time serving requests, rejected work)."""
+"""A load sample in ns: (wall time, CPU demand, time serving requests, rejected work)."""
 
 
 def utilization(before: LoadSample, after: LoadSample) -> float:
