@@ -122,7 +122,7 @@ class MetadataStore:
         version = int(table.metadata_location.rpartition("/")[2].partition("-")[0]) + 1
         location = f"{table.location()}/metadata/{version:05d}-{uuid.uuid4()}.metadata.json"
         now = max(table.metadata.last_updated_ms, time.time_ns() // 1_000_000)
-        updated_metadata = new.model_copy(update={"last_updated_ms": now})
+        updated_metadata = _with_own_schemas(new).model_copy(update={"last_updated_ms": now})
         stored_metadata = StoredMetadata.from_metadata(
             updated_metadata, self.read_metadata(table).lists
         )
@@ -163,7 +163,8 @@ class MetadataStore:
     def _table(
         self, identifier: tuple[str, ...], location: str, stored_metadata: StoredMetadata
     ) -> Table:
-        return Table(identifier, stored_metadata.metadata, location, self._io, self._catalog)
+        metadata = _with_own_schemas(stored_metadata.metadata)
+        return Table(identifier, metadata, location, self._io, self._catalog)
 
 
 class MetadataTransaction(Transaction):  # type: ignore[misc]
@@ -207,6 +208,16 @@ def get_current_snapshot(metadata: TableMetadata) -> Snapshot | None:
     """Returns the current snapshot, or None if the table has no snapshots."""
     current_id = metadata.current_snapshot_id
     return next((s for s in reversed(metadata.snapshots) if s.snapshot_id == current_id), None)
+
+
+def _with_own_schemas(metadata: TableMetadata) -> TableMetadata:
+    """Copies the parts that threads cannot share.
+
+    PyIceberg adds indexes to them on first use, which breaks a thread that is serializing them.
+    """
+    parts = {"schemas": metadata.schemas, "partition_specs": metadata.partition_specs}
+    copies = {name: [each.model_copy() for each in items] for name, items in parts.items()}
+    return metadata.model_copy(update=copies)
 
 
 def _cache_metadata(location: str, stored_metadata: StoredMetadata) -> None:
