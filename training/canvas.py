@@ -27,7 +27,7 @@ from tondo.training.definition.segment_definitions import (
     column_names,
     segment_expressions,
 )
-from tondo.training.definition.services import ServiceName, service_fields
+from tondo.training.definition.services import Features, service_fields
 from tondo.training.package.python_functions import reject_functions
 from tondo.training.spine_definition import Spine as Spine
 from tondo.training.splits import SPLIT_END_SETTINGS, Split
@@ -236,7 +236,7 @@ class CanvasModel:
     """
 
     family: str
-    service: ServiceName
+    service: str | Features
     spine: Spine
     split: Split
     columns: Mapping[str, Expr] | None = None

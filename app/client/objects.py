@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import sys
-from abc import abstractmethod
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -58,9 +57,9 @@ class LoadedObjects:
 class ObjectClient(OperationClient):
     """Turns objects into the resources and names that operations take."""
 
-    @abstractmethod
     def _current_project(self) -> str:
         """Returns the project in which names are looked up, or "" if there is none."""
+        return ""
 
     def _load_objects(self, objects: Sequence[Definition | CanvasModel]) -> LoadedObjects:
         from tondo.app.projects.service.loading.objects import load_objects

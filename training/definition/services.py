@@ -7,12 +7,13 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.features.definitions.views import FeatureService, ServiceMember
 from tondo.features.errors import DefinitionError
+from tondo.training.definition.argument_types import check_argument
 
 if TYPE_CHECKING:
     # The field accepts objects but reads as a string, which a frozen dataclass cannot declare.
-    ServiceName = Any
+    Features = Any
 else:
-    ServiceName = str
+    Features = str
 
 
 def service_fields(
@@ -22,6 +23,7 @@ def service_fields(
 
     ``known`` are the objects of the model that this one was copied from.
     """
+    check_argument("CanvasModel", "services", known, tuple[FeatureService, ...])
     if not isinstance(service, str) and isinstance(service, ServiceMember | list | tuple):
         members = [service] if isinstance(service, ServiceMember) else service
         service = FeatureService(_default_name(family), members)

@@ -89,6 +89,8 @@ OTHERS = {
     "await_training",
     "backtest",
     "dataset",
+    "deploy",
+    "write_project",
     "join",
     "predict_rows",
     "start_training",
