@@ -19,6 +19,7 @@ from ray.serve.schema import ApplicationStatus
 from ray.util import metrics as ray_metrics
 
 from tondo.features.durations import DAY, SECOND
+from tondo.features.system.blocking import outside_event_loop
 from tondo.features.system.clock import SystemClock
 from tondo.features.system.deadline import Deadline
 from tondo.features.system.ray_internals import (
@@ -487,8 +488,8 @@ def _poll_groups(groups: Iterable[ReplicaGroup], timeout_s: float, method: str) 
     results: list[Any] = []
     for group in groups:
         try:
-            results += _broadcast(group, method).results(
-                timeout_s=timeout_s, return_exceptions=True
+            results += outside_event_loop(
+                _broadcast(group, method).results, timeout_s=timeout_s, return_exceptions=True
             )
         except Exception as error:  # none of its replicas can be reached
             results.append(error)
@@ -496,7 +497,7 @@ def _poll_groups(groups: Iterable[ReplicaGroup], timeout_s: float, method: str) 
 
 
 def _call_group(group: ReplicaGroup, timeout_s: float, method: str, *args: object) -> list[Any]:
-    return list(_broadcast(group, method, *args).results(timeout_s=timeout_s))
+    return list(outside_event_loop(_broadcast(group, method, *args).results, timeout_s=timeout_s))
 
 
 def _broadcast(group: ReplicaGroup, method: str, *args: object) -> Any:

@@ -98,5 +98,7 @@ def _render_cells(values: Iterable[Any]) -> str:
 def _render_value(value: Any) -> str:
     """Renders a value as HTML, using YAML for nested data."""
     is_nested = isinstance(value, Mapping | list) and value
+    if isinstance(value, list) and all(isinstance(each, int | float) for each in value):
+        is_nested = False  # the dash of a YAML list would look like a minus sign
     text = format_yaml(value) if is_nested else format_cell(value)
     return f"<pre>{escape(text)}</pre>" if is_nested else escape(text)

@@ -5,7 +5,9 @@ from __future__ import annotations
 import atexit
 import logging
 import os
+import sys
 import threading
+import warnings
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from importlib.util import find_spec
@@ -194,10 +196,14 @@ def actor_names(ray: Any) -> list[str]:
 
 def silence_ray_logs() -> None:
     """Sets Ray's log level to ERROR in this process, unless debug logging is enabled."""
+    is_notebook = "ipykernel" in sys.modules
+    if is_notebook:  # Ray's import asks for widgets, which nothing here shows
+        warnings.filterwarnings("ignore", "IProgress not found")
+        logging.getLogger("ray.widgets.util").addFilter(_meets_log_level)
     import ray  # noqa: F401  the import sets the level to INFO
 
     logging.getLogger("ray").setLevel(_ray_log_level())
-    if entry_point.is_command:
+    if entry_point.is_command or is_notebook:
         # Use a filter, because a later import of Serve would reset the logger's level.
         logging.getLogger("ray.serve").addFilter(_meets_log_level)
 

@@ -38,7 +38,7 @@ def test_the_notebook_runs_and_then_runs_again_over_a_connection(tmp_path):
         finally:
             nbformat.write(notebook, tmp_path / "executed.ipynb")
     outputs = [output for cell in notebook.cells for output in cell.get("outputs", ())]
-    assert not [each.text for each in outputs if "Warning" in each.get("text", "")]
+    assert not [each.text for each in outputs if each.output_type == "stream"]
     results = [each.data for each in outputs if each.output_type == "execute_result"]
     assert len(results) == 2 * len(code) + 1
     assert all("text/html" in each and each["text/plain"].count("\n") < 25 for each in results)

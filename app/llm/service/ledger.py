@@ -10,6 +10,7 @@ from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import NAMESPACE, connect
 from tondo.app.installation.compose import Platform, locate_online_redis
 from tondo.app.installation.gateway_home import LlmHome, uses_servers
+from tondo.features.system.blocking import outside_event_loop
 from tondo.genai_gateway.errors import GatewayError
 
 if TYPE_CHECKING:
@@ -72,7 +73,7 @@ def carry_over_spending(platform: Platform) -> None:
     A repeated call adds only what replicas of an earlier release have written to the file since.
     """
     if LlmHome.of(platform).ledger.exists() and (ledger := open_server_ledger(platform)):
-        asyncio.run(_merge_balances(platform, ledger))
+        outside_event_loop(asyncio.run, _merge_balances(platform, ledger))
 
 
 def read_balances(platform: Platform) -> list[Balance]:
@@ -82,7 +83,7 @@ def read_balances(platform: Platform) -> list[Balance]:
     running, from its SQLite file. Raises Unavailable if the ledger is unreachable.
     """
     if (ledger := open_server_ledger(platform)) is not None:
-        return asyncio.run(_merge_balances(platform, ledger))
+        return outside_event_loop(asyncio.run, _merge_balances(platform, ledger))
     cluster = platform.cluster()
     if cluster is not None and cluster.is_alive():
         from tondo.genai_gateway.on_ray import fetch_balances
@@ -90,7 +91,7 @@ def read_balances(platform: Platform) -> list[Balance]:
         connect(cluster)
         with suppress(ValueError):
             return fetch_balances(NAMESPACE)
-    return asyncio.run(_read_file_balances(platform))
+    return outside_event_loop(asyncio.run, _read_file_balances(platform))
 
 
 async def _read_file_balances(platform: Platform) -> list[Balance]:
