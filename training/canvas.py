@@ -325,7 +325,7 @@ class CanvasModel:
         if self.metric not in metrics:
             raise DefinitionError(
                 f"{self.family}: metric {self.metric!r} is not supported for {self.objective}",
-                f"Choose one of {', '.join(metrics)}.",
+                f"Choose one of {', '.join(metrics)}. A copy of a model keeps its metric=.",
             )
         record_creation(self)
 

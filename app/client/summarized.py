@@ -210,7 +210,8 @@ class SummarizedIngest(SummarizedResult):
     """The row counts of an ingestion."""
 
     def _summarize(self, data: Any) -> Summary:
-        return Summary(format_ingest_result(data, repeated="these rows (again=True reloads)"))
+        repeated = 'these rows. To fill new columns, ingest the whole table with replace="all"'
+        return Summary(format_ingest_result(data, repeated))
 
 
 class ComparisonListing(Listing[ComparedRun]):

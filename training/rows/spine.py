@@ -246,10 +246,11 @@ def invalid_label_error(model: CanvasModel, values: Sequence[object]) -> BadInpu
             "outcome a comparison, such as count() > 0.",
         )
     comparison = f"col({name!r}) {'==' if isinstance(values[0], str) else '>'} {examples[0]}"
+    hint = f'Treat each value as a class with answer="classes", or compare it: label={comparison}.'
     return BadInput(
         f"{model.family} cannot train on the label {name!r} of {model.spine.place}, "
         f"which has the values {', '.join(examples)}{ellipsis}",
-        f'Treat each value as a class with answer="classes", or compare it: label={comparison}.',
+        hint if isinstance(values[0], str) else f'{hint} To predict a number, set answer="value".',
     )
 
 
