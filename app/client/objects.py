@@ -93,8 +93,8 @@ class ObjectClient(OperationClient):
         from tondo.app.catalog.changes import CREATE, MEANING
 
         loaded = self._load_objects([value])
-        wanted = {"resources": self._encode_resources(loaded.resources), "updateDependents": True}
-        plan = self._run_operation(operations.plan, wanted=wanted)
+        body = {"resources": self._encode_resources(loaded.resources), "updateDependents": True}
+        plan = self._run_operation(operations.plan, wanted=body)
         hint = f"Apply it first: store.apply({value.name})"
         for change in (each for each in plan["changes"] if each["action"] == MEANING):
             if create and not getattr(value, "derived", None):
@@ -103,6 +103,6 @@ class ObjectClient(OperationClient):
         if any(change["action"] == CREATE for change in plan["changes"]):
             if not create:
                 raise NotFound(f"{type(value).__name__}/{value.name} is not applied", hint)
-            wanted["plannedAt"] = plan["position"]
-            as_result(self._run_operation(operations.apply, wanted=wanted))
+            body["plannedAt"] = plan["position"]
+            as_result(self._run_operation(operations.apply, wanted=body))
         return f"{loaded.project}/{value.name}" if loaded.project else value.name

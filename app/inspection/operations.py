@@ -24,7 +24,7 @@ from tondo.training.gallery import ModelVersion
 
 
 class HoldoutRequest(BaseModel):
-    """What to return for a version's test rows."""
+    """A request for the predictions, explanations or inputs of a version's test rows."""
 
     model_config = ConfigDict(extra="forbid")
 

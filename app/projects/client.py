@@ -148,8 +148,8 @@ class ProjectMethods(ObjectClient):
     def _omission_warnings(self, folder: Path) -> list[Finding]:
         """Warns if the folder lacks parts of its project, which applying it would delete."""
         try:
-            wanted = self._build_apply_request([folder])[0]
-            changes = self._run_operation(operations.plan, wanted=wanted)["changes"]
+            body = self._build_apply_request([folder])[0]
+            changes = self._run_operation(operations.plan, wanted=body)["changes"]
         except DefinitionError as error:
             problem = f"{folder} cannot be applied as it is: {error.what}"
         else:

@@ -16,7 +16,7 @@ from tondo.features.language.derivation import feature_references
 
 @dataclass(frozen=True, slots=True)
 class ViewInputs:
-    """What decides the values of a role or request view, including through the views it reads.
+    """The direct and indirect inputs of a role or request view.
 
     Attributes:
         digest: A hash of the definitions.

@@ -1,4 +1,4 @@
-"""What makes retraining fast gives the same results as the obvious computation."""
+"""The optimizations of retraining give the same results as plain implementations."""
 
 from __future__ import annotations
 
