@@ -9,8 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache, partial
+from itertools import islice
 from typing import Any
 
+from tondo.app.catalog.production import without_drafts
 from tondo.app.catalog.run_phases import ACTIVE_PHASES
 from tondo.app.catalog.specs import SPEC_TYPES, DeploymentSpec
 from tondo.app.control.client import control, controlled_gallery
@@ -78,7 +80,7 @@ def plan_pruning(platform: Platform, keep: int, older_than: int) -> PruningPlan:
     """Selects the model versions to prune.
 
     Candidates must be older than ``older_than`` µs. The ``keep`` most recent versions in each
-    family are always retained.
+    family are always retained, and drafts do not displace the others.
     """
     cutoff, artifacts = platform.clock.now() - older_than, platform.artifacts()
     find_usage, retention_reasons, orphaned_packages = (
@@ -86,11 +88,12 @@ def plan_pruning(platform: Platform, keep: int, older_than: int) -> PruningPlan:
         list[tuple[ModelVersion, str]](),
         dict[str, int](),
     )
-    with platform.gallery() as gallery:
+    with platform.catalog() as catalog, platform.gallery() as gallery:
         for family in gallery.families():
             versions = gallery.list(family)
             unpruned_versions = [version for version in versions if version.pruned_at is None]
-            usage_by_version = {
+            newest = islice(without_drafts(catalog, gallery, reversed(unpruned_versions)), keep)
+            usage_by_version = {v.version: "newest without drafts" for v in newest} | {
                 v.version: reason for v in unpruned_versions if (reason := find_usage(v))
             }
             moves = gallery.history(family)

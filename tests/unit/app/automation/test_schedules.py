@@ -238,6 +238,20 @@ def test_a_training_that_an_outage_kept_from_starting_is_retried(world: World) -
     assert (world.look(HOUR), retry()) == (1, False)
 
 
+@pytest.mark.parametrize("is_draft", [False, True])
+def test_a_later_run_replaces_the_retry_unless_it_is_a_draft(world: World, is_draft: bool) -> None:
+    world.schedule(cron="0 3 1 * *")
+    world.is_down = True
+    world.look()
+    world.look(31 * DAY)
+    world.is_down = False
+    world.clock.advance(2 * MINUTE)
+    world.catalog.write([Put(make("Run", name := f"{FAMILY}-later", {"model": FAMILY}), 0)])
+    status = build_run_status("Succeeded", "", world.clock.now(), {"draft": is_draft})
+    world.catalog.set_status("Run", name, status)
+    assert TrainingRetries(world.platform, world.catalog, world._start)() == is_draft
+
+
 def test_retries_of_a_training_back_off_and_end(world: World) -> None:
     """A change of the schedule ends them too, because its settings may differ."""
     retry = TrainingRetries(world.platform, world.catalog, world._start)

@@ -15,6 +15,7 @@ from tests.support.loopback import on_port
 from tondo.app.api.application import build_app
 from tondo.app.errors import Conflict, DefinitionError, NotFound, TondoError
 from tondo.app.installation.compose import open_platform
+from tondo.app.models.service.pruning import plan_pruning
 from tondo.app.runs.service import training
 from tondo.features.system.progress import ignore_progress
 from tondo.training import CanvasModel, Label, RollingSplit, Spine
@@ -150,6 +151,15 @@ def test_training_by_name_uses_the_promoted_draft_and_not_a_later_one(store):
     store.promote(f"{FAMILY}:1")
     store.tune(replace(model, rounds=3), trials=2, method="random", max_depth="2..4")
     assert store.train(FAMILY, local=True)["parameters"]["rounds"] == 8
+
+
+@pytest.mark.thorough
+def test_drafts_do_not_displace_the_versions_that_pruning_keeps(store, shop):
+    shop.train()
+    for days in (60, 90):
+        store.train(churn(f.FeatureService("inputs", [habits(days)])))
+    plan = plan_pruning(open_platform(), keep=1, older_than=0)
+    assert [each.version.version for each in plan.versions_to_prune] == [2]
 
 
 def test_writing_a_part_of_a_project_warns_about_the_rest(store, shop):
