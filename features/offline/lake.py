@@ -360,6 +360,14 @@ class Lake(Protocol):
         """Pins a snapshot while the context is open. Ignores 0 and expired snapshots."""
         ...
 
+    def read_document(self, name: str) -> str:
+        """Returns a text that is stored beside the tables, or "" if it does not exist."""
+        ...
+
+    def write_document(self, name: str, content: str) -> None:
+        """Atomically creates or replaces a text that is stored beside the tables."""
+        ...
+
     def tables(self) -> list[str]:
         """Returns all table names in sorted order."""
         ...

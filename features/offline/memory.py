@@ -94,6 +94,7 @@ class MemoryLake:
         self._clock = clock or SystemClock()
         self._reader_counts: Counter[int] = Counter()
         self._tables: dict[str, _MemoryTable] = {}
+        self._documents: dict[str, str] = {}
         self._snapshot_counter = itertools.count(1)
         self._lock = threading.Lock()
 
@@ -264,6 +265,14 @@ class MemoryLake:
             for snapshot in expired_ids:
                 del table.snapshots[snapshot], table.summaries[snapshot]
             return CleanupResult(len(expired_ids))
+
+    def read_document(self, name: str) -> str:
+        """Returns a text that is stored beside the tables, or "" if it does not exist."""
+        return self._documents.get(name, "")
+
+    def write_document(self, name: str, content: str) -> None:
+        """Atomically creates or replaces a text that is stored beside the tables."""
+        self._documents[name] = content
 
     def tables(self) -> list[str]:
         """Returns all table names in sorted order."""

@@ -28,6 +28,7 @@ from pyiceberg.table import FileScanTask, Table
 from sqlalchemy import delete, insert, select
 
 from tondo.features.offline.iceberg.damage import check_readable
+from tondo.features.offline.iceberg.documents import read_document, write_document
 from tondo.features.offline.iceberg.erasure import RowEraser
 from tondo.features.offline.iceberg.files import (
     files_written_by,
@@ -573,6 +574,17 @@ class IcebergLake:
     def publisher(self, catalog: str, prefix: str) -> CatalogPublisher:
         """Returns a publisher that registers the tables in an external catalog."""
         return CatalogPublisher(self._metadata_store, catalog, prefix)
+
+    def read_document(self, name: str) -> str:
+        """Returns a text that is stored beside the tables, or "" if it does not exist."""
+        with translate_storage_errors("the lake's catalog"):
+            return read_document(self._catalog, name)
+
+    def write_document(self, name: str, content: str) -> None:
+        """Atomically creates or replaces a text that is stored beside the tables."""
+        self.place.check_writable()
+        with translate_storage_errors("the lake's catalog"):
+            write_document(self._catalog, name, content)
 
     def tables(self) -> list[str]:
         """Returns all table names in sorted order."""
