@@ -46,7 +46,7 @@ from tondo.features.values.frozen import FrozenMap
 _OPTIONAL_FIELDS = frozenset(
     {"times", "dates", "decimal", "encoding", "at", "topic", "expect", "joins", "unread"}
     | {"grid", "unread_fields", "unread_ids"}
-    | {"sheet", "units", "read_as", "optional", "unique", "duplicates_within"}
+    | {"sheet", "units", "read_as", "optional", "unique", "duplicates_within", "boundary"}
 )
 """Fields that are only stored if set, so that older definitions keep their stored form."""
 _BASIC_AGGREGATION_FIELDS = ("kind", "of", "k", "window", "condition", "group", "quantiles")
@@ -59,7 +59,7 @@ _SCALAR_MAP_FIELDS = ("defaults", "read_as")
 """Mappings whose values are plain data instead of definitions."""
 _DURATION_FIELDS = frozenset(
     {"duplicates_within", "fresh", "keep", "lag", "lateness", "max_staleness", "ttl"}
-    | {"lookback", "time_limit", "after", "wait", "within"}
+    | {"lookback", "time_limit", "after", "wait", "within", "boundary"}
 )
 """Fields stored as µs. They are restored as durations, since a bare number would be rejected."""
 

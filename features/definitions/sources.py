@@ -13,7 +13,7 @@ from tondo.features.definitions.derivations import RayData, Select, check_derive
 from tondo.features.definitions.expectations import Expect
 from tondo.features.definitions.facts import ARRIVAL_COLUMN, VALID_FROM_COLUMN
 from tondo.features.definitions.hints import SuggestsAttributes, reject_frame
-from tondo.features.durations import DAY, duration
+from tondo.features.durations import DAY, MINUTE, Duration, duration
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.language.expressions import Expr
 from tondo.features.outside.places import ExternalLocation
@@ -115,7 +115,8 @@ class Source(ByValue, SuggestsAttributes):
 
     Args:
         name: The source's name.
-        table: The lake table. With ``at``, it is set to the external table's address.
+        table: The lake table. With ``at``, it is set to the external table's address or, if there
+            is also a stream, holds the streamed events and defaults to ``lake.<name>``.
         event_time: The event timestamp column. Without it, the rows are facts: rows of
             the first load are valid for all time, and later rows from their arrival.
         stream: A stream name, or an external topic such as ``"kafka://broker:9092/orders"``,
@@ -145,6 +146,9 @@ class Source(ByValue, SuggestsAttributes):
         duplicates_within: A row is a duplicate only if a copy with its ``event_id`` became
             available at most this long (µs) before it. None means at any earlier time.
         derived: A ``Select`` or ``RayData`` that computes the rows from other sources.
+        boundary: With ``at`` and ``stream``, how to find the event time up to which the table is
+            complete. Either the period that its job writes (µs, a day by default), of which the
+            newest is left to the stream, or a column in which the job states that time.
     """
 
     name: str
@@ -177,6 +181,7 @@ class Source(ByValue, SuggestsAttributes):
     optional: Sequence[str] | None = None
     duplicates_within: int | None = None
     derived: Select | RayData | None = None
+    boundary: int | str | None = None
     joined: Mapping[str, DType] = field(init=False, compare=False, default=FrozenMap())
 
     def __post_init__(self) -> None:
@@ -194,6 +199,7 @@ class Source(ByValue, SuggestsAttributes):
             check_type(f"source {self.name!r}", "joins", self.joins, tuple | list)
         self._set_table()
         self._set_stream()
+        self._set_boundary()
         set_fields(
             self,
             lateness=validate_duration(f"source {self.name!r}", "lateness", self.lateness, least=0),
@@ -281,17 +287,52 @@ class Source(ByValue, SuggestsAttributes):
             return
         context = f"source {self.name!r}"
         check_type(context, "at", self.at, ExternalLocation)
-        if self.table not in ("", str(self.at)):
+        has_own_table = self.table not in ("", str(self.at))
+        if has_own_table and not self.is_hybrid:
             raise DefinitionError(
                 f"{context} cannot have both table= and at=", "Remove one of them."
             )
-        for name in ("stream", "keep", "bucket_by"):
+        for name in ("keep",) if self.is_hybrid else ("keep", "bucket_by"):
             if getattr(self, name) is not None:
                 raise DefinitionError(
                     f"{context}: {name}= requires a lake table, but {self.at} is read-only",
                     f"Remove {name}=, or use a lake table.",
                 )
-        set_fields(self, table=str(self.at))
+        if has_own_table:
+            validate_table_name(self.table)
+        else:
+            set_fields(self, table=f"lake.{self.name}" if self.is_hybrid else str(self.at))
+
+    def _set_boundary(self) -> None:
+        context = f"source {self.name!r}"
+        if not self.is_hybrid:
+            if self.boundary is not None:
+                raise DefinitionError(
+                    f"{context}: boundary= requires both at= and stream=", "Remove boundary=."
+                )
+        elif self.before_image is not None:
+            raise DefinitionError(
+                f"{context} cannot combine at=, stream= and before_image=: the stream cannot "
+                "retract a row of the table",
+                "Remove before_image=, since the table corrects the stream, or use a lake table.",
+            )
+        elif isinstance(self.boundary, str):
+            validate_column_name(context, self.boundary)
+            if self.boundary in (self.event_time, self.available_at):
+                raise DefinitionError(
+                    f"{context}: boundary={self.boundary!r} is the time of one event, which does "
+                    "not show that the table has all earlier ones",
+                    "Pass the period that the table's job writes, such as boundary=days(1).",
+                )
+        else:
+            period = validate_duration(context, "boundary", self.boundary, least=MINUTE)
+            if period and (period % MINUTE or DAY % period):
+                raise DefinitionError(
+                    f"{context}: boundary={duration(period)} must be whole minutes that divide a "
+                    "day",
+                    "Use days(1) or hours(1), or name a column that states the boundary.",
+                )
+            set_fields(self, boundary=period or Duration(DAY))
 
     def _set_stream(self) -> None:
         """Validates ``stream``. An external topic is copied to a stream named after the source."""
@@ -355,6 +396,13 @@ class Source(ByValue, SuggestsAttributes):
                 "be joined with newer feature values than the row it retracts",
                 "Remove joins= or before_image=.",
             )
+        for join in joins if self.stream is not None else ():
+            if join.view.source.is_hybrid:
+                raise DefinitionError(
+                    f"streaming source {self.name!r} cannot join view {join.view.name!r}, whose "
+                    "source has both at= and stream=",
+                    "Join a view of a source that has only one of them.",
+                )
         set_fields(self, joins=joins, joined=FrozenMap(joined_types(joins)))
 
     def _configure_fact_source(self) -> None:
@@ -452,6 +500,29 @@ class Source(ByValue, SuggestsAttributes):
     def keeps_unexpected(self) -> bool:
         """Whether rows that violate ``expect`` still count toward features."""
         return isinstance(self.expect, Expect) and self.expect.keep
+
+    @property
+    def is_hybrid(self) -> bool:
+        """Whether older events are in an external table, and newer ones come from a stream."""
+        return self.at is not None and self.stream is not None
+
+    @property
+    def has_lake_table(self) -> bool:
+        """Whether ``table`` is in the lake. For a hybrid source, it has only streamed events."""
+        return self.at is None or self.is_hybrid
+
+    @property
+    def external_part(self) -> Source:
+        """A hybrid source's external table as a source of its own. Others return themselves."""
+        if not self.is_hybrid:
+            return self
+        available_at = "" if self.available_at == APPENDED_AT_COLUMN else self.available_at
+        unset: dict[str, Any] = dict.fromkeys(("stream", "topic", "boundary", "bucket_by", "joins"))
+        schema = self.schema
+        if schema is not None and isinstance(self.boundary, str):
+            schema = {**schema, self.boundary: "time"}
+        with collect_creations(None):
+            return replace(self, table="", available_at=available_at, schema=schema, **unset)
 
     @property
     def has_facts(self) -> bool:
