@@ -1,4 +1,4 @@
-"""Reads whole histories of entities, which ``previous()`` needs in addition to their cells."""
+"""Reads whole histories of entities, for ``previous()`` and for updated or deleted rows."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def changed_histories(
 
     Returns None if there are more than ``MAX_HISTORY_ROWS``.
     """
-    source, changes = view.source, _concat_if_few(new_events)
+    source, changes = view.source, concat_if_few(new_events)
     if changes is None or not changes.num_rows:
         return changes
     keys = composite_ids(event_keys(view, changes)).unique().drop_null()
@@ -53,7 +53,7 @@ def changed_histories(
 
     key_conditions = [] if view.key else _covering_conditions(changes, view.entity.keys)
     chunks = chunks_before_cut(view, lake, snapshot, cut, key_conditions)
-    events = _concat_if_few(map(of_changed_entities, chunks))
+    events = concat_if_few(map(of_changed_entities, chunks))
     if events is not None and source.id_columns:
         # Only one event per id counts, and it may belong to another entity.
         ids = event_ids(events, source)
@@ -62,11 +62,12 @@ def changed_histories(
             rows.filter(pc.is_in(event_ids(rows, source), value_set=ids, skip_nulls=True))
             for rows in rechunk_tables(chunks_before_cut(view, lake, snapshot, cut, id_conditions))
         )
-        events = _concat_if_few(itertools.chain([events.filter(ids.is_null())], copies))
+        events = concat_if_few(itertools.chain([events.filter(ids.is_null())], copies))
     return None if events is None else of_changed_entities(valid_events(events, source))
 
 
-def _concat_if_few(tables: Iterable[pa.Table]) -> pa.Table | None:
+def concat_if_few(tables: Iterable[pa.Table]) -> pa.Table | None:
+    """Concatenates tables, or returns None if they have more than ``MAX_HISTORY_ROWS``."""
     parts, row_count = [], 0
     for table in tables:
         parts.append(table)

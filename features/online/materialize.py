@@ -23,7 +23,6 @@ from tondo.features.offline.joining.staged_join import StageRunner, collecting_f
 from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake
 from tondo.features.offline.outputs import nested_scratch_dir
 from tondo.features.offline.shuffle.exchange import ExchangePath
-from tondo.features.offline.tables.added_rows import snapshot_rows
 from tondo.features.online.loading.broken_functions import broken_function_error, counting_calls
 from tondo.features.online.loading.cell_errors import CellErrors
 from tondo.features.online.loading.full_load import (
@@ -34,7 +33,7 @@ from tondo.features.online.loading.full_load import (
 from tondo.features.online.loading.incremental import (
     FullLoadRequired,
     IncrementalLoad,
-    tail_recipe,
+    TailRecorder,
 )
 from tondo.features.online.placement import PlacedStore
 from tondo.features.online.store import OnlineStore, TailSummary, Version
@@ -117,8 +116,7 @@ def materialize(
     # Heads read the tail's ids from its snapshot. The lake keeps snapshots of published versions.
     with pin_snapshots(lake, {source.table: snapshot}):
         skipped_count = _count_file_only_events(view, lake, snapshot, cut) if partition_count else 0
-        # Count before reading, so that the next load notices an erasure that runs in between.
-        source_rows = snapshot_rows(lake, source.table, snapshot) if source.at is None else 0
+        recorder = TailRecorder(view, lake, version)
         run = run or thread_runner(progress, job="materialize")
         updated_keys, full_load_reason = None, move_reason
         if versions and not (full or move_reason):
@@ -142,9 +140,10 @@ def materialize(
             if versions and not (keys or may_empty):
                 _refuse_to_empty(view, store, versions[0], version)
             remarks = errors.remarks(view, keys, is_incremental=False)
+        summary = recorder.summarize(keys, store, None if updated_keys is None else versions[0])
         if start_heads is not None and partition_count:
             start_heads(version)
-        _publish(view, store, version, TailSummary(keys, source_rows or 0, tail_recipe(view)))
+        _publish(view, store, version, summary)
     for old_version in store.versions(version.view)[RETAINED_VERSIONS:]:
         store.drop(old_version)
     return MaterializeOutcome(

@@ -49,7 +49,9 @@ class TailSummary:
     Attributes:
         entities: The number of entities with a cell.
         source_rows: The row count of the version's lake snapshot. Only an erasure changes it.
+            For an external table, it is an estimate.
         recipe: A digest of everything besides the view's fingerprint that affects the cells.
+            For an external table, a ``TableProgress`` follows it.
         has_erasures: Whether cells were erased. Their events may still be in the lake, because an
             erasure also removes the cells of other entities that mention its subject.
     """

@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from copy import copy
 from datetime import UTC, datetime
+from typing import Any
 
 import pyarrow as pa
 from deltalake import DeltaTable, QueryBuilder
 from deltalake.exceptions import DeltaError, TableNotFoundError
+from deltalake.fs import DeltaStorageHandler
 
 from tondo.features.errors import NotFound
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.tables.null_counts import NullCounts
+from tondo.features.outside.changes import UnknownChanges
+from tondo.features.outside.delta_files import AddAction, DeltaFiles, is_compaction
 from tondo.features.outside.table import (
     ColumnTypes,
     ExternalSchema,
@@ -19,6 +24,7 @@ from tondo.features.outside.table import (
     build_count_query,
     build_select,
     parse_null_counts,
+    short_digest,
     wrap_driver_errors,
 )
 from tondo.features.system.s3_endpoint import s3_endpoint
@@ -28,6 +34,8 @@ _CONNECTION_HINT = "Check the address and the credentials in the environment."
 
 class DeltaEvents(ExternalTable):
     """A Delta table, read with Delta's engine to support deletion vectors and renamed columns."""
+
+    _part: tuple[DeltaFiles, list[AddAction]] | None = None  # set for a reader of only some files
 
     def schema(self) -> pa.Schema:
         """Returns the latest version's schema."""
@@ -54,6 +62,9 @@ class DeltaEvents(ExternalTable):
         self, snapshot: int, types: ColumnTypes, where: Sequence[Condition]
     ) -> Iterator[pa.Table]:
         """Yields a version's rows, pruning files by partition and statistics."""
+        if self._part:
+            yield from self._read_files(snapshot, types, *self._part)
+            return
         table = self._table(snapshot)
         schema = ExternalSchema.from_source(self.source, pa.schema(table.schema()))
         query = build_select(schema.required_columns(types), "t", schema.bounds(where))
@@ -81,14 +92,63 @@ class DeltaEvents(ExternalTable):
             )
             return parse_null_counts(pa.RecordBatchReader.from_stream(result).read_all(), columns)
 
+    def estimate_rows(self, snapshot: int) -> int:
+        """Returns the row count that the log records."""
+        return sum(each.get("num_records") or 0 for each in self._files(snapshot).actions.values())
+
+    def _identify(self, snapshot: int) -> tuple[Any, str]:
+        files = self._files(snapshot)
+        schema = ExternalSchema.from_source(self.source, files.schema)
+        names = schema.required_columns(sorted(schema.names))
+        columns = [(files.stored_name(name), str(files.schema.field(name).type)) for name in names]
+        return columns, short_digest(sorted(files.actions))
+
+    def _compactions(self, old: int, new: int, contents: str) -> list[tuple[int, int]]:
+        if new < old or self._identify(old)[1] != contents:
+            raise UnknownChanges(f"table {self.address} was replaced")
+        with wrap_driver_errors(self.address, _CONNECTION_HINT, DeltaError):
+            storage = DeltaStorageHandler(self.address, self._storage_options())
+            return [(n, n + 1) for n in range(old, new) if is_compaction(storage, n + 1)]
+
+    def _changed_files(
+        self, old: int, new: int, where: Sequence[Condition]
+    ) -> tuple[ExternalTable | None, ExternalTable | None]:
+        def only_in(files: DeltaFiles, other: DeltaFiles) -> ExternalTable | None:
+            bounds = ExternalSchema.from_source(self.source, files.schema).bounds(where)
+            reader, actions = copy(self), files.missing_from(other, bounds)
+            reader._part = files, actions
+            return reader if actions else None
+
+        old_files, new_files = self._files(old), self._files(new)
+        return only_in(old_files, new_files), only_in(new_files, old_files)
+
+    def _read_files(
+        self, version: int, types: ColumnTypes, files: DeltaFiles, actions: Sequence[AddAction]
+    ) -> Iterator[pa.Table]:
+        schema = ExternalSchema.from_source(self.source, files.schema)
+        with wrap_driver_errors(self.address, _CONNECTION_HINT, DeltaError, pa.ArrowInvalid):
+            try:
+                for action in actions:
+                    for rows in files.read(action, schema.required_columns(types)):
+                        yield schema.cast(rows, types, self._remarks)
+            except FileNotFoundError as error:
+                raise self._missing_version_error(version) from error
+
+    def _files(self, version: int) -> DeltaFiles:
+        table = self._table(version)
+        storage = DeltaStorageHandler(self.address, self._storage_options())
+        return DeltaFiles(table, storage, self.address)
+
+    def _storage_options(self) -> dict[str, str] | None:
+        if self.address.startswith("s3") and (endpoint := s3_endpoint()):
+            is_http = endpoint.startswith("http://")
+            return {"aws_endpoint_url": endpoint, "allow_http": str(is_http).lower()}
+        return None
+
     def _table(self, version: int | None) -> DeltaTable:
         with wrap_driver_errors(self.address, _CONNECTION_HINT, DeltaError):
-            options = None
-            if self.address.startswith("s3") and (endpoint := s3_endpoint()):
-                is_http = endpoint.startswith("http://")
-                options = {"aws_endpoint_url": endpoint, "allow_http": str(is_http).lower()}
             try:
-                return DeltaTable(self.address, version, options)
+                return DeltaTable(self.address, version, self._storage_options())
             except TableNotFoundError:
                 raise NotFound(
                     f"no Delta table found at {self.address}", _CONNECTION_HINT

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from copy import copy
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 from typing import Any
@@ -16,7 +17,7 @@ from pyiceberg.io.pyarrow import ArrowScan, PyArrowFileIO, schema_to_pyarrow
 from pyiceberg.schema import Schema
 from pyiceberg.table import FileScanTask, StaticTable, Table
 from pyiceberg.table.metadata import TableMetadata
-from pyiceberg.table.snapshots import Snapshot
+from pyiceberg.table.snapshots import Operation, Snapshot, ancestors_of
 from pyiceberg.types import NestedField
 
 from tondo.features.definitions.sources import Source
@@ -49,6 +50,12 @@ class _Part:
     storage: dict[str, str]
     tasks: Sequence[FileScanTask]
 
+    @classmethod
+    def of(cls, table: Table, snapshot: int, tasks: Sequence[FileScanTask]) -> _Part:
+        history = {"snapshots": [table.snapshot_by_id(snapshot)], "snapshot_log": []}
+        storage = {k: v for k, v in table.io.properties.items() if isinstance(v, str)}
+        return cls(table.metadata.model_copy(update=history), storage, tasks)
+
     def table(self) -> Table:
         location = self.metadata.location
         io = load_file_io(self.storage, location)
@@ -58,10 +65,10 @@ class _Part:
 class IcebergEvents(ExternalTable):
     """An Iceberg table, loaded from a catalog or a metadata file."""
 
-    def __init__(self, source: Source, location: Iceberg, part: _Part | None = None) -> None:
+    def __init__(self, source: Source, location: Iceberg) -> None:
         super().__init__(source)
         self._place = location
-        self._part = part  # set by `split`
+        self._part: _Part | None = None  # set for a reader of only some files
 
     def schema(self) -> pa.Schema:
         """Returns the table's current schema."""
@@ -116,21 +123,61 @@ class IcebergEvents(ExternalTable):
         self, snapshot: int, where: Sequence[Condition], max_rows: int
     ) -> list[tuple[ExternalTable, int]]:
         """Divides a snapshot's matching data files among readers."""
+        table = self._table()
+        tasks = self._matching_files(table, snapshot, where)
+        counts = [task.file.record_count for task in tasks]
+        parts = (slice(each.start, each.stop) for each in row_ranges(counts, max_rows) if tasks)
+        return [(self._reader(table, snapshot, tasks[part]), sum(counts[part])) for part in parts]
+
+    def _identify(self, snapshot: int) -> tuple[Any, str]:
+        fields, schema = self._match_fields(self._table(), snapshot)
+        declared = (fields[name] for name in schema.required_columns(sorted(schema.names)))
+        return [(field.field_id, str(field.field_type)) for field in declared], str(snapshot)
+
+    def _compactions(self, old: int, new: int, contents: str) -> list[tuple[int, int]]:
+        table, compactions = self._table(), []
+        for snapshot in ancestors_of(table.snapshot_by_id(new), table.metadata):
+            parent, summary = snapshot.parent_snapshot_id, snapshot.summary
+            if parent and summary is not None and summary.operation == Operation.REPLACE:
+                compactions.append((parent, snapshot.snapshot_id))
+            if parent == old:
+                return compactions[::-1]
+        return []  # after a rollback or a gap in the history, the two ends are compared directly
+
+    def _changed_files(
+        self, old: int, new: int, where: Sequence[Condition]
+    ) -> tuple[ExternalTable | None, ExternalTable | None]:
+        table = self._table()
+        # With other delete files, a data file has other rows. It may also be listed twice.
+        files: dict[int, dict[Any, list[FileScanTask]]] = {old: {}, new: {}}
+        for snapshot, tasks_by_key in files.items():
+            for task in self._matching_files(table, snapshot, where):
+                key = task.file.file_path, frozenset(each.file_path for each in task.delete_files)
+                tasks_by_key.setdefault(key, []).append(task)
+
+        def only_in(snapshot: int, other: int) -> ExternalTable | None:
+            tasks = [
+                task
+                for key, copies in files[snapshot].items()
+                for task in copies[len(files[other].get(key, ())) :]
+            ]
+            return self._reader(table, snapshot, tasks) if tasks else None
+
+        return only_in(old, new), only_in(new, old)
+
+    def _reader(self, table: Table, snapshot: int, tasks: Sequence[FileScanTask]) -> ExternalTable:
+        reader = copy(self)
+        reader._part = _Part.of(table, snapshot, tasks)
+        return reader
+
+    def _matching_files(
+        self, table: Table, snapshot: int, where: Sequence[Condition]
+    ) -> list[FileScanTask]:
         if snapshot == 0:
             return []
-        table = self._table()
         fields, external_schema = self._match_fields(table, snapshot)
         row_filter = _build_row_filter(table.schema(), fields, external_schema.bounds(where))
-        tasks = self._plan_files(table, snapshot, row_filter)
-        history = {"snapshots": [table.snapshot_by_id(snapshot)], "snapshot_log": []}
-        metadata = table.metadata.model_copy(update=history)
-        storage = {k: v for k, v in table.io.properties.items() if isinstance(v, str)}
-        counts = [task.file.record_count for task in tasks]
-        readers: list[tuple[ExternalTable, int]] = []
-        for files in (slice(each.start, each.stop) for each in row_ranges(counts, max_rows)):
-            reader = IcebergEvents(self.source, self._place, _Part(metadata, storage, tasks[files]))
-            readers.append((reader, sum(counts[files])))
-        return readers
+        return self._plan_files(table, snapshot, row_filter)
 
     def null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()

@@ -11,6 +11,7 @@ import os
 import zlib
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from copy import copy
 from dataclasses import replace
 from functools import cached_property, reduce
 from operator import and_
@@ -31,6 +32,7 @@ from tondo.features.outside.table import (
     ColumnTypes,
     ExternalSchema,
     ExternalTable,
+    short_digest,
     wrap_driver_errors,
 )
 from tondo.features.reading.arrow_files import ParquetRows
@@ -68,9 +70,9 @@ class ParquetEvents(ExternalTable):
     _FORMAT = "Parquet"
     _SUFFIXES: tuple[str, ...] = (".parquet", ".parq", ".pq")
 
-    def __init__(self, source: Source, files: Sequence[_FileVersion] = ()) -> None:
+    def __init__(self, source: Source) -> None:
         super().__init__(source)
-        self._files = files  # set by `split`
+        self._files: Sequence[_FileVersion] = ()  # set for a reader of only some files
 
     def schema(self) -> pa.Schema:
         """Returns the newest file's schema, plus the partition columns as strings."""
@@ -113,7 +115,36 @@ class ParquetEvents(ExternalTable):
         ]
         counts = [file.size // _ESTIMATED_ROW_BYTES for file in files]
         parts = (slice(part.start, part.stop) for part in row_ranges(counts, max_rows))
-        return [(type(self)(self.source, files[part]), sum(counts[part])) for part in parts]
+        return [(self._reader(files[part]), sum(counts[part])) for part in parts]
+
+    def estimate_rows(self, snapshot: int) -> int:
+        """Estimates the row count from the sizes of the files."""
+        return (
+            sum(int(file.size) for file in self._snapshot_files(snapshot)) // _ESTIMATED_ROW_BYTES
+        )
+
+    def _identify(self, snapshot: int) -> tuple[Any, str]:
+        # A snapshot id ignores folder names, although they hold the values of partition columns.
+        files = self._snapshot_files(snapshot)
+        return None, short_digest([(file.path, file.size, file.mtime_ns) for file in files])
+
+    def _changed_files(
+        self, old: int, new: int, where: Sequence[Condition]
+    ) -> tuple[None, ExternalTable | None]:
+        old_paths = {file.path for file in self._snapshot_files(old)}
+        files = self._files_with(new, self.source.columns)
+        if not old_paths <= {file.path for file in files}:
+            raise self._changed_files_error()
+        new_files = [
+            _FileVersion(f.path, f.size, _mtime_ms(f)) for f in files if f.path not in old_paths
+        ]
+        return None, self._reader(new_files) if new_files else None
+
+    def _reader(self, files: Sequence[_FileVersion]) -> ExternalTable:
+        reader = copy(self)
+        reader._files = files
+        vars(reader).pop("_location", None)  # a worker connects with its own credentials
+        return reader
 
     def null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
@@ -146,9 +177,11 @@ class ParquetEvents(ExternalTable):
                         counts.add_nulls(rows)
         return counts
 
-    def reading_remarks(self, snapshot: int, columns: Sequence[str]) -> Iterator[Finding]:
+    def reading_remarks(
+        self, snapshot: int, columns: Sequence[str], where: Sequence[Condition] = ()
+    ) -> Iterator[Finding]:
         """Yields conversion warnings, and lists skipped files that may contain rows."""
-        yield from super().reading_remarks(snapshot, columns)
+        yield from super().reading_remarks(snapshot, columns, where)
         _, root = self._location
         entries = self._list_files()
         if newer_file_count := sum(
@@ -190,18 +223,19 @@ class ParquetEvents(ExternalTable):
         footer = pq.read_metadata(rows.file.path.as_posix(), filesystem=rows.file.storage)
         return {n: _footer_null_count(footer, rows.names[n]) for n in columns if n in rows.names}
 
-    def _ambiguous_columns(self, columns: Sequence[str]) -> list[str]:
+    def _ambiguous_columns(self, columns: Sequence[str], where: Sequence[Condition]) -> list[str]:
         """Returns the columns to check for conversion warnings.
 
         These are ambiguous timestamp columns, and partition columns whose values may conflict with
         the file contents.
         """
         files = [*map(self._file, self._committed(self._data_files(self._list_files())))]
+        files = [file for file in files if self._partition_matches(file, where)]
         time_columns = [name for name in columns if "time" in self.source.columns[name]]
         is_julian = bool(time_columns) and any(map(self._may_be_julian, files))
         partition_columns = {name for file in files for name in file.folders}
         return [
-            *super()._ambiguous_columns(columns),
+            *super()._ambiguous_columns(columns, where),
             *(c for c in columns if c in partition_columns),
             *(time_columns if is_julian else ()),
         ]

@@ -94,20 +94,22 @@ class Iceberg:
 class Query:
     """A table or a ``SELECT`` in a database with an ADBC driver, such as PostgreSQL.
 
-    Rows must be append-only, because the latest ``available_at`` tracks how far the source has been
-    read.
-
     Args:
         database: A URL without a password, such as ``postgresql://db.example.com/shop``.
         sql: A table name or a ``SELECT`` statement.
+        change_column: A column that is greater in newly written rows, such as a load time or a
+            serial number. Refreshes find new rows by it. Defaults to the source's ``available_at``.
     """
 
     database: str
     sql: str
+    change_column: str | None = None
 
     def __post_init__(self) -> None:
         check_type("Query", "database", self.database, str)
         check_type("Query", "sql", self.sql, str)
+        if self.change_column is not None:
+            check_type("Query", "change_column", self.change_column, str)
         if "://" not in self.database:
             raise DefinitionError(
                 f"Query: {self.database!r} is not a database URL",

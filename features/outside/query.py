@@ -5,16 +5,20 @@ from __future__ import annotations
 import importlib
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from functools import cached_property
+from copy import copy
+from functools import cached_property, partial
 from typing import Any
 
+import orjson
 import pyarrow as pa
 from adbc_driver_manager import Error, dbapi
 
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.definitions.sources import Source
+from tondo.features.errors import Conflict
 from tondo.features.offline.lake import Condition, filter_rows
 from tondo.features.offline.tables.null_counts import NullCounts
+from tondo.features.outside.changes import Changes, UnknownChanges, chain_readers
 from tondo.features.outside.places import Query
 from tondo.features.outside.table import (
     ColumnTypes,
@@ -24,8 +28,12 @@ from tondo.features.outside.table import (
     build_select,
     parse_null_counts,
     quote_identifier,
+    short_digest,
+    sql_literal,
     wrap_driver_errors,
 )
+from tondo.features.reading.names import match_columns
+from tondo.features.values.naming import did_you_mean
 
 _CONNECTION_HINT = (
     "Check the address. Set the password where the driver looks for it, such as ~/.pgpass."
@@ -34,18 +42,26 @@ _FILE_DATABASES = ("duckdb", "sqlite")
 """Databases whose driver takes a file path instead of a URL."""
 
 _IDENTIFIER_QUOTES = '"`'
+_ROW_HASHES = {
+    "duckdb": "hash(hash({}))",
+    "postgresql": "hashtextextended(CAST(ROW({}) AS text), 0)",
+}
+"""Hashes some columns into 64 bits. Standard SQL has no such function."""
 
 
 class QueryEvents(ExternalTable):
-    """An unversioned, append-only database table or query.
+    """An unversioned database table or query.
 
-    Its snapshot is the latest ``available_at`` (UTC µs), and 0 while it is empty.
+    Its snapshot is the latest ``available_at`` (UTC µs), and 0 while it is empty. Its bookmark has
+    the greatest value of the change column, and a checksum of the rows up to that value. The column
+    alone would miss deletes, ties, and transactions that commit late.
     """
 
     def __init__(self, source: Source, query: Query) -> None:
         super().__init__(source)
         self._place = query
         self._from_clause = query.sql if query.is_table else f"({query.sql}) AS t"
+        self._row_hash = _ROW_HASHES.get(query.database.partition("://")[0])
 
     def schema(self) -> pa.Schema:
         """Returns the query's result schema."""
@@ -77,7 +93,8 @@ class QueryEvents(ExternalTable):
         """Streams the rows that were available at the snapshot time."""
         snapshot_condition = Condition(self.source.available_at, "<=", snapshot)
         schema = ExternalSchema.from_source(self.source, self.schema())
-        bounds = schema.bounds([*where, snapshot_condition])
+        types = {**types, self.source.available_at: "time"}
+        bounds = schema.bounds([*where, snapshot_condition], has_collation=True)
         query = build_select(
             schema.required_columns(types), self._from_clause, bounds, self._quote_char
         )
@@ -87,6 +104,82 @@ class QueryEvents(ExternalTable):
                     schema.cast(_unwrap_extensions(batch), types, self._remarks),
                     [snapshot_condition],
                 )
+
+    def check(self) -> None:
+        """Also raises Conflict if the change column is missing."""
+        super().check()
+        self._change_column(ExternalSchema.from_source(self.source, self.schema()))
+
+    def bookmark(self, snapshot: int) -> str:
+        """Has the database summarize the rows that are available at a snapshot."""
+        schema, quote = ExternalSchema.from_source(self.source, self.schema()), self._quote_char
+        change_column = self._change_column(schema)
+        names = sorted({*schema.required_columns(schema.names), change_column})
+        newest = f"max({quote_identifier(change_column, quote)})"
+        totals = [newest, "count(*)"]
+        if self._row_hash:
+            values = (_hashable(schema.schema.field(name)) for name in names)
+            totals.append(f"sum({self._row_hash.format(', '.join(values))})")
+            totals = [f"CAST({total} AS text)" for total in totals]
+        bounds = schema.bounds([Condition(self.source.available_at, "<=", snapshot)])
+        rows = build_select(names, self._from_clause, bounds, quote)
+        outputs = ", ".join(f"{total} AS n{index}" for index, total in enumerate(totals))
+        with self._execute(f"SELECT {outputs} FROM ({rows}) AS s") as result:
+            last, *checks = (column[0].as_py() for column in result.read_all().columns)
+        types = [(name, str(schema.schema.field(name).type)) for name in names]
+        columns = short_digest([types, change_column, self.source.format.given()])
+        return orjson.dumps([columns, last, short_digest(checks)], default=str).decode()
+
+    def has_new_data(self, snapshot: int, bookmark: str = "") -> bool:
+        """Whether the database's summary of the rows has changed. Transfers no rows."""
+        return self.latest() != snapshot or (bool(bookmark) and self.bookmark(snapshot) != bookmark)
+
+    def changes(
+        self,
+        old: int,
+        new: int,
+        bookmark: str,
+        columns: Sequence[str],
+        where: Sequence[Condition] = (),
+    ) -> Changes:
+        """Returns the new rows. Raises UnknownChanges unless all old ones are provably intact."""
+        if not self._row_hash:
+            raise UnknownChanges("only PostgreSQL and DuckDB can show that old rows are unchanged")
+        old_columns, last, _ = orjson.loads(bookmark)
+        # Checked first, because `last` may not be comparable with another column.
+        if orjson.loads(self._where("1 = 0").bookmark(old))[0] != old_columns:
+            raise UnknownChanges(f"the columns of table {self.address} changed")
+        column = self._change_column(ExternalSchema.from_source(self.source, self.schema()))
+        name = quote_identifier(column)
+        is_new = f"{name} IS NOT NULL" if last is None else f"{name} > {sql_literal(last)}"
+        old_rows = self._where(f"({is_new}) IS NOT TRUE")
+        if new < old or old_rows.bookmark(old) != bookmark:
+            raise UnknownChanges(
+                f"rows of table {self.address} were updated, deleted, or added without a greater "
+                f"value in the change column {column!r}"
+            )
+        added = [partial(self._where(is_new).pieces, old, columns, where)]
+        if new > old:
+            later = Condition(self.source.available_at, ">", old)
+            added.append(partial(self.pieces, new, columns, [*where, later]))
+        return Changes(chain_readers([]), chain_readers(added), partial(old_rows.pieces, old))
+
+    def _where(self, predicate: str) -> QueryEvents:
+        reader = copy(self)
+        reader._from_clause = f"(SELECT * FROM {self._from_clause} WHERE {predicate}) AS t"
+        return reader
+
+    def _change_column(self, schema: ExternalSchema) -> str:
+        name, names = self._place.change_column, schema.schema.names
+        if name is None:
+            return schema.required_columns([self.source.available_at])[0]
+        if match := match_columns(self.source.table, [name], names).get(name):
+            return match
+        raise Conflict(
+            f"table {self.address} has no column {name!r} (the change_column of source "
+            f"{self.source.name!r})",
+            did_you_mean(name, names, "columns"),
+        )
 
     def null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
@@ -122,6 +215,12 @@ class QueryEvents(ExternalTable):
             connection.cursor() as cursor,
         ):
             yield cursor
+
+
+def _hashable(field: pa.Field) -> str:
+    """Returns a column for a row hash. As text, an empty list cannot be confused with null."""
+    name = quote_identifier(field.name)
+    return f"CAST({name} AS text)" if pa.types.is_nested(field.type) else name
 
 
 def _is_identifier_quote(quote: str, cursor: Any) -> bool:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import hashlib
+import sys
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from typing import Any
 
 import pyarrow as pa
@@ -16,8 +19,16 @@ from tondo.features.algebra.view import well_formed_mask
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import Conflict, DefinitionError, NotFound, TondoError, Unavailable
 from tondo.features.findings import Finding
-from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Condition, filter_rows
+from tondo.features.offline.lake import (
+    OFFSET_COLUMN,
+    PARTITION_COLUMN,
+    Condition,
+    Lake,
+    filter_rows,
+)
 from tondo.features.offline.tables.null_counts import NullCounts
+from tondo.features.outside.changes import Changes, UnknownChanges, chain_readers, ranges_between
+from tondo.features.outside.erased_keys import ErasedKeys
 from tondo.features.outside.places import Delta, Iceberg, Orc, Parquet, Query
 from tondo.features.reading.casts import arrow_type_kind
 from tondo.features.reading.column import ConversionWarnings
@@ -36,8 +47,7 @@ from tondo.features.values.dtypes import DType, to_arrow
 from tondo.features.values.naming import did_you_mean
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_EQUALITY_PUSHDOWN_TYPES = {("text", "str"), ("int", "int")}
-_SQL_OPERATORS = {"==": "=", "<": "<", ">=": ">="}
+_SQL_OPERATORS = {"==": "=", "<": "<", "<=": "<=", ">=": ">="}
 """Maps condition operators to their SQL equivalents."""
 
 
@@ -68,10 +78,11 @@ class ExternalSchema:
                 )
         return top_level_columns(self.schema, [self.names[name] for name in columns])
 
-    def bounds(self, where: Sequence[Condition]) -> list[Condition]:
+    def bounds(self, where: Sequence[Condition], *, has_collation: bool = False) -> list[Condition]:
         """Returns conditions to push down, which select a superset of the matching rows.
 
-        Conditions that the table cannot check are omitted.
+        Conditions that the table cannot check are omitted. With ``has_collation``, those include
+        ranges of strings, which a database may order differently.
         """
         bounds = []
         for condition in where:
@@ -82,9 +93,24 @@ class ExternalSchema:
             dtype = self.source.columns[condition.column]
             if dtype == "time" and (bound := _time_bound(condition, kind, self.source.format)):
                 bounds.append(Condition(column, *bound))
-            elif condition.operator == "==" and (kind, dtype) in _EQUALITY_PUSHDOWN_TYPES:
-                bounds.append(Condition(column, "==", condition.value))
+            elif (kind, dtype) in (("text", "str"), ("int", "int")):
+                is_replaced = condition.column in (self.source.format.read_as or ())
+                is_string = self.schema.field(column).type in (pa.string(), pa.large_string())
+                is_ordered = kind == "int" or (is_string and not has_collation)
+                bounds += [
+                    Condition(column, operator, value)
+                    for operator, value in ([] if is_replaced else _value_bounds(condition))
+                    if (is_ordered or operator == "==") and self._fits(column, value)
+                ]
         return bounds
+
+    def _fits(self, column: str, value: Any) -> bool:
+        """Whether a value can be a literal of a column's type."""
+        try:
+            pa.scalar(value, self.schema.field(column).type)
+        except (OverflowError, pa.ArrowException):
+            return False
+        return value is not None and "\0" not in str(value)
 
     def cast(
         self,
@@ -128,6 +154,14 @@ class ExternalSchema:
         self.cast(self.schema.empty_table(), self.source.columns)
 
 
+def _value_bounds(condition: Condition) -> list[tuple[str, Any]]:
+    """Returns the comparisons that a condition on integers or strings implies."""
+    if condition.operator == "in":
+        values = [value for value in condition.value if value is not None]
+        return [(">=", min(values)), ("<=", max(values))] if values else []
+    return [(condition.operator, condition.value)] if condition.operator in _SQL_OPERATORS else []
+
+
 def _time_bound(condition: Condition, kind: str, format: Format) -> tuple[str, Any] | None:
     """Converts a time condition (µs) to a bound in the column's type, or None if unsupported."""
     if condition.operator not in ("<", "<=", ">", ">="):
@@ -156,7 +190,7 @@ def build_select(
     names = ", ".join(quote_identifier(name, quote) for name in columns) or "1"
     predicates = [
         f"{quote_identifier(term.column, quote)} {_SQL_OPERATORS[term.operator]} "
-        f"{_sql_literal(term.value)}"
+        f"{sql_literal(term.value)}"
         for term in where
         if "\\" not in str(term.value)  # which some dialects read as an escape
     ]
@@ -184,12 +218,17 @@ def quote_identifier(name: str, quote: str = '"') -> str:
     return f"{quote}{name.replace(quote, 2 * quote)}{quote}"
 
 
-def _sql_literal(value: Any) -> str:
+def sql_literal(value: Any) -> str:
     """Formats a number, string or time as a SQL literal."""
     if isinstance(value, int):
         return str(value)
     text = value if isinstance(value, str) else value.isoformat()
     return "'" + text.replace("'", "''") + "'"
+
+
+def short_digest(value: Any) -> str:
+    """Returns a digest of plain data, for a bookmark."""
+    return hashlib.sha256(repr(value).encode()).hexdigest()[:16]
 
 
 ColumnTypes = Mapping[str, DType]
@@ -207,6 +246,7 @@ class ExternalTable(ABC):
     def __init__(self, source: Source) -> None:
         self.source = source
         self.address = str(source.at)
+        self.erased = ErasedKeys(source)
         self._remarks = ConversionWarnings()  # on the values that `rows` has converted
 
     def names(self) -> Sequence[str]:
@@ -267,6 +307,78 @@ class ExternalTable(ABC):
         longer exists.
         """
 
+    def bookmark(self, snapshot: int) -> str:
+        """Identifies a snapshot's contents. Take it before reading, and keep it with the id.
+
+        An id is not enough: tables are created again, and columns change without a new snapshot.
+        """
+        columns, contents = self._identify(snapshot)
+        return f"{short_digest([columns, self.source.format.given()])}:{contents}"
+
+    def has_new_data(self, snapshot: int, bookmark: str = "") -> bool:
+        """Whether the rows may have changed since a snapshot. Reads no data file."""
+        latest = self.latest()
+        try:
+            ranges = self._changed_ranges(snapshot, latest, bookmark or self.bookmark(snapshot))
+            return any(any(self._changed_files(*ends, ())) for ends in ranges)
+        except (UnknownChanges, NotFound):
+            return True
+
+    def changes(
+        self,
+        old: int,
+        new: int,
+        bookmark: str,
+        columns: Sequence[str],
+        where: Sequence[Condition] = (),
+    ) -> Changes:
+        """Returns the matching rows that differ between two snapshots, given the old bookmark.
+
+        This method and its readers raise UnknownChanges, or NotFound if a snapshot is gone.
+        """
+        ranges, removed, added = self._changed_ranges(old, new, bookmark), [], []
+        for start, end in ranges:
+            old_files, new_files = self._changed_files(start, end, where)
+            if old_files:
+                removed.append(partial(old_files.pieces, start, columns, where))
+            if new_files:
+                added.append(partial(new_files.pieces, end, columns, where))
+        # The last snapshot with the old rows is the least likely to have lost its files.
+        before = partial(self.pieces, ranges[0][0] if ranges else new)
+        return Changes(chain_readers(removed), chain_readers(added), before)
+
+    def _changed_ranges(self, old: int, new: int, bookmark: str) -> list[tuple[int, int]]:
+        new_bookmark = self.bookmark(new)
+        if new_bookmark == bookmark:
+            return []
+        columns, _, contents = bookmark.partition(":")
+        if not new_bookmark.startswith(f"{columns}:"):
+            raise UnknownChanges(f"the columns of table {self.address} changed")
+        return ranges_between(old, new, self._compactions(old, new, contents))
+
+    def _identify(self, snapshot: int) -> tuple[Any, str]:
+        """Returns plain data that identifies the declared columns, and a token for the rows."""
+        return None, str(snapshot)
+
+    def _compactions(self, old: int, new: int, contents: str) -> list[tuple[int, int]]:
+        """Returns the snapshots before and after each compaction, oldest first.
+
+        Raises UnknownChanges if ``old`` no longer has the rows that ``contents`` identifies.
+        """
+        if self._identify(old)[1] != contents:
+            raise UnknownChanges(f"table {self.address} was replaced")
+        return []
+
+    def _changed_files(
+        self, old: int, new: int, where: Sequence[Condition]
+    ) -> tuple[ExternalTable | None, ExternalTable | None]:
+        """Returns readers for the files that only ``old`` has, and those that only ``new`` has."""
+        return self, self
+
+    def estimate_rows(self, snapshot: int) -> int:
+        """Returns a snapshot's approximate row count."""
+        return sum(rows for _, rows in self.split(snapshot, (), sys.maxsize))
+
     def split(
         self, snapshot: int, where: Sequence[Condition], max_rows: int
     ) -> list[tuple[ExternalTable, int]]:
@@ -291,17 +403,21 @@ class ExternalTable(ABC):
             counts.add_nulls(rows)
         return counts
 
-    def reading_remarks(self, snapshot: int, columns: Sequence[str]) -> Iterator[Finding]:
+    def reading_remarks(
+        self, snapshot: int, columns: Sequence[str], where: Sequence[Condition] = ()
+    ) -> Iterator[Finding]:
         """Yields conversion warnings, scanning only the columns that could trigger a warning."""
         self._remarks = ConversionWarnings()
-        types = {name: self.source.columns[name] for name in self._ambiguous_columns(columns)}
-        for _ in self.rows(snapshot, types, ()) if types else ():
+        types = {
+            name: self.source.columns[name] for name in self._ambiguous_columns(columns, where)
+        }
+        for _ in self.rows(snapshot, types, where) if types else ():
             pass
         yield from (
             each.about(self.source.name, f"{self.address}: ") for each in self._remarks.messages()
         )
 
-    def _ambiguous_columns(self, columns: Sequence[str]) -> list[str]:
+    def _ambiguous_columns(self, columns: Sequence[str], where: Sequence[Condition]) -> list[str]:
         """Returns time columns stored as strings, local times, or numbers with a set unit."""
         schema = ExternalSchema.from_source(self.source, self.schema())
         has_local_zone = self.source.format.zone not in (None, "UTC")
@@ -337,7 +453,7 @@ class ExternalTable(ABC):
                 raise NotFound(f"source {source.name!r} has no column {name!r}", hint)
             read_types[name] = types[name]
         yield pa.schema([(name, to_arrow(types[name])) for name in columns]).empty_table()
-        for rows in self.rows(snapshot, read_types, where):
+        for rows in self.erased.read(self, snapshot, read_types, where):
             yield filter_rows(rows.filter(well_formed_mask(rows, source)), where).select(columns)
 
 
@@ -354,11 +470,18 @@ def wrap_driver_errors(address: str, hint: str, *errors: type[Exception]) -> Ite
         raise Unavailable(f"{address} cannot be read: {reason}", hint) from error
 
 
-def open_external(source: Source) -> ExternalTable:
+def open_external(source: Source, lake: Lake | None = None) -> ExternalTable:
     """Opens a source's external table lazily, importing only the driver that it needs.
 
-    Raises ModuleNotFoundError for a missing extra.
+    Without the lake, which knows the erased keys, only metadata can be read. Raises
+    ModuleNotFoundError for a missing extra.
     """
+    table = _open_driver(source)
+    table.erased = ErasedKeys(source, lake)
+    return table
+
+
+def _open_driver(source: Source) -> ExternalTable:
     location = source.at
     if isinstance(location, Delta):
         from tondo.features.outside.delta import DeltaEvents

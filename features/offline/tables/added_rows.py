@@ -1,9 +1,10 @@
-"""Finds the rows that a lake table gained between two snapshots, from the files that differ."""
+"""Finds the rows that a table gained and lost between two snapshots, from the files that differ."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack
+from dataclasses import replace
 from functools import partial
 from itertools import pairwise
 from typing import Any
@@ -15,13 +16,17 @@ import pyarrow as pa
 from tondo.features.offline.events import LakeEvents, group_files
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.loading.known_rows import row_digests
+from tondo.features.outside.changes import (
+    Changes,
+    ReadTables,
+    chain_readers,
+    has_rows,
+    ranges_between,
+)
 
 _BATCH_ROWS = 500_000
 MAX_COMPARED_ROWS = 10_000_000
 """The maximum number of rows to compare on each side when files were rewritten."""
-
-ReadTables = Callable[[], Iterator[pa.Table]]
-"""Reads some rows in batches. Every call yields the same rows in the same order."""
 
 
 class NotAppendOnly(Exception):
@@ -56,42 +61,32 @@ class AddedRows:
 
     def between(self, old: int, new: int) -> list[ReadTables]:
         """Returns readers for the added rows. Raises NotAppendOnly if any row was removed."""
-        return [self._difference(*ends) for ends in self._ranges_without_compactions(old, new)]
+        changes = cancel_rewrites(self.changes(old, new), self._table)
+        check_append_only(changes, self._table)
+        return [changes.added]
 
-    def _ranges_without_compactions(self, old: int, new: int) -> Iterator[tuple[int, int]]:
-        """Splits a range of snapshots at compactions, which rewrite files but change no rows."""
+    def changes(self, old: int, new: int) -> Changes:
+        """Returns the rows of the files that differ, other than by compaction."""
+        readers = []
+        for ends in ranges_between(old, new, self._compactions(old, new)):
+            for snapshot in ends:
+                self._pins.enter_context(self._lake.reading(self._table, snapshot))
+            readers.append(self._changed_files(*ends))
+        return Changes(
+            removed=chain_readers([removed for removed, _ in readers]),
+            added=chain_readers([added for _, added in readers]),
+            before=partial(LakeEvents(self._lake, self._table).pieces, old),
+        )
+
+    def _compactions(self, old: int, new: int) -> Iterator[tuple[int, int]]:
         snapshots = self._lake.history(self._table).snapshots
         ids = [snapshot.id for snapshot in snapshots]
         first_index = ids.index(old) if old else 0  # snapshot 0 is the empty table
         end_index = ids.index(new) + 1 if new else 0
-        start = old
         for before, after in pairwise(snapshots[first_index:end_index]):
             # Expired snapshots between the two could hide other changes.
             if after.kind == "compact" and (before.until, before.rows) == (after.at, after.rows):
-                if start != before.id:
-                    yield start, before.id
-                start = after.id
-        if start != new:
-            yield start, new
-
-    def _difference(self, old: int, new: int) -> ReadTables:
-        for snapshot in (old, new):
-            self._pins.enter_context(self._lake.reading(self._table, snapshot))
-        read_removed, read_added = self._changed_files(old, new)
-        removed = self._digests(read_removed())
-        if not removed.size:
-            return read_added
-        is_new = _subtract(self._digests(read_added()), removed)
-        if is_new is None:
-            raise NotAppendOnly(f"rows of table {self._table} were replaced or deleted")
-
-        def read_new() -> Iterator[pa.Table]:
-            start = 0
-            for rows in read_added() if is_new.any() else ():
-                yield rows.filter(pa.array(is_new[start : start + rows.num_rows]))
-                start += rows.num_rows
-
-        return read_new
+                yield before.id, after.id
 
     def _changed_files(self, old: int, new: int) -> tuple[ReadTables, ReadTables]:
         """Returns readers for the files that only ``old`` has, and those that only ``new`` has."""
@@ -116,34 +111,59 @@ class AddedRows:
             read_except, new_files, old_files
         )
 
-    def _digests(self, tables: Iterable[pa.Table]) -> npt.NDArray[np.uint64]:
-        digests, count = [np.empty((2, 0), np.uint64)], 0
-        for rows in tables:
-            if not rows.num_rows:
-                continue
-            count += rows.num_rows
-            if count > MAX_COMPARED_ROWS or any(map(pa.types.is_map, rows.schema.types)):
-                raise NotAppendOnly(f"the data files of table {self._table} were rewritten")
-            digests.append(row_digests([column.combine_chunks() for column in rows.columns]))
-        return np.concatenate(digests, axis=1)
+
+def check_append_only(changes: Changes, table: str) -> None:
+    """Raises NotAppendOnly if the result of ``cancel_rewrites`` has a removed row."""
+    if has_rows(changes.removed()):
+        raise NotAppendOnly(f"rows of table {table} were replaced or deleted")
 
 
-def _subtract(
-    added: npt.NDArray[np.uint64], removed: npt.NDArray[np.uint64]
-) -> npt.NDArray[np.bool_] | None:
-    """Cancels one added row for each equal removed row, and returns a mask of the rest.
-
-    Returns None if a removed row has no counterpart.
-    """
-    removed_count = removed.shape[1]
-    digests = np.concatenate([removed, added], axis=1)
-    order = np.lexsort(digests)  # stable, so each run of equal rows starts with the removed ones
+def cancel_rewrites(changes: Changes, table: str) -> Changes:
+    """Cancels one added row for each equal removed row. Raises NotAppendOnly for too many."""
+    removed = _digests(changes.removed(), table)
+    if not removed.size:
+        return replace(changes, removed=chain_readers([]))
+    digests = np.concatenate([removed, _digests(changes.added(), table)], axis=1)
+    order = np.lexsort(digests)
     digests = digests[:, order]
     starts = np.flatnonzero(np.r_[True, (digests[:, 1:] != digests[:, :-1]).any(axis=0)])
-    sizes = np.diff(starts, append=len(order))
-    paired_counts = 2 * np.add.reduceat(order < removed_count, starts, dtype=np.int64)
-    if (paired_counts > sizes).any():
-        return None
-    is_new = np.empty(len(order), dtype=bool)
-    is_new[order] = np.arange(len(order)) >= np.repeat(starts + paired_counts, sizes)
-    return is_new[removed_count:]
+    gains = np.add.reduceat(np.where(order < removed.shape[1], -1, 1), starts)
+
+    def select(read: ReadTables, counts: npt.NDArray[np.int64]) -> ReadTables:
+        keys = _sort_keys(digests[:, starts[counts > 0]])
+        return partial(_take_copies, read, keys, counts[counts > 0], table)
+
+    return Changes(select(changes.removed, -gains), select(changes.added, gains), changes.before)
+
+
+def _take_copies(
+    read: ReadTables, keys: npt.NDArray[np.bytes_], counts: npt.NDArray[np.int64], table: str
+) -> Iterator[pa.Table]:
+    """Yields ``counts[i]`` of the rows whose digest is ``keys[i]``, which are sorted."""
+    remaining = counts.copy()
+    for rows in read() if len(keys) else ():
+        row_keys = _sort_keys(_digests([rows], table))
+        slots = np.minimum(keys.searchsorted(row_keys), len(keys) - 1)
+        matches = np.flatnonzero(keys[slots] == row_keys)
+        matches = matches[np.argsort(slots[matches])]
+        slots = slots[matches]
+        ranks = np.arange(len(slots)) - slots.searchsorted(slots)
+        yield rows.take(np.sort(matches[ranks < remaining[slots]]))
+        np.subtract.at(remaining, slots, 1)
+
+
+def _sort_keys(digests: npt.NDArray[np.uint64]) -> npt.NDArray[np.bytes_]:
+    """Converts digests to single values that have the order of ``np.lexsort``."""
+    return np.frombuffer(digests[::-1].T.astype(">u8").tobytes(), "S16")
+
+
+def _digests(tables: Iterable[pa.Table], table: str) -> npt.NDArray[np.uint64]:
+    digests, count = [np.empty((2, 0), np.uint64)], 0
+    for rows in tables:
+        if not rows.num_rows:
+            continue
+        count += rows.num_rows
+        if count > MAX_COMPARED_ROWS or any(map(pa.types.is_map, rows.schema.types)):
+            raise NotAppendOnly(f"the data files of table {table} were rewritten")
+        digests.append(row_digests([column.combine_chunks() for column in rows.columns]))
+    return np.concatenate(digests, axis=1)

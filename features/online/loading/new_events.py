@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack
+import itertools
+from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property, partial
 
 import pyarrow as pa
@@ -20,12 +20,17 @@ from tondo.features.algebra.view import (
     valid_events,
 )
 from tondo.features.definitions.views import FeatureView
-from tondo.features.offline.events import LakeEvents
-from tondo.features.offline.lake import Condition, Lake, filter_rows
-from tondo.features.offline.tables.added_rows import AddedRows, NotAppendOnly, ReadTables
+from tondo.features.offline.lake import Condition, filter_rows
+from tondo.features.offline.tables.added_rows import (
+    NotAppendOnly,
+    cancel_rewrites,
+    check_append_only,
+)
 from tondo.features.online.loading.full_load import event_columns
 from tondo.features.online.loading.tail_cells import rechunk_tables
 from tondo.features.online.store import Version
+from tondo.features.outside.changes import Changes, ReadSnapshot, chain_readers
+from tondo.features.values.dtypes import to_arrow
 
 
 class NewEvents:
@@ -34,25 +39,43 @@ class NewEvents:
     These are the events that became available between the two cuts, and the backfilled events:
     those loaded after the base's snapshot, but available before its cut. A cell cannot forget an
     event, so NotAppendOnly is raised if one that the base counted no longer counts.
+
+    ``read`` reads the new snapshot, and ``read_changes`` compares it with the base's, for some
+    columns and conditions. See ``TableProgress`` for ``is_drained``.
     """
 
     def __init__(
-        self, view: FeatureView, lake: Lake, base: Version, version: Version, pins: ExitStack
+        self,
+        view: FeatureView,
+        base: Version,
+        version: Version,
+        read: ReadSnapshot,
+        read_changes: Callable[[Sequence[str], Sequence[Condition]], Changes],
+        is_drained: bool = False,
     ) -> None:
         source = view.source
         self._view, self._source, self._base, self._version = view, source, base, version
-        self._table = LakeEvents(lake, source.table)
-        self._columns = event_columns(view)
+        self._read, self._columns = read, event_columns(view)
         self._before_base = [Condition(source.available_at, "<", base.cut)]
-        between_cuts = [
-            Condition(source.available_at, ">=", base.cut),
-            Condition(source.available_at, "<", version.cut),
-        ]
-        backfills = AddedRows(lake, source.table, self._columns, self._before_base, pins)
-        self._readers: list[ReadTables] = [
-            partial(self._table.pieces, version.snapshot, self._columns, between_cuts),
-            *backfills.between(base.snapshot, version.snapshot),
-        ]
+        before_cut = [Condition(source.available_at, "<", version.cut)]
+        changes = read_changes(self._columns, before_cut if is_drained else self._before_base)
+        self._changes = cancel_rewrites(changes, source.table)
+        self._read_new = self._changes.added
+        if not is_drained:
+            between_cuts = [Condition(source.available_at, ">=", base.cut), *before_cut]
+            read_between = partial(read, self._columns, between_cuts)
+            self._read_new = chain_readers([read_between, self._changes.added])
+
+    def touched_rows(self) -> Iterator[pa.Table]:
+        """Yields the added and removed rows, and those whose ids they share.
+
+        Only their entities can have changed, even if ``blocks`` raises NotAppendOnly.
+        """
+        before_cut = [Condition(self._source.available_at, "<", self._version.cut)]
+        for rows in rechunk_tables(itertools.chain(self._read_blocks(), self._changes.removed())):
+            yield rows
+            if self._source.id_columns:
+                yield self._find_stored(rows, self._columns, before_cut, self._version)
 
     def exceeds(self, max_rows: int) -> bool:
         """Whether there are more than ``max_rows`` new rows, counting duplicates."""
@@ -69,6 +92,7 @@ class NewEvents:
 
     def blocks(self) -> Iterator[pa.Table]:
         """Yields at least one block of events. They may duplicate each other, but not the base."""
+        check_append_only(self._changes, self._source.table)
         for events in self._read_blocks():
             if fact_id_columns(self._view):
                 self._check_facts(events)
@@ -88,7 +112,11 @@ class NewEvents:
         return first_block if next(blocks, None) is None else None
 
     def _scan(self) -> Iterator[pa.Table]:
-        tables = (rows for read in self._readers for rows in read())
+        tables = self._read_new()
+        if (first_table := next(tables, None)) is None:
+            types = self._source.columns
+            first_table = pa.schema([(n, to_arrow(types[n])) for n in self._columns]).empty_table()
+        tables = itertools.chain([first_table], tables)
         return rechunk_tables(on_time_events(rows, self._source) for rows in tables)
 
     def _check_facts(self, events: pa.Table) -> None:
@@ -166,9 +194,10 @@ class NewEvents:
     ) -> pa.Table:
         """Returns the rows with the ids of ``events`` in a snapshot, by default the base's."""
         if event_ids(events, self._source).null_count == events.num_rows:
-            return self._table.scan(0, columns)
+            return events.select(columns).slice(0, 0)
         conditions = [*where, *self._id_range(events)]
-        tables = self._table.pieces((version or self._base).snapshot, columns, conditions)
+        read = self._read if version is self._version else self._changes.before
+        tables = read(columns, conditions)
         return pa.concat_tables(self._with_ids_of(rows, events) for rows in tables)
 
     def _id_range(self, events: pa.Table) -> Iterator[Condition]:

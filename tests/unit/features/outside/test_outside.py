@@ -87,7 +87,7 @@ def at(
 
 def test_nulls_are_counted(at: ExternalLocation) -> None:
     """Statistics and SQL give the same numbers as the rows themselves."""
-    table, columns = open_external(source(at)), {"card": "Card", "paid_at": "paid_at"}
+    table, columns = open_external(source(at), MemoryLake()), {"card": "Card", "paid_at": "paid_at"}
     counts = table.null_counts(table.latest(), [*columns, "known_at"])
     assert counts.rows == ROWS
     assert +counts.nulls == {name: payments()[there].null_count for name, there in columns.items()}
@@ -214,7 +214,7 @@ def test_a_time_whose_iceberg_snapshot_has_expired_is_refused(tmp_path: Path, ex
         grown(at, tmp_path / "warehouse")
     table, events = (
         warehouse(tmp_path / "warehouse").load_table(at.table),
-        open_external(source(at)),
+        open_external(source(at), MemoryLake()),
     )
     history = table.history()
     assert events.as_of((history[0].timestamp_ms - 1) * 1_000) == 0
@@ -261,7 +261,7 @@ def test_a_table_is_stored_with_its_source(at: ExternalLocation) -> None:
 def test_what_cannot_match_is_not_read(kind: str, where: Condition, tmp_path: Path) -> None:
     """Files of other countries and other days may be broken: nobody looks at their rows."""
     at = KINDS[kind](tmp_path, payments())
-    events = open_external(source(at))
+    events = open_external(source(at), MemoryLake())
     latest = events.latest()
 
     def found() -> list[tuple[Any, ...]]:
@@ -325,7 +325,7 @@ def test_names_may_be_in_backticks(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     where = [Condition("country", "==", "de")]
     found = []
     for at in (in_duckdb, in_mysql):
-        events = open_external(source(at))
+        events = open_external(source(at), MemoryLake())
         found.append(events.scan(events.latest(), [*SCHEMA], where))
     assert found[0].num_rows > 0
     assert found[0] == found[1]
