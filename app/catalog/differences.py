@@ -26,7 +26,7 @@ from tondo.features.language.expressions import Expr
 from tondo.features.language.feature_text import format_feature
 
 _DURATION_FIELDS = frozenset(
-    {"duplicates_within", "hop", "keep", "lag", "lateness", "max_staleness", "ttl"}
+    {"boundary", "duplicates_within", "hop", "keep", "lag", "lateness", "max_staleness", "ttl"}
 )
 _DERIVED_FIELDS = frozenset({"name", "keys", "types", "joined"})
 """Fields omitted from diffs, because they repeat the resource name or derive from other fields."""
@@ -111,7 +111,7 @@ def _flatten_resource(resource: Resource | None) -> dict[str, Any]:
 def _definition_fields(definition: Definition) -> Iterator[tuple[str, Any]]:
     for field in fields(definition):
         value = getattr(definition, field.name)
-        if field.name in _DURATION_FIELDS and value is not None:
+        if field.name in _DURATION_FIELDS and not isinstance(value, str | None):
             yield field.name, duration(value)
         elif isinstance(value, Select | RayData):
             yield from _flatten(field.name, describe_derivation(value))

@@ -478,7 +478,7 @@ class _ResourceRenamer:
         may_share = name == source.name and source.derived is None
         rename = self._resolve_shared_name if may_share else self._stored_name
         stream = source.stream and rename(STREAM, source.stream)
-        table = source.table if source.at else rename(TABLE, source.table)
+        table = rename(TABLE, source.table) if source.has_lake_table else source.table
         if (name, table, stream) == (source.name, source.table, source.stream):
             return source
         return replace(source, name=name, table=table, stream=stream)

@@ -19,7 +19,7 @@ def extract_sources(resource: Resource) -> list[Source]:
 
 def input_tables(resource: Resource) -> set[str]:
     """Returns the names of the lake tables that a resource reads."""
-    tables = {source.table for source in extract_sources(resource) if source.at is None}
+    tables = {source.table for source in extract_sources(resource) if source.has_lake_table}
     metrics = resource.spec.get("metrics", ()) if resource.kind == "Experiment" else ()
     return tables | {metric["table"] for metric in metrics if metric.get("table")}
 
@@ -27,7 +27,7 @@ def input_tables(resource: Resource) -> set[str]:
 def input_addresses(resource: Resource) -> set[str]:
     """Returns the external files, object stores, databases and topics that a resource reads."""
     sources = list(extract_sources(resource))
-    tables = {source.table for source in sources if source.at is not None}
+    tables = {str(source.at) for source in sources if source.at is not None}
     return tables.union(*(broker_urls(source.topic) for source in sources if source.topic))
 
 

@@ -64,7 +64,7 @@ class ImpactAnalyzer:
             )
         if not isinstance(view, FeatureView):
             return ()
-        location = view.source.table
+        location = str(view.source.at or view.source.table)
         if view.source.at is None:
             size = self.sizes.get(location)
             size_text = (

@@ -560,7 +560,7 @@ class Platform:
         if source.at is not None:
             from tondo.features.outside.table import open_external
 
-            open_external(source).check()
+            open_external(source.external_part).check()
         if self._has_table(source):
             self.lake().describe(source.table).spec.missing_columns(source_table_spec(source))
         stream = source.stream

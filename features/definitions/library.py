@@ -95,7 +95,7 @@ class Library:
         which a definition is checked, for example to add its location to errors.
         """
         for source in self.sources():
-            if source.derived is not None:
+            if source.derived is not None or source.is_hybrid:
                 with within(source):
                     self._check_table_is_not_shared(source)
         checked_roles: set[str] = set()
@@ -110,11 +110,12 @@ class Library:
                     )
 
     def _check_table_is_not_shared(self, source: Source) -> None:
+        kind = "hybrid" if source.is_hybrid else "derived"
         for other in self.sources():
             if other.table == source.table and other.name != source.name:
                 raise DefinitionError(
-                    f"derived source {source.name!r} shares {source.table} with {other.name!r}",
-                    "Give the derived source a table of its own.",
+                    f"{kind} source {source.name!r} shares {source.table} with {other.name!r}",
+                    f"Give the {kind} source a table of its own.",
                 )
 
     def _validate_service(self, context: str, service: FeatureService) -> set[str]:

@@ -13,7 +13,7 @@ from tondo.features.definitions.derivations import RayData, Select, check_derive
 from tondo.features.definitions.expectations import Expect
 from tondo.features.definitions.facts import ARRIVAL_COLUMN, VALID_FROM_COLUMN
 from tondo.features.definitions.hints import SuggestsAttributes, reject_frame
-from tondo.features.durations import DAY, MINUTE, Duration, duration
+from tondo.features.durations import DAY, MINUTE, duration
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.language.expressions import Expr
 from tondo.features.outside.places import ExternalLocation
@@ -332,7 +332,7 @@ class Source(ByValue, SuggestsAttributes):
                     "day",
                     "Use days(1) or hours(1), or name a column that states the boundary.",
                 )
-            set_fields(self, boundary=period or Duration(DAY))
+            set_fields(self, boundary=period or DAY)
 
     def _set_stream(self) -> None:
         """Validates ``stream``. An external topic is copied to a stream named after the source."""

@@ -53,6 +53,7 @@ WARNINGS = {
         "already-loaded": "Files were loaded before, but the table or the options have changed.",
         "appended-facts": "New files were added to a table's rows, and did not replace them.",
         "before-images": "Change events retract the wrong rows, or rows that are not stored.",
+        "boundary-gap": "An external table lacks a period, or ends before its stream begins.",
         "conflicting-rows": "Rows with the same id or key have different values.",
         "converted-values": "Values were ambiguous, or changed when they were read.",
         "damaged-cells": "A file has doubtful quotes, merged cells, or cells with errors.",

@@ -80,7 +80,7 @@ def _with_schema(source: Source, lake: Lake) -> Source:
         LakeEvents(lake, source.table).latest()  # explains a missing table
         source = with_table_schema(source, lake)
     elif source.schema is None:
-        source = source.with_schema(open_external(source).infer_columns())
+        source = source.with_schema(open_external(source.external_part).infer_columns())
     return replace(source, joins=joins)
 
 

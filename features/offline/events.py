@@ -22,6 +22,8 @@ from tondo.features.system.lake_files import read_with_prefetch, resolve_file_sy
 from tondo.features.values.dtypes import to_arrow
 
 if TYPE_CHECKING:
+    from tondo.features.offline.hybrid.boundary import Boundary
+    from tondo.features.offline.hybrid.events import HybridEvents
     from tondo.features.offline.joining.joined_events import JoinedEvents
 
 
@@ -222,7 +224,7 @@ class DerivedEvents(LakeEvents):
         require_derived(self._lake, self._source, snapshot)
 
 
-EventTable: TypeAlias = "LakeEvents | ExternalTable | JoinedEvents"
+EventTable: TypeAlias = "LakeEvents | ExternalTable | HybridEvents | JoinedEvents"
 """A reader for a source's table that casts columns to their declared types.
 
 Reading the same snapshot id again returns the same rows.
@@ -230,15 +232,26 @@ Reading the same snapshot id again returns the same rows.
 
 
 def open_event_table(
-    source: Source, lake: Lake, snapshots: Mapping[str, int] | None = None
+    source: Source,
+    lake: Lake,
+    snapshots: Mapping[str, int] | None = None,
+    *,
+    boundary: Boundary | None = None,
 ) -> EventTable:
     """Opens a source's lake table or external table. May raise ModuleNotFoundError.
 
-    ``snapshots`` maps each table that the source joins to the snapshot to read.
+    ``snapshots`` maps each table that the source joins to the snapshot to read. ``boundary``
+    replaces that of a hybrid source.
     """
-    table = LakeEvents(lake, source.table) if source.at is None else open_external(source)
-    if source.derived is not None:
-        table = DerivedEvents(lake, source)
+    table: LakeEvents | ExternalTable | HybridEvents
+    if source.is_hybrid:
+        from tondo.features.offline.hybrid import events as hybrid
+
+        table = hybrid.HybridEvents(source, lake, boundary)
+    elif source.at is not None:
+        table = open_external(source, lake)
+    else:
+        table = DerivedEvents(lake, source) if source.derived else LakeEvents(lake, source.table)
     if not source.joins:
         return table
     from tondo.features.offline.joining.joined_events import JoinedEvents

@@ -332,7 +332,7 @@ def open_rows(
     declares a schema, all columns are required (only timestamp columns for JSON). Otherwise, only
     the columns used by features are required.
     """
-    if source.at is not None:
+    if not source.has_lake_table:
         raise BadInput(
             f"source {source.name!r} reads {source.table} in place and cannot ingest files",
             "Add the rows with the tool that writes to that table.",

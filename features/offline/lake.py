@@ -15,6 +15,7 @@ import pyarrow.compute as pc
 from tondo.features.definitions.facts import VALID_FROM_COLUMN
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Source
 from tondo.features.errors import BadInput, Conflict, NotFound
+from tondo.features.system.clock import Clock
 from tondo.features.values.naming import did_you_mean
 
 FILE_DIGEST_PREFIX = "sha256:"
@@ -297,6 +298,8 @@ ArrowRows: TypeAlias = pa.Table | Iterable[pa.Table]
 class Lake(Protocol):
     """A collection of tables with atomic commits and snapshot-based time travel."""
 
+    clock: Clock
+
     def create(self, table: TableSpec) -> None:
         """Creates a table, or adds missing columns to an existing table.
 
@@ -350,6 +353,10 @@ class Lake(Protocol):
 
     def describe(self, name: str) -> TableInfo:
         """Returns the table's current state. Raises NotFound, suggesting similar names."""
+        ...
+
+    def summary(self, name: str, snapshot: int | None) -> Mapping[str, str]:
+        """Returns a snapshot's summary, or the latest if ``snapshot`` is None or expired."""
         ...
 
     def history(self, name: str) -> SnapshotHistory:

@@ -91,7 +91,7 @@ class MemoryLake:
     """An in-memory lake that stores each snapshot as an Arrow table."""
 
     def __init__(self, clock: Clock | None = None) -> None:
-        self._clock = clock or SystemClock()
+        self.clock = clock or SystemClock()
         self._reader_counts: Counter[int] = Counter()
         self._tables: dict[str, _MemoryTable] = {}
         self._documents: dict[str, str] = {}
@@ -130,7 +130,7 @@ class MemoryLake:
         previous_summary = {} if latest_id is None else table.summaries[latest_id]
         table.snapshots[snapshot] = pa.concat_tables(rows)
         table.summaries[snapshot] = next_summary(
-            previous_summary, summary, digest, self._clock.now()
+            previous_summary, summary, digest, self.clock.now()
         )
         return snapshot
 

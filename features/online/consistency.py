@@ -64,6 +64,7 @@ class LoggedRows:
         omitted_rows: The number of logged rows that sampling omitted.
         left_out: The number of values that ``checked`` excludes, by reason.
         backfills: The rows in the lake that a served version lacks, by role and version number.
+        readers: Likewise for hybrid sources, the events on both sides of a version's boundary.
     """
 
     spine: pa.Table
@@ -73,6 +74,9 @@ class LoggedRows:
     omitted_rows: int = 0
     left_out: Counter[str] = field(default_factory=Counter)
     backfills: Mapping[str, Mapping[int, Backfill]] = field(default_factory=dict)
+    readers: Mapping[str, Mapping[int, Callable[..., Iterator[pa.Table]]]] = field(
+        default_factory=dict
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -248,6 +252,12 @@ def _recompute_round(
 ) -> tuple[dict[str, pa.Table], dict[str, pa.Table], list[Ints]]:
     """Returns the features by role at the served positions and at request time, and the gaps."""
     at_position, at_time, gaps = dict[str, pa.Table](), dict[str, pa.Table](), list[Ints]()
+    for view in (each for each in plan.views if each.role in logged_rows.readers):
+        at_position[view.role], at_time[view.role], view_gaps = _recompute_by_boundary(
+            replace(plan, views=(view,)), sources, rejoin, scratch, logged_rows
+        )
+        gaps += view_gaps
+    plan = replace(plan, views=tuple(each for each in plan.views if each.role not in at_time))
     for name in filter(plan.views_of, sources):
         collectors, source_gaps = _scan_source(plan, name, sources[name], logged_rows, scratch)
         gaps += source_gaps
@@ -258,6 +268,33 @@ def _recompute_round(
             at_position |= position_features
             at_time |= time_features
     return at_position, at_time, gaps
+
+
+def _recompute_by_boundary(
+    plan: ServicePlan,
+    sources: Mapping[str, ChunkReader],
+    rejoin: RejoinFunction,
+    scratch: Path | None,
+    logged_rows: LoggedRows,
+) -> tuple[pa.Table, pa.Table, list[Ints]]:
+    """Recomputes a plan's only view, with one scan for each boundary that it was served with."""
+    role, name = plan.views[0].role, plan.views[0].view.source.name
+    positions, readers = logged_rows.positions[role], logged_rows.readers[role]
+    groups: dict[ChunkReader, list[int]] = {}
+    for row, position in enumerate(positions):
+        groups.setdefault(readers.get(position.version, sources[name]), []).append(row)
+    results = []
+    for read, rows in groups.items():
+        spine, served = logged_rows.spine.take(rows), {role: [positions[row] for row in rows]}
+        group = LoggedRows(spine, values={}, positions=served, checked={})
+        results.append(_recompute_round(plan, {name: read}, rejoin, scratch, group))
+    order = np.argsort(np.concatenate([*groups.values()]))
+    at_position, at_time, gaps = zip(*results, strict=True)
+    return (
+        pa.concat_tables(each[role] for each in at_position).take(order),
+        pa.concat_tables(each[role] for each in at_time).take(order),
+        [each for group_gaps in gaps for each in group_gaps],
+    )
 
 
 def _scan_source(

@@ -17,7 +17,9 @@ from tondo.features.algebra.view import event_ids, valid_events
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.features.findings import Finding
-from tondo.features.offline.events import LakeEvents, open_event_table
+from tondo.features.offline.events import open_event_table
+from tondo.features.offline.hybrid.boundary import format_minute
+from tondo.features.offline.hybrid.events import HybridEvents
 from tondo.features.offline.join import pin_snapshots, thread_runner
 from tondo.features.offline.joining.staged_join import StageRunner, collecting_failures
 from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake
@@ -36,6 +38,7 @@ from tondo.features.online.loading.incremental import (
     TailRecorder,
 )
 from tondo.features.online.placement import PlacedStore
+from tondo.features.online.recomputing.boundaries import record_boundary
 from tondo.features.online.store import OnlineStore, TailSummary, Version
 from tondo.features.online.view_ids import first_version_number, view_id
 from tondo.features.system.progress import ProgressCallback
@@ -93,7 +96,7 @@ def materialize(
     heads.
 
     Raises:
-        BadInput: If ``cut`` is in the future.
+        BadInput: If ``cut`` is in the future, or before a hybrid source's boundary.
         NotFound: If the source table does not exist.
         Conflict: If the view was materialized concurrently, or would lose all its entities
             although ``may_empty`` is false.
@@ -105,7 +108,15 @@ def materialize(
             "Specify a timestamp in the past.",
         )
     source, name = view.source, online_id or view_id(view)
-    snapshot = open_event_table(source, lake).latest()
+    hybrid = HybridEvents(source, lake) if source.is_hybrid else None
+    snapshot = hybrid.latest(recheck=True) if hybrid else open_event_table(source, lake).latest()
+    boundary = hybrid.boundary(snapshot) if hybrid and start_heads else None
+    if boundary and cut < boundary.time and name == view_id(view):
+        raise BadInput(  # the table's rows between the two would be in neither tail nor head
+            f"view {view.name!r}: the cutoff time is before the boundary of {source.at}, "
+            f"{format_minute(boundary.time)}",
+            "Materialize it without --until.",
+        )
     versions = store.versions(name)
     version_number = max((v.number + 1 for v in versions), default=first_version_number(name))
     move_reason = ""
@@ -143,6 +154,8 @@ def materialize(
         summary = recorder.summarize(keys, store, None if updated_keys is None else versions[0])
         if start_heads is not None and partition_count:
             start_heads(version)
+        if boundary:
+            record_boundary(lake, version, boundary)
         _publish(view, store, version, summary)
     for old_version in store.versions(version.view)[RETAINED_VERSIONS:]:
         store.drop(old_version)
@@ -186,7 +199,7 @@ def _count_file_only_events(view: FeatureView, lake: Lake, snapshot: int, cut: i
     cut_filter = [Condition(source.available_at, ">=", cut)]
 
     def read_events(are_streamed: bool) -> Iterator[pa.Table]:
-        for chunk in LakeEvents(lake, source.table).pieces(snapshot, columns, cut_filter):
+        for chunk in open_event_table(source, lake).pieces(snapshot, columns, cut_filter):
             has_offset = pc.is_valid(chunk.column(OFFSET_COLUMN))
             yield chunk.filter(has_offset if are_streamed else pc.invert(has_offset))
 

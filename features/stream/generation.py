@@ -104,6 +104,7 @@ class Generation:
     """Aggregates a partition's accepted events, starting at a version's cutoff time.
 
     ``excluded_ids`` contains the digests of event ids that are already in the version's tail.
+    ``boundary`` is the result of ``head_boundary``.
     """
 
     def __init__(
@@ -113,6 +114,7 @@ class Generation:
         checkpoint: Checkpoint,
         excluded_ids: TailIds | None = None,
         joiner: HeadJoiner | None = None,
+        boundary: int | None = None,
     ) -> None:
         self._progress = progress
         self.algebra = algebra
@@ -120,7 +122,12 @@ class Generation:
         space = checkpoint_space(progress.version)
         self._states = StateCache(algebra.slots, checkpoint, space)
         self._filter = HeadFilter(
-            algebra.source, progress.version.cut, excluded_ids, checkpoint, space + IDS_SUFFIX
+            algebra.source,
+            progress.version.cut,
+            excluded_ids,
+            checkpoint,
+            space + IDS_SUFFIX,
+            boundary,
         )
 
     @property

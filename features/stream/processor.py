@@ -44,6 +44,7 @@ from tondo.features.stream.generation import (
     is_retired,
     versions_without_head,
 )
+from tondo.features.stream.head_filter import head_boundary
 from tondo.features.stream.ids import IDS_SPACE as IDS
 from tondo.features.stream.ids import SeenIds, id_digests
 from tondo.features.stream.joins import (
@@ -403,7 +404,8 @@ class StreamProcessor:
         algebra = self._algebra_for(version)
         excluded_ids = self._tail_ids.open(self._source, version)
         joiner = self._join_manager.create_joiner(algebra, version, progress.joined)
-        return Generation(progress, algebra, self._checkpoint, excluded_ids, joiner)
+        boundary = head_boundary(self._lake, algebra.source, version)
+        return Generation(progress, algebra, self._checkpoint, excluded_ids, joiner, boundary)
 
     def _restore(self, progress: GenerationProgress) -> Generation | None:
         """Restores a saved generation, or returns None if it must be rebuilt."""
@@ -412,7 +414,7 @@ class StreamProcessor:
         try:
             return self._create_generation(progress)
         except NotFound:
-            if not progress.joined:
+            if not (progress.joined or self._source.is_hybrid):
                 raise
             return None
 

@@ -17,7 +17,7 @@ from tondo.features.online.store import Cell, Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.classifier import EventBlock, EventClassifier
 from tondo.features.stream.generation import JoinPosition
-from tondo.features.stream.head_filter import HeadFilter
+from tondo.features.stream.head_filter import HeadFilter, head_boundary
 from tondo.features.stream.ids import SeenIds, id_digests
 from tondo.features.stream.landing import BLOCK
 from tondo.features.stream.log import MIN_TIMESTAMP, EventLog, first_retained_offset
@@ -57,9 +57,9 @@ class SourceFollower:
         self._algebra, self._log, self._lake = algebra, log, lake
         self._checkpoint, self._own_partition = checkpoint, own_partition
         source = algebra.source
-        excluded_ids = tail_ids.open(source, tail)
+        excluded_ids, boundary = tail_ids.open(source, tail), head_boundary(lake, source, tail)
         self._filters = [
-            HeadFilter(source, tail.cut, excluded_ids, checkpoint, f"{space}/{partition}")
+            HeadFilter(source, tail.cut, excluded_ids, checkpoint, f"{space}/{partition}", boundary)
             for partition in range(source.partitions)
         ]
         self._classifiers = [

@@ -6,6 +6,7 @@ import hashlib
 import shutil
 import uuid
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from weakref import WeakValueDictionary
@@ -16,8 +17,10 @@ import pyarrow as pa
 
 from tondo.features.algebra.view import Mask, Times, event_ids, on_time_events, to_micros_array
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.events import group_files
-from tondo.features.offline.lake import Condition, Lake
+from tondo.features.offline.events import group_files, open_event_table
+from tondo.features.offline.hybrid.boundary import read_boundary
+from tondo.features.offline.lake import Condition, Lake, filter_rows
+from tondo.features.online.loading.tail_cells import rechunk_tables
 from tondo.features.online.store import Version
 from tondo.features.stream.id_index import IdIndex, IndexFork
 from tondo.features.stream.id_segments import (
@@ -72,7 +75,8 @@ class TailIdCache:
 
     def remove_unused(self) -> None:
         """Frees the disk space of tails that are no longer referenced."""
-        fingerprints = {tail.fingerprint for tail in self._open_tails.values()}
+        tails = self._open_tails.values()
+        fingerprints = {each for t in tails for each in (t.fingerprint, t.external_fingerprint)}
         with storage(self._folder, _DESCRIPTION):
             for index in self._indexes.values():
                 try:
@@ -131,6 +135,12 @@ class TailIds:
             start = version.cut - source.duplicate_window
             self._conditions.append(Condition(source.available_at, ">=", start))
             self.fingerprint += f" since {start}"
+        self.external_fingerprint, self._since_boundary = "", list[Condition]()
+        if source.is_hybrid:
+            boundary = read_boundary(lake, source, version.snapshot)
+            self.external_fingerprint = repr((boundary, self._conditions))
+            self.fingerprint += f" from {boundary.time}"
+            self._since_boundary.append(Condition(source.event_time, ">=", boundary.time))
         self.contains([])  # builds the index now, and not when the first event arrives
 
     def contains(self, digests: Sequence[bytes | None], times: Times | None = None) -> Mask:
@@ -150,7 +160,7 @@ class TailIds:
     def _look_up(self, digests: Sequence[bytes | None], times: Times) -> Mask:
         if self.fingerprint not in self._index.snapshots:
             file_keys = self._index_new_files() if self._has_files else self._index_all_rows()
-            self._index.add_snapshot(self.fingerprint, file_keys)
+            self._index.add_snapshot(self.fingerprint, [*file_keys, *self._index_external_rows()])
         is_member = np.zeros(len(digests), dtype=bool)
         rows = np.flatnonzero([digest is not None for digest in digests])
         values = split_digests(filter(None, digests))
@@ -168,24 +178,47 @@ class TailIds:
         """Adds the snapshot's data files that the index lacks, and returns the keys of all."""
         source, indexed_keys = self._source, self._index.file_keys()
         files = self._lake.files(
-            source.table, snapshot=self._version.snapshot, where=self._conditions
+            source.table,
+            snapshot=self._version.snapshot,
+            where=[*self._conditions, *self._since_boundary],
         )
-        keys = {file.path: _file_key(file.path) for file in files}
+        # Another boundary selects other rows of the same file.
+        suffix = "".join(f" from {each.value}" for each in self._since_boundary)
+        keys = {file.path: _file_key(file.path + suffix) for file in files}
         new_files = [file for file in files if keys[file.path] not in indexed_keys]
         for group in group_files(new_files, _BATCH_ROWS):
             events = self._lake.read(source.table, group, columns=_columns(source))
             row_keys = np.repeat([keys[file.path] for file in group], [file.rows for file in group])
-            self._index.add_files(_to_records(events, row_keys, source))
+            self._index.add_files(_to_records(events, row_keys, source, self._since_boundary))
         return [*keys.values()]
 
     def _index_all_rows(self) -> list[int]:
         """Adds the snapshot as if it were one data file, and returns that file's key in a list."""
         source, key = self._source, _file_key(self.fingerprint)
         events = self._lake.scan(
-            source.table, columns=_columns(source), snapshot=self._version.snapshot
+            source.table,
+            columns=_columns(source),
+            snapshot=self._version.snapshot,
+            where=self._since_boundary,
         )
         self._index.add_files(_to_records(events, np.full(events.num_rows, key), source))
         return [key]
+
+    def _index_external_rows(self) -> list[int]:
+        """Adds the rows before a hybrid source's boundary, and returns the keys of the batches."""
+        source = self._source
+        # If the id includes the event time, all copies are on the same side of the boundary.
+        if not source.is_hybrid or source.event_time in source.id_columns:
+            return []
+        if self.external_fingerprint not in self._index.snapshots:
+            where = [*self._conditions, replace(self._since_boundary[0], operator="<")]
+            table, keys = open_event_table(source, self._lake), []
+            batches = table.pieces(self._version.snapshot, _columns(source), where)
+            for events in rechunk_tables(batches):
+                keys.append(_file_key(uuid.uuid4().hex))  # another attempt may get other batches
+                self._index.add_files(_to_records(events, np.full(len(events), keys[-1]), source))
+            self._index.add_snapshot(self.external_fingerprint, keys)
+        return self._index.snapshots[self.external_fingerprint]
 
 
 def remove_id_indexes(checkpoints_folder: Path, table: str) -> None:
@@ -195,8 +228,11 @@ def remove_id_indexes(checkpoints_folder: Path, table: str) -> None:
             shutil.rmtree(folder)
 
 
-def _to_records(events: pa.Table, file_keys: Integers, source: Source) -> Integers:
-    events = on_time_events(events.append_column(_FILE_KEY_COLUMN, pa.array(file_keys)), source)
+def _to_records(
+    events: pa.Table, file_keys: Integers, source: Source, where: Sequence[Condition] = ()
+) -> Integers:
+    events = events.append_column(_FILE_KEY_COLUMN, pa.array(file_keys))
+    events = on_time_events(filter_rows(events, where), source)
     ids = event_ids(events, source)
     events = events.filter(ids.is_valid())
     digests = split_digests(filter(None, id_digests(ids)))

@@ -60,7 +60,7 @@ def retroactive_effects(old: Source, new: Source) -> Iterator[str]:
             for name in {**old_format, **new_format}
             if old_format.get(name) != new_format.get(name)
         ):
-            yield f"{name}= applies to stored rows too: all of {new.table} will be reparsed"
+            yield f"{name}= applies to stored rows too: all of {new.at} will be reparsed"
 
 
 def _describe_deduplication(old: Source, new: Source) -> str:

@@ -33,7 +33,7 @@ from tondo.app.times import parse_as_of, parse_time
 from tondo.features.definitions.facts import VALID_FROM_COLUMN
 from tondo.features.definitions.sources import Source
 from tondo.features.findings.reporting import report_findings
-from tondo.features.offline.events import DerivedEvents, LakeEvents
+from tondo.features.offline.events import DerivedEvents, LakeEvents, open_event_table
 from tondo.features.offline.joining.splits import Split
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.tables.table_scans import (
@@ -43,7 +43,6 @@ from tondo.features.offline.tables.table_scans import (
     scan_training_set,
 )
 from tondo.features.offline.training_set import TrainingSet
-from tondo.features.outside.table import open_external
 from tondo.features.values.naming import did_you_mean
 from tondo.training.package.manifest import parse_stored_plan
 
@@ -151,9 +150,7 @@ def plan_scan(
     if selection.split is not None:
         raise BadInput("split= applies only to training sets", "Use since= and until=.")
     lake, name = platform.lake(), table if isinstance(table, str) else table.table
-    events = (
-        LakeEvents(lake, name) if isinstance(table, str) or not table.at else open_external(table)
-    )
+    events = LakeEvents(lake, name) if isinstance(table, str) else open_event_table(table, lake)
     if derived := derived_sources_of_table(platform, name):
         events = DerivedEvents(lake, derived[0])
     snapshot = events.latest() if selection.as_of is None else events.as_of(selection.as_of)
@@ -200,6 +197,6 @@ def _select_splits(training_set: TrainingSet, selection: RowSelection) -> list[S
 
 
 def _is_in_home(platform: Platform, table: Source | TrainingSet | str) -> bool:
-    if isinstance(table, Source) and table.at is not None:
+    if isinstance(table, Source) and not table.has_lake_table:
         return False
     return isinstance(table, TrainingSet) or not platform.lake_location.storage

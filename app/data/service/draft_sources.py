@@ -12,11 +12,13 @@ from tondo.app.data.service.derived_state import (
     derived_sources_of_table,
     derived_table_warnings,
 )
+from tondo.app.data.service.hybrid_sources import check_table_is_whole
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.variables import PROJECT_VARIABLE
 from tondo.app.projects.service.permissions import check_source_readable
 from tondo.features.definitions.derivations import map_inputs, upstream_sources
+from tondo.features.definitions.fingerprint import input_options
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
@@ -73,16 +75,19 @@ class DraftSources:
     def bind_source(self, source: Source) -> Source:
         """Returns a copy of a source that can be read. Raises the same errors as ``bind``."""
         source = map_inputs(source, self._with_stored_tables)
-        table = source.table if source.at else self._stored_table(source.table)
+        table = self._stored_table(source.table) if source.has_lake_table else source.table
         source = replace(source, table=table, joins=[*map(self.bind, source.joined_views)])
         for each in (source, *upstream_sources(source)):
             check_source_readable(self._platform, self._caller, each)
         self.remarks += self._difference_remarks(source)
+        if source.is_hybrid:
+            return replace(self._applied_hybrid(source), name=source.name, joins=source.joins)
         if source.at is not None:
             if source.schema is None:
                 source = source.with_schema(open_external(source).infer_columns())
             open_external(source).check()
             return source
+        check_table_is_whole(self._platform, table, "Use that source's definition.")
         if source.derived is not None:
             require_derived(self._platform.lake(), source)
         elif derived := derived_sources_of_table(self._platform, table):
@@ -101,7 +106,22 @@ class DraftSources:
     def _with_stored_tables(self, source: Source) -> Source:
         """Resolves the tables of an input, which identify a derivation."""
         source = map_inputs(source, self._with_stored_tables)
-        return source if source.at else replace(source, table=self._stored_table(source.table))
+        if not source.has_lake_table:
+            return source
+        return replace(source, table=self._stored_table(source.table))
+
+    def _applied_hybrid(self, source: Source) -> Source:
+        """Finds the applied source. Reading any other would commit its boundary to the lake."""
+        for other in self._library.sources():
+            if other.is_hybrid and other.table == source.table:
+                options = input_options(replace(source, stream=other.stream))
+                has_columns = (source.schema or {}).items() <= other.columns.items()
+                if has_columns and options == input_options(other):
+                    return other
+        raise Conflict(
+            f"source {source.name!r} has both at= and stream=, and is not applied in this form",
+            "Apply the source, or remove stream= and boundary= to read only the external table.",
+        )
 
     def _stored_table(self, table: str) -> str:
         try:

@@ -21,7 +21,7 @@ from tondo.features.online.view_ids import view_id
 
 def find_foreign_version(platform: Platform, view: FeatureView) -> Version | None:
     """Returns a view's current online version if this lake does not have its snapshot."""
-    if not platform.settings.online.servers or view.source.at is not None:
+    if not platform.settings.online.servers or not view.source.has_lake_table:
         return None
     versions = platform.online().versions(view_id(view))
     if not versions or not versions[0].snapshot:

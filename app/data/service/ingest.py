@@ -84,6 +84,12 @@ def ingest_source(
     """
     source = library.source(platform.resolve_name("Source", name))
     _reject_derived(source)
+    if source.is_hybrid and not stream:
+        raise BadInput(
+            f"source {source.name!r} reads its history from {source.at} and cannot ingest files",
+            "Add the rows with the tool that writes to that table"
+            + ("." if source.topic else ", or send new events with --stream."),
+        )
     required_columns = _required_columns(library, source)
     quota = StorageQuota.for_resource(platform, "Source", source.name)
     options: _LoadOptions = {

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
 
 from tondo.app.data.results.lake import ListedTable, MaintainedTable, TableSnapshot
 from tondo.app.data.service.derived_state import input_snapshots_in_use
+from tondo.app.data.service.hybrid_sources import expire_streamed_events, find_hybrid_source
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.data.service.row_retention import RowRetention
-from tondo.app.errors import Conflict
+from tondo.app.errors import Conflict, TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.records import clear_record
 from tondo.app.quotas.service.data_usage import quota_pinned_snapshots
@@ -106,11 +108,15 @@ def maintain(
             )
         else:
             _remove_expiring_duplicates(platform, library, name, rules, now)
-            results.append(
-                _maintenance_result(
-                    maintain_table(lake, name, rules, pinned_snapshots, now, lambda step: None)
-                )
-            )
+            rows, problem = 0, ""
+            try:
+                if source := find_hybrid_source(platform, name):
+                    rows = expire_streamed_events(platform, source)
+            except TondoError as error:  # an unreadable external table must not stop the rest
+                problem = error.what
+            result = maintain_table(lake, name, rules, pinned_snapshots, now, lambda step: None)
+            result = replace(result, rows=result.rows + rows, busy=result.busy or problem)
+            results.append(_maintenance_result(result))
     if only is None and not is_trial:
         clear_record(platform.home, "maintain")
     return results

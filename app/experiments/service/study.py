@@ -12,6 +12,7 @@ from tondo.app.catalog.experiment_status import ExperimentState, current_experim
 from tondo.app.catalog.served_models import deployment_of
 from tondo.app.catalog.specs import LOG_METRICS, ExperimentSpec, MetricSpec
 from tondo.app.data.service.derived_state import check_derived_table
+from tondo.app.data.service.hybrid_sources import check_table_is_whole
 from tondo.app.data.service.prediction_table import prediction_tables
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.experiments.policy.arms import arm_labels
@@ -125,6 +126,9 @@ def load_study(platform: Platform, name: str, until: int | None) -> ExperimentSt
     library, now = platform.library(), platform.clock.now()
     for table in filter(None, (metric.table for metric in spec.metrics)):
         check_derived_table(platform, table)
+        check_table_is_whole(
+            platform, table, "Derive a table from that source, and name it instead."
+        )
     time_columns = {source.table: source.event_time for source in library.sources()}
     needs_model = any(
         not metric.table and metric.name not in LOG_METRICS for metric in spec.metrics

@@ -18,6 +18,7 @@ from tondo.app.data.service.derived_state import (
     derived_table_warnings,
 )
 from tondo.app.data.service.expired_rows import expired_join_warnings
+from tondo.app.data.service.hybrid_sources import check_table_is_whole
 from tondo.app.data.service.large_work import create_join, select_runner
 from tondo.app.data.service.load_lock import project_ingest_lock
 from tondo.app.data.service.origins import RowLineage, origin_summary_entry, origins_from_summary
@@ -167,6 +168,9 @@ def _write_predictions(
             write_tables(rows, [spine.rows])
         elif is_lake_table(spine):
             check_derived_table(platform, spine)
+            check_table_is_whole(
+                platform, spine, "Derive a table from that source, and name it instead."
+            )
             sources += derived_sources_of_table(platform, spine)
             origin = RowLineage(spine, family=version.family)
             write_tables(rows, [lake.scan(spine)])

@@ -326,7 +326,10 @@ def _compare_row(
     calls = RecomputedCalls()
     with calls.active():
         offline_values = consistency.recompute_outputs(
-            plan, partial(_read_entity_events, lake), log_rows, partial(rejoin_events, lake)
+            plan,
+            partial(_read_entity_events, lake, log_rows),
+            log_rows,
+            partial(rejoin_events, lake),
         )
     log_rows = without_interruptions(plan, log_rows, offline_values, calls.interrupted)
     features: dict[str, RecomputedFeature] = {}
@@ -340,10 +343,11 @@ def _compare_row(
     return features
 
 
-def _read_entity_events(lake: Lake, view: ViewPlan, spine: pa.Table) -> pa.Table:
+def _read_entity_events(lake: Lake, row: LoggedRows, view: ViewPlan, spine: pa.Table) -> pa.Table:
     """Returns a view's events for the entity in the logged row."""
     filters = key_conditions(view.view, [spine[name][0].as_py() for name in view.key_columns])
+    columns = [*view.source_columns, PARTITION_COLUMN, OFFSET_COLUMN]
+    if read := row.readers.get(view.role, {}).get(row.positions[view.role][0].version):
+        return pa.concat_tables(read(columns, filters))
     events = open_event_table(view.view.source, lake)
-    return events.scan(
-        events.latest(), [*view.source_columns, PARTITION_COLUMN, OFFSET_COLUMN], filters
-    )
+    return events.scan(events.latest(), columns, filters)

@@ -80,6 +80,7 @@ def check_source_readable(platform: Platform, caller: Identity, source: Source) 
         return
     if source.at is not None:
         _check_external_locations(platform.settings, caller, [resource_from_definition(source)])
+    if not source.has_lake_table:
         return
     with platform.catalog() as catalog:
         resources = [*_resources_by_address(catalog).values()]

@@ -14,6 +14,7 @@ from tondo.app.errors import BadInput
 from tondo.app.replay.results.replay import ReplayedFeature
 from tondo.app.replay.service.candidate import Candidate
 from tondo.app.replay.service.feature_changes import position_roles
+from tondo.app.replay.service.history_changes import HistoryChanges
 from tondo.app.replay.service.parts import LogPart, ValueState, value_states
 from tondo.app.replay.service.reproduction import (
     ALTERED_PREFIX,
@@ -27,8 +28,9 @@ from tondo.features.batch.kernel import PointInTimeFeatures
 from tondo.features.batch.queries import Mask
 from tondo.features.definitions.output_changes import changed_outputs, minimal_plan
 from tondo.features.definitions.plan import OutputFeature, select_outputs
+from tondo.features.offline.hybrid.boundary import boundary_key
 from tondo.features.offline.lake import Lake
-from tondo.features.online.position_join.event_buckets import Backfills, Mapper
+from tondo.features.online.position_join.event_buckets import Mapper
 from tondo.features.online.position_join.join import PositionJoin
 from tondo.features.online.recomputing.backfills import with_joined_views
 from tondo.features.online.recomputing.comparable import expired_before
@@ -73,11 +75,19 @@ class CandidateFeatures:
                 "freshness": "served" if all(v.role in self._roles for v in views) else "request",
             }
 
-    def compute(self, lake: Lake, backfills: Backfills, run: Mapper) -> None:
+    def compute(self, lake: Lake, changes: HistoryChanges, run: Mapper) -> None:
         """Joins the changed and new features, without the rows that the served versions lacked."""
-        if self.plan.views:
-            by_role = {role: backfills.get(served, {}) for role, served in self._roles.items()}
-            self._join.compute(lake, by_role, run)
+        if not self.plan.views:
+            return
+        backfills = {role: changes.backfills.get(each, {}) for role, each in self._roles.items()}
+        served_sources = {view.role: view.view.source for view in self._served.views}
+        boundaries = {
+            view.role: changes.boundaries[served]
+            for view in self.plan.views
+            if (served := self._roles.get(view.role, "")) in changes.boundaries
+            and boundary_key(view.view.source) == boundary_key(served_sources[served])
+        }
+        self._join.compute(lake, backfills, run, boundaries)
 
     def read(self, index: int) -> pa.Table:
         """Returns all of the candidate's outputs for a part."""

@@ -19,6 +19,7 @@ from tondo.app.replay.results.comparison import ReplayCheck, ReplayComparison
 from tondo.app.replay.service.candidate import Candidate
 from tondo.app.replay.service.candidate_features import CandidateFeatures
 from tondo.app.replay.service.feature_changes import model_inputs
+from tondo.app.replay.service.history_changes import HistoryChanges
 from tondo.app.replay.service.outcomes import ReplayOutcomeReader
 from tondo.app.replay.service.package_answers import package_answers
 from tondo.app.replay.service.parts import LogPart, mapper_for
@@ -28,7 +29,6 @@ from tondo.app.reports.numbers import format_share
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.queries import Mask, to_contiguous
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN
-from tondo.features.online.position_join.event_buckets import Backfills
 from tondo.training.package import Package, Runtime
 from tondo.training.package.answer import PREDICTION
 from tondo.training.package.arrays import Floats
@@ -63,7 +63,7 @@ class CandidateRun:
         self._comparison = Comparison(outcomes.with_model_settings(settings))
 
     def add(
-        self, group: CandidateFeatures, backfills: Backfills, on_part: Callable[[LogPart], None]
+        self, group: CandidateFeatures, changes: HistoryChanges, on_part: Callable[[LogPart], None]
     ) -> None:
         """Compares a group whose parts have been reproduced."""
         parts = group.parts
@@ -76,7 +76,7 @@ class CandidateRun:
             return self._candidate.package or parts[index].package
 
         with mapper_for(group.plan) as run, closing(labels):
-            group.compute(self._platform.lake(), backfills, run)
+            group.compute(self._platform.lake(), changes, run)
             for package, indexes in itertools.groupby(range(len(parts)), package_for):
                 with closing(package.open_runtime()) as runtime:
                     for index, batch in run(partial(self._score, group, package, runtime), indexes):

@@ -17,10 +17,11 @@ from tondo.app.replay.service.reasons import Reason
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.queries import Mask
 from tondo.features.definitions.derivations import upstream_sources
-from tondo.features.definitions.plan import ServicePlan, ViewPlan
+from tondo.features.definitions.plan import ViewPlan
 from tondo.features.offline.ingest import ERASED_AT_KEY, REPLACED_AT_KEY
 from tondo.features.online.recomputing.backfills import Backfill, find_backfill, with_joined_views
-from tondo.features.online.recomputing.comparable import expired_before
+from tondo.features.online.recomputing.boundaries import served_boundaries
+from tondo.features.online.recomputing.comparable import change_marks, expired_before
 from tondo.features.online.recomputing.served_events import NEVER
 from tondo.features.online.view_ids import view_id
 
@@ -28,11 +29,12 @@ from tondo.features.online.view_ids import view_id
 class HistoryChanges:
     """The erasures, replacements, expiry and backfills that affect one plan's served values."""
 
-    def __init__(self, platform: Platform, plan: ServicePlan) -> None:
+    def __init__(self, platform: Platform, parts: Sequence[LogPart]) -> None:
+        plan = parts[0].package.plan
         self._platform, self._plan, self._lake = platform, plan, platform.lake()
         sources = [each.view.source for view in plan.views for each in with_joined_views(view)]
-        tables = {each.table for source in sources for each in (source, *upstream_sources(source))}
-        self._marks = {n: self._lake.describe(n).summary for n in tables & {*self._lake.tables()}}
+        tables = {s.table: s for source in sources for s in (source, *upstream_sources(source))}
+        self._marks = {table: change_marks(each, self._lake) for table, each in tables.items()}
         self._library = platform.library()
         stale_views = read_pending(platform.home).stale_views
         self._stale = [
@@ -40,6 +42,13 @@ class HistoryChanges:
         ]
         self.backfills = defaultdict[str, dict[int, Backfill]](dict)
         self._uncertain_versions = defaultdict[str, list[int]](list)
+        served = {
+            view.role: served_boundaries(plan, view, self._lake, _first_requests(parts, view.role))
+            for view in plan.views
+            if view.view.source.is_hybrid
+        }
+        self.boundaries = {role: each.readable for role, each in served.items()}
+        self._expired_versions = {role: [*each.expired] for role, each in served.items()}
 
     def find_backfills(self, parts: Sequence[LogPart]) -> bool:
         """Looks for rows that served versions lacked, and returns whether there may be any."""
@@ -92,7 +101,10 @@ class HistoryChanges:
                 yield Reason.ERASED, served_at <= self._mark(table, ERASED_AT_KEY)
             yield Reason.REPLACED, positions.cuts <= self._mark(source.table, REPLACED_AT_KEY)
             yield Reason.EXPIRED, times < expired_before(each, now)
-            yield Reason.EXTERNAL, np.full(len(times), source.at is not None)
+            is_pinned = source.at is None or (each is view and source.is_hybrid)
+            yield Reason.EXTERNAL, np.full(len(times), not is_pinned)
+        expired_versions = self._expired_versions.get(view.role, [])
+        yield Reason.SNAPSHOT_EXPIRED, np.isin(positions.versions, expired_versions)
         uncertain_versions = self._uncertain_versions.get(view.role, [])
         yield Reason.BACKFILL, np.isin(positions.versions, uncertain_versions)
 

@@ -31,6 +31,10 @@ class Reason(Enum):
     EXPIRED = "The windows reach further back than keep= of their source."
     BACKFILL = "Rows were backfilled, and it is no longer known which of them the store had."
     EXTERNAL = "The features read an external table, whose earlier contents are unknown."
+    SNAPSHOT_EXPIRED = (
+        "The snapshot of the external table that was served has expired, or the streamed events "
+        "that followed it have."
+    )
     FUNCTION = (
         "A Python function now gives other results. It must not depend on the clock, the batch, "
         "earlier calls or undeclared files."

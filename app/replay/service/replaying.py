@@ -69,12 +69,10 @@ def run_replay(
         on_compared = _track_parts(advance, "compare", requests.parts)
         for index, parts in enumerate(groups):
             advance("recompute features", 0, 0)
-            reasons, backfills = reproduce(
-                platform, parts, folder / f"served-{index}", on_reproduced
-            )
+            reasons, changes = reproduce(platform, parts, folder / f"served-{index}", on_reproduced)
             counts.update(reasons)
             if run is not None:
-                run.add(features[index], backfills, on_compared)
+                run.add(features[index], changes, on_compared)
         comparison, notes = run.result() if run else (None, [])
     if run and (skipped_rows := requests.skipped.rows(*Reason)):
         notes.append(

@@ -29,7 +29,6 @@ from tondo.features.batch.kernel import PointInTimeFeatures
 from tondo.features.batch.queries import Mask
 from tondo.features.definitions.plan import ServicePlan, select_outputs
 from tondo.features.online.function_use import plan_functions
-from tondo.features.online.position_join.event_buckets import Backfills
 from tondo.features.online.position_join.join import PositionJoin
 from tondo.features.online.position_join.positions import UNAVAILABLE
 from tondo.features.user_code.failures import FunctionUnavailable
@@ -52,6 +51,7 @@ _HISTORY_REASONS = (
     Reason.EXPIRED,
     Reason.BACKFILL,
     Reason.EXTERNAL,
+    Reason.SNAPSHOT_EXPIRED,
 )
 _ROUNDING_TOLERANCE = 1e-4
 _MAX_FUTILE_REQUESTS = 200
@@ -59,9 +59,9 @@ _MAX_FUTILE_REQUESTS = 200
 
 def reproduce(
     platform: Platform, parts: Sequence[LogPart], folder: Path, on_part: Callable[[LogPart], None]
-) -> tuple[ReasonCounts, Backfills]:
+) -> tuple[ReasonCounts, HistoryChanges]:
     """Reproduces parts that share a plan, and saves ``RECOMPUTED`` for each of them."""
-    changes = HistoryChanges(platform, parts[0].package.plan)
+    changes = HistoryChanges(platform, parts)
     check = partial(_check_parts, platform, parts, changes, folder, on_part)
     try:
         counts = check()
@@ -74,7 +74,7 @@ def reproduce(
         for part in parts:
             counts.add(Reason.UNAVAILABLE, part.log(), detail=f"Cause: {error.what}")
             part.save(RECOMPUTED, part.log().select([PREDICTION]))
-    return counts, changes.backfills
+    return counts, changes
 
 
 def _check_parts(
@@ -93,7 +93,7 @@ def _check_parts(
         return parts[index], part_check.run(join.outputs(index), runtime)
 
     with mapper_for(plan) as run:
-        join.compute(platform.lake(), changes.backfills, run)
+        join.compute(platform.lake(), changes.backfills, run, changes.boundaries)
         for package, indexes in itertools.groupby(range(len(parts)), lambda i: parts[i].package):
             with closing(package.open_runtime()) as runtime:
                 for part, part_counts in run(partial(check, runtime), indexes):

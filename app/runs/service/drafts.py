@@ -51,6 +51,8 @@ def check_drafts(platform: Platform, drafts: Sequence[Resource]) -> ServicePlan:
         # Labels, derived tables and erasures all go by the applied source.
         if not is_new and input_options(source) != input_options(applied[source.name]):
             problem, call = "differs from the applied one", "apply({0})"
+        elif is_new and source.is_hybrid:
+            problem, call = "has a stream, but is not applied", "apply({0})"
         elif is_new and source.at is None and source.table not in platform.tables():
             problem, call = "has no rows", "derive({0})" if source.derived else "ingest({0}, rows)"
         else:

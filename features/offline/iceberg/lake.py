@@ -143,7 +143,7 @@ class IcebergLake:
         on_moved: Callable[[str], None] = lambda old_location: None,
     ) -> None:
         self.place = LakeLocation.coerce(root)
-        self._clock = clock or SystemClock()
+        self.clock = clock or SystemClock()
         self._manifests: ManifestCache | None = None
         with translate_storage_errors(f"the lake at {self.place.tables}"):
             self.place.folder.mkdir(parents=True, exist_ok=True)
@@ -156,7 +156,7 @@ class IcebergLake:
             relocate(self.place, self._catalog.engine, self._locks, on_moved)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return IcebergLake, (self.place, self._clock)
+        return IcebergLake, (self.place, self.clock)
 
     @property
     def root(self) -> Path:
@@ -396,7 +396,7 @@ class IcebergLake:
         table = self._table(name)
         self._check_digest_is_new(table, digest)
         previous_summary = snapshot_summary(get_current_snapshot(table.metadata))
-        properties = next_summary(previous_summary, summary, digest, self._clock.now())
+        properties = next_summary(previous_summary, summary, digest, self.clock.now())
         transaction = MetadataTransaction(table)
         update = transaction.update_snapshot(snapshot_properties=properties)
         with (

@@ -140,10 +140,6 @@ class MaintainedLake(Lake, Protocol):
         """
         ...
 
-    def summary(self, name: str, snapshot: int | None) -> Mapping[str, str]:
-        """Returns a snapshot's summary, or the latest if ``snapshot`` is None or expired."""
-        ...
-
     def versions(self) -> dict[str, str]:
         """Returns a version string per table, which changes whenever its snapshots do."""
         ...

@@ -5,6 +5,7 @@ Memory depends on the size of a part and of a bucket, not on the number of reque
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -27,6 +28,7 @@ from tondo.features.batch.queries import Ints
 from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.plan import ServicePlan, ViewPlan, key_inputs_plan, lookup_rounds
 from tondo.features.offline.events import open_event_table
+from tondo.features.offline.hybrid.boundary import Boundary
 from tondo.features.offline.join import columns_by_source, pin_snapshots, resolve_snapshots
 from tondo.features.offline.joining.external_events import build_scan_conditions
 from tondo.features.offline.joining.join_work import event_partition_key
@@ -48,12 +50,15 @@ from tondo.features.online.position_join.event_buckets import (
 )
 from tondo.features.online.position_join.kernel import PositionKernel
 from tondo.features.online.position_join.positions import Positions
+from tondo.features.online.recomputing.boundaries import Boundaries
 from tondo.features.online.recomputing.rejoined import rejoin_events
 from tondo.features.online.recomputing.served_events import NEVER
 from tondo.features.reading.piece import row_ranges
+from tondo.features.values.frozen import FrozenMap
 
 TASK_REQUESTS = 131_072
 TASK_EVENTS = 400_000
+_CURRENT: Boundaries = FrozenMap()
 _MAX_REQUEST_BUCKETS = 32
 """Every task opens a file per part, so a longer log gets more tasks per bucket instead."""
 
@@ -88,28 +93,34 @@ class PositionJoin:
         self._parts, self._position_roles, self._folder = parts, position_roles, folder
         self._tasks: dict[str, list[_Task]] = {}
 
-    def compute(self, lake: Lake, backfills: Backfills, run: Mapper) -> None:
-        """Computes the stored features of all parts. Raises NotFound or Conflict for a source."""
+    def compute(
+        self, lake: Lake, backfills: Backfills, run: Mapper, boundaries: Boundaries = _CURRENT
+    ) -> None:
+        """Computes the stored features of all parts. Raises NotFound or Conflict for a source.
+
+        A view with ``boundaries`` reads its hybrid source once for each of them.
+        """
         self._folder.mkdir()
         snapshots = resolve_snapshots(self._plan, lake)
         request_count, first_time, first_cut = self._survey()
         bucket_count = self._choose_bucket_count(lake, request_count)
-        events: dict[Hashable, EventBuckets] = {}
-        with pin_snapshots(lake, snapshots):
-            for index, (name, (source, _)) in enumerate(columns_by_source(self._plan).items()):
-                views = self._plan.views_of(name)
-                # With clock="replay", a request can see events that became available after it.
-                conditions = build_scan_conditions(views, (first_time, NEVER), inclusive=False)
-                tables = open_event_table(source, lake, snapshots).pieces(
-                    snapshots[source.table],
-                    event_columns(views, backfills),
-                    [each for each in conditions if each.operator == ">="],
-                )
-                folder = self._folder / f"events-{index}"
-                events |= partition_events(
-                    views, backfills, tables, folder, bucket_count, first_cut, run
-                )
-        for view in (view for views in lookup_rounds(self._plan) for view in views):
+
+        def read_events(
+            views: Sequence[ViewPlan], folder: Path, boundary: Boundary | None = None
+        ) -> dict[Hashable, EventBuckets]:
+            source = views[0].view.source
+            # With clock="replay", a request can see events that became available after it.
+            conditions = build_scan_conditions(views, (first_time, NEVER), inclusive=False)
+            tables = open_event_table(source, lake, snapshots, boundary=boundary).pieces(
+                snapshots[source.table],
+                event_columns(views, backfills),
+                [each for each in conditions if each.operator == ">="],
+            )
+            return partition_events(views, backfills, tables, folder, bucket_count, first_cut, run)
+
+        def compute_view(
+            view: ViewPlan, events: Mapping[Hashable, EventBuckets], versions: Sequence[int] = ()
+        ) -> None:
             buckets = events[event_partition_key(view)]
             kernel = PositionKernel(
                 view,
@@ -119,7 +130,21 @@ class PositionJoin:
                 _joined_load_times(view, lake, first_cut),
                 partial(rejoin_events, lake),
             )
-            self._compute_view(kernel, buckets, bucket_count, run)
+            self._compute_view(kernel, buckets, bucket_count, versions, run)
+
+        events: dict[Hashable, EventBuckets] = {}
+        with pin_snapshots(lake, snapshots):
+            for index, name in enumerate(columns_by_source(self._plan)):
+                if views := [v for v in self._plan.views_of(name) if v.role not in boundaries]:
+                    events |= read_events(views, self._folder / f"events-{index}")
+            for view in (view for views in lookup_rounds(self._plan) for view in views):
+                if view.role not in boundaries:
+                    compute_view(view, events)
+                    continue
+                folder = self._folder / "events"
+                for boundary, versions in self._group_versions(view, boundaries).items():
+                    compute_view(view, read_events([view], folder, boundary), versions)
+                    shutil.rmtree(folder)
 
     def outputs(self, part: int) -> PointInTimeFeatures:
         """Returns a part's values and error masks, by output column."""
@@ -143,6 +168,18 @@ class PositionJoin:
                 first_cut = int(positions.cuts[positions.versions > 0].min(initial=first_cut))
         return count, first_time, first_cut
 
+    def _group_versions(
+        self, view: ViewPlan, boundaries: Boundaries
+    ) -> dict[Boundary | None, list[int]]:
+        """Groups a view's served versions by boundary. None stands for the current one."""
+        role, versions = self._position_roles[view.role], set[int]()
+        for spine in (open_partition(path, 0) for path in self._parts):
+            versions.update(np.unique(Positions.from_columns(spine, role).versions).tolist())
+        groups: dict[Boundary | None, list[int]] = {}
+        for version in sorted(versions):
+            groups.setdefault(boundaries[view.role].get(version), []).append(version)
+        return groups
+
     def _choose_bucket_count(self, lake: Lake, request_count: int) -> int:
         counts = [
             _MAX_REQUEST_BUCKETS  # the size of an external table is unknown
@@ -154,24 +191,33 @@ class PositionJoin:
         return max([min(for_requests, _MAX_REQUEST_BUCKETS), *counts])
 
     def _compute_view(
-        self, kernel: PositionKernel, events: EventBuckets, bucket_count: int, run: Mapper
+        self,
+        kernel: PositionKernel,
+        events: EventBuckets,
+        bucket_count: int,
+        versions: Sequence[int],
+        run: Mapper,
     ) -> None:
-        all_parts, prefix = range(len(self._parts)), f"view-{len(self._tasks)}"
-        sizes = np.array([*run(partial(self._write_keys, kernel.view, bucket_count), all_parts)])
+        """Computes the requests that ``versions`` served, or all if it is empty."""
+        all_parts, prefix = range(len(self._parts)), f"view-{sum(map(len, self._tasks.values()))}"
+        write_keys = partial(self._write_keys, kernel.view, bucket_count, versions)
+        sizes = np.array([*run(write_keys, all_parts)])
         tasks = [
             _Task(kernel, events, bucket, parts, self._folder / f"{prefix}-{bucket}-{parts.start}")
             for bucket in range(bucket_count)
             for parts in row_ranges(sizes[:, bucket].tolist(), TASK_REQUESTS)
             if sizes[parts, bucket].any()
         ]
-        self._tasks[kernel.view.role] = [*run(self._run_task, tasks)]
+        self._tasks.setdefault(kernel.view.role, []).extend(run(self._run_task, tasks))
         for part in all_parts:
             self._keys_path(part).unlink()
 
     def _keys_path(self, part: int) -> Path:
         return self._folder / f"keys-{part}"
 
-    def _write_keys(self, view: ViewPlan, bucket_count: int, part: int) -> list[int]:
+    def _write_keys(
+        self, view: ViewPlan, bucket_count: int, versions: Sequence[int], part: int
+    ) -> list[int]:
         plan, spine = self._plan, open_partition(self._parts[part], 0)
         if plan.keys_of(view.role):
             inputs = key_inputs_plan(plan, view.role).views
@@ -183,6 +229,9 @@ class PositionJoin:
         keys = keys.append_column(ROW_COLUMN, pa.array(np.arange(len(keys), dtype=np.int32)))
         for name, column in positions.to_columns(view.role).items():
             keys = keys.append_column(name, column)
+        if versions:
+            is_selected = np.isin(positions.versions, versions)
+            keys, buckets = keys.filter(is_selected), buckets[is_selected]
         return write_partitioned(self._keys_path(part), keys, buckets, bucket_count)
 
     def _run_task(self, task: _Task) -> _Task:

@@ -5,23 +5,28 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterator
 from dataclasses import replace
+from functools import partial
 
 import numpy as np
 
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.queries import Mask
 from tondo.features.definitions.plan import ServicePlan, ViewPlan, select_outputs
+from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
 from tondo.features.language.previous import previous_reach
 from tondo.features.offline.events import open_event_table
+from tondo.features.offline.hybrid.boundary import read_boundary
 from tondo.features.offline.ingest import ERASED_AT_KEY, REPLACED_AT_KEY
 from tondo.features.offline.lake import Lake
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN, LoggedRows
 from tondo.features.online.recomputing.backfills import Backfill, find_backfill, with_joined_views
+from tondo.features.online.recomputing.boundaries import served_boundaries
 from tondo.features.online.recomputing.served_events import NEVER
 from tondo.features.online.served import NOWHERE
 from tondo.features.online.store import OnlineReads, Version
 from tondo.features.online.view_ids import base_view_id, online_views, view_id
+from tondo.features.outside.erased_keys import ErasedKeys
 
 _Exclusion = tuple[str, Mask, str]
 """A role, the rows for which it cannot be recomputed, and the reason."""
@@ -46,7 +51,30 @@ def comparable_rows(
         each for view in plan.views for each in _changed(plan, view, lake, rows, stale, online)
     ]
     exclusions += [each for view in plan.views for each in _expired(view, rows, now)]
-    return _leave_out(plan, replace(rows, left_out=Counter({_NOT_SERVED: not_served})), exclusions)
+    rows = _leave_out(plan, replace(rows, left_out=Counter({_NOT_SERVED: not_served})), exclusions)
+    for view in (each for each in plan.views if each.view.source.is_hybrid):
+        rows = _with_boundaries(plan, view, lake, rows)
+    return rows
+
+
+def _with_boundaries(plan: ServicePlan, view: ViewPlan, lake: Lake, rows: LoggedRows) -> LoggedRows:
+    """Adds a reader for each served version of a view, or leaves out that version's values."""
+    source, positions = view.view.source, rows.positions[view.role]
+    served = {(p.version, p.cut) for p in positions if p != NOWHERE}
+    boundaries = served_boundaries(plan, view, lake, served)
+    snapshot = open_event_table(source, lake).latest()
+    by_boundary = {
+        each: partial(open_event_table(source, lake, boundary=each).pieces, snapshot)
+        for each in set(boundaries.readable.values())
+    }
+    readers = {number: by_boundary[each] for number, each in boundaries.readable.items()}
+    numbers, name = np.array([p.version for p in positions]), view.view.name
+    hint = f"To compare later requests, run: tondo features materialize {name}"
+    exclusions = [
+        (view.role, numbers == number, f"their snapshot has expired: {reason}. {hint}")
+        for number, reason in boundaries.expired.items()
+    ]
+    return _leave_out(plan, replace(rows, readers={**rows.readers, view.role: readers}), exclusions)
 
 
 def with_backfills(
@@ -96,11 +124,14 @@ def _untracked(
     snapshots = {(each.number, each.cut): each.snapshot for each in _versions(plan, view, store)}
     for reader in with_joined_views(view):
         source, served = reader.view.source, {(p.version, p.cut) for p in positions if p != NOWHERE}
-        if reader is view and source.at is not None:
+        if reader is view and not source.has_lake_table:
             latest = open_event_table(source, lake).latest()
             changed = {each for each in served if snapshots.get(each) != latest}
         elif reader is not view and source.at is None:
             changed = {each for each in served if _changed_before(reader, lake, each[1])}
+        elif reader is not view and source.is_hybrid:
+            boundary = read_boundary(lake, source, open_event_table(source, lake).latest())
+            changed = {each for each in served if each[1] <= boundary.recorded_at}
         else:
             continue
         reason = (
@@ -147,9 +178,7 @@ def _changed(
     if numbers := [each.number for each in stale if base_view_id(each.view) == view_id(view.view)]:
         is_stale = np.isin([p.version for p in positions], numbers)
         yield view.role, is_stale, f"an erasure has not rebuilt {name}. {hint}"
-    if view.view.source.at is not None:  # nothing records which of its rows were replaced
-        return
-    marks = lake.describe(table).summary
+    marks = change_marks(view.view.source, lake)
 
     def is_cut_before(mark: str) -> Mask:
         time = int(marks[mark])
@@ -169,6 +198,14 @@ def _changed(
             times = to_micros_array(rows.spine.column(REQUEST_TIME_COLUMN))
             is_earlier, hint = is_earlier & (times <= int(marks[ERASED_AT_KEY])), _NEW_REQUESTS
         yield view.role, is_earlier, f"they may include events since erased from {table}. {hint}"
+
+
+def change_marks(source: Source, lake: Lake) -> dict[str, str]:
+    """Returns the marks of a source's lake table, with the last erasure from its external one."""
+    marks = dict(lake.describe(source.table).summary) if source.table in lake.tables() else {}
+    if source.at is not None and (erased_at := ErasedKeys(source, lake).erased_at):
+        marks[ERASED_AT_KEY] = str(max(erased_at, int(marks.get(ERASED_AT_KEY, 0))))
+    return marks
 
 
 def expired_before(view: ViewPlan, now: int) -> int:

@@ -21,7 +21,7 @@ from tondo.features.language.expressions import Aggregated, Call, DurationLit
 _DURATIONS = frozenset(
     {"active_within", "after", "duplicates_within", "every", "expires_after", "fresh", "half_life"}
     | {"hop", "keep", "label_delay", "lag", "lateness", "load_limit", "lookback", "max_staleness"}
-    | {"time_limit", "ttl", "wait", "within", "train", "validate", "test"}
+    | {"time_limit", "ttl", "wait", "within", "train", "validate", "test", "boundary"}
 )
 _TIMES = ("anchor", "complete_from", "complete_until")
 _LISTS = ("event_id", "joins", "optional", "tags", "unique", "views")
@@ -58,7 +58,7 @@ def _before_validation(value: Any) -> dict[str, Any]:
             available_at = APPENDED_AT_COLUMN if value.stream else value.event_time
             is_topic = value.topic and value.stream == value.name
             return {
-                "table": "" if value.at else value.table,
+                "table": value.table if value.has_lake_table else "",
                 "event_time": "" if value.has_facts else value.event_time,
                 "available_at": "" if value.available_at == available_at else value.available_at,
                 "schema": value.schema and _python_types(value.given_columns),

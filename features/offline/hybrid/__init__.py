@@ -1,0 +1,1 @@
+"""Sources whose older events are in an external table, and whose newer ones come from a stream."""
