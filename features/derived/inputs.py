@@ -18,10 +18,13 @@ from tondo.features.derived.planning import InputVersion
 from tondo.features.derived.ranges import END, START, Ranges, overlaps, since
 from tondo.features.derived.recomputation import RowFiles
 from tondo.features.derived.row_files import scratch_layout
-from tondo.features.derived.state import InputState
+from tondo.features.derived.state import ExternalVersion, InputState
 from tondo.features.derived.workspace import Workspace
+from tondo.features.errors import NotFound
+from tondo.features.offline.events import open_event_table
+from tondo.features.outside.changes import ReadTables, UnknownChanges
 from tondo.features.outside.places import Query
-from tondo.features.outside.table import open_external
+from tondo.features.outside.table import ExternalTable, open_external
 
 
 class PinnedInput:
@@ -34,6 +37,7 @@ class PinnedInput:
         self._workspace = workspace
         self._lake = workspace.lake
         self._deduplicated_paths: dict[str, list[str]] = {}
+        self._unchanged_state: InputState | None = None
 
     def select(self, ranges: Ranges | None = None, cut: int | None = None) -> RowFiles:
         """Returns the rows that count. ``ranges`` do not apply to a table without times."""
@@ -52,13 +56,38 @@ class PinnedInput:
 
     def changes_since(self, previous: InputState) -> Ranges:
         """Returns the event times of the rows that changed, other than by expiring."""
-        # A query's snapshot is only its newest time, which a correction leaves as it is.
-        if previous.snapshot == self._snapshot and not isinstance(self.source.at, Query):
-            return ()
         if self.source.at is not None:
-            return changed_days(self._daily_checksums, previous.checksums)
+            times = self._external_changes(previous)
+            self._unchanged_state = None if times else previous
+            return times
+        if previous.snapshot == self._snapshot:
+            return ()
         old_paths = self._spans(self.source.event_time, previous.snapshot).keys()
         added, removed = self._event_spans.keys() - old_paths, old_paths - self._event_spans.keys()
+        return self._changed_times(added, removed)
+
+    def state(self) -> InputState:
+        """Returns the record from which the next run finds the changes."""
+        if self.source.at is None:
+            return self._version.state
+        if self._unchanged_state is not None:
+            return replace(self._version.state, checksums=self._unchanged_state.checksums)
+        return replace(self._version.state, checksums=summarize_checksums(self._daily_checksums))
+
+    def _external_changes(self, previous: InputState) -> Ranges:
+        """Compares the files that changed or, if the table cannot tell which, all days."""
+        # A database can change between taking its bookmark and copying its rows.
+        if previous.external is not None and not isinstance(self.source.at, Query):
+            if replace(previous, checksums=()) == self._version.state:
+                return ()
+            if not self.source.is_hybrid:
+                table, scratch = open_external(self.source, self._lake), self._workspace.scratch
+                task = partial(_copy_changes, table, previous.external, self._snapshot, scratch)
+                if files := self._workspace.run("read changes", task):
+                    return self._changed_times(*files)
+        return changed_days(self._daily_checksums, previous.checksums)
+
+    def _changed_times(self, added: Collection[str], removed: Collection[str]) -> Ranges:
         if not added and not removed:
             return ()
         related: Collection[str] = ()
@@ -67,12 +96,6 @@ class PinnedInput:
         files = (RowFiles(self.source, tuple(sorted(paths))) for paths in (added, removed, related))
         times = self._workspace.run("find changes", partial(changed_times, *files))
         return since(times, self._version.expired_before) or ()
-
-    def state(self) -> InputState:
-        """Returns the record from which the next run finds the changes."""
-        if self.source.at is None:
-            return self._version.state
-        return replace(self._version.state, checksums=summarize_checksums(self._daily_checksums))
 
     @property
     def _may_have_duplicates(self) -> bool:
@@ -83,8 +106,14 @@ class PinnedInput:
     def _event_spans(self) -> dict[str, tuple[int, int]]:
         if self.source.at is None:
             return self._spans(self.source.event_time, self._snapshot)
-        task = partial(_copy_external, self.source, self._snapshot, self._workspace.scratch)
-        return dict.fromkeys(self._workspace.run("read external table", task), (START, END))
+        table = open_event_table(self.source, self._lake)
+        read = partial(table.pieces, self._snapshot, list(self.source.columns))
+        task = partial(_copy_rows, read, self.source, self._workspace.scratch)
+        # Other nodes may not reach the lake's catalog, which a hybrid source needs.
+        paths = (
+            task() if self.source.is_hybrid else self._workspace.run("read external table", task)
+        )
+        return dict.fromkeys(paths, (START, END))
 
     @cached_property
     def _daily_checksums(self) -> dict[int, int]:
@@ -112,6 +141,16 @@ class PinnedInput:
         return others
 
 
-def _copy_external(source: Source, snapshot: int, scratch: str) -> list[str]:
-    tables = open_external(source).pieces(snapshot, list(source.columns))
-    return [file.path for file in scratch_layout(scratch, source.columns).write(tables)]
+def _copy_rows(read: ReadTables, source: Source, scratch: str) -> list[str]:
+    return [file.path for file in scratch_layout(scratch, source.columns).write(read())]
+
+
+def _copy_changes(
+    table: ExternalTable, previous: ExternalVersion, snapshot: int, scratch: str
+) -> list[list[str]] | None:
+    """Returns copies of the added rows and of the removed ones, or None if they are unknown."""
+    try:
+        changes = table.changes(previous.snapshot, snapshot, previous.bookmark, table.names())
+        return [_copy_rows(r, table.source, scratch) for r in (changes.added, changes.removed)]
+    except (NotFound, UnknownChanges):
+        return None

@@ -10,10 +10,17 @@ from tondo.features.definitions.derivations import map_inputs, with_columns
 from tondo.features.definitions.fingerprint import derivation_digest, strip_metadata
 from tondo.features.definitions.serial import to_canonical_json, to_data
 from tondo.features.definitions.sources import Source
-from tondo.features.derived.state import DerivedState, InputState, read_state, require_derived
+from tondo.features.derived.state import (
+    DerivedState,
+    ExternalVersion,
+    InputState,
+    read_state,
+    require_derived,
+)
 from tondo.features.durations import DAY
 from tondo.features.errors import Conflict, NotFound
 from tondo.features.lineage.columns import columns_read
+from tondo.features.offline.events import open_event_table
 from tondo.features.offline.lake import Lake, source_table_spec, with_table_schema
 from tondo.features.offline.tables.added_rows import snapshot_rows
 from tondo.features.offline.tables.maintenance import EXPIRED
@@ -37,12 +44,12 @@ def refresh_reason(lake: Lake, source: Source, now: int) -> str | None:
     state = read_state(lake, source.table)
     if (reason := definition_reason(source, state)) or state is None:
         return reason
+    if names := [each.name for each in source.inputs.values() if isinstance(each.at, Query)]:
+        return f"{', '.join(names)} may have changed"  # a database has no snapshots
     try:
         versions = input_versions(lake, source)
     except (Conflict, NotFound) as error:
         return error.what
-    if names := [each.name for each in source.inputs.values() if isinstance(each.at, Query)]:
-        return f"{', '.join(names)} may have changed"  # a database has no snapshots
     return full_run_reason(lake, source, state, versions) or change_reason(state, versions, now)
 
 
@@ -56,14 +63,24 @@ def with_input_schema(lake: Lake, source: Source) -> Source:
     """Returns an input with its declared or stored columns, and without its joins."""
     source = replace(source, joins=None) if source.joins else source
     if source.at is not None and source.schema is None:
-        return source.with_schema(open_external(source).infer_columns())
+        return source.with_schema(open_external(source.external_part).infer_columns())
     return with_table_schema(source, lake)
+
+
+def _external_version(lake: Lake, source: Source) -> InputVersion:
+    table = open_external(source.external_part, lake)
+    snapshot, rows = table.latest(), 0
+    bookmark, columns = table.bookmark(snapshot), dict(table.source.columns)
+    external = ExternalVersion(snapshot, bookmark, table.erased.erased_at, columns)
+    if source.is_hybrid:
+        snapshot = open_event_table(source, lake).latest()
+        rows = snapshot_rows(lake, source.table, snapshot) or 0
+    return InputVersion(source, InputState(source.table, snapshot, rows, external=external))
 
 
 def _input_version(lake: Lake, source: Source) -> InputVersion:
     if source.at is not None:
-        source = with_input_schema(lake, source)
-        return InputVersion(source, InputState(source.table, open_external(source).latest()))
+        return _external_version(lake, with_input_schema(lake, source))
     if source.derived is not None:
         require_derived(lake, source)
     try:
@@ -120,6 +137,8 @@ def full_run_reason(
         previous = state.inputs[name]
         if previous.table != version.state.table:
             return f"{version.source.name} has moved to {version.state.table}"
+        if previous.erased_at != version.state.erased_at:
+            return f"rows were erased from {version.source.name}"
         if version.source.at is None and previous != version.state:
             rows = snapshot_rows(lake, previous.table, previous.snapshot)
             if rows is None:
@@ -137,6 +156,7 @@ def change_reason(
         version.source.name
         for name, version in versions.items()
         if version.state.snapshot != state.inputs[name].snapshot
+        or version.state.external != state.inputs[name].external
     }
     if names:
         return f"{', '.join(sorted(names))} changed"

@@ -31,6 +31,7 @@ from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.iceberg.files import translate_storage_errors
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.tables.added_rows import snapshot_rows
+from tondo.features.outside.erased_keys import ErasedKeys
 from tondo.features.system.clock import Clock, SystemClock
 from tondo.features.system.progress import ProgressCallback, ignore_progress
 from tondo.features.values.dtypes import DType
@@ -171,7 +172,7 @@ class _Refresh:
         for name, version in versions.items():
             previous = state.inputs.get(name) if state else None
             for each in filter(None, (version.state, previous)):
-                if version.source.at is None and each.table == version.state.table:
+                if version.source.has_lake_table and each.table == version.state.table:
                     pins.enter_context(lake.reading(each.table, each.snapshot))
         self.inputs = {name: PinnedInput(version, workspace) for name, version in versions.items()}
         self._horizon = planning.find_horizon(source, versions)
@@ -286,7 +287,12 @@ class _Refresh:
     def _check_nothing_was_erased(self) -> None:
         for version in self._versions.values():
             table, snapshot, rows = version.state.table, version.state.snapshot, version.state.rows
-            if version.source.at is None and snapshot_rows(self._lake, table, snapshot) != rows:
+            if version.source.at is None:
+                is_erased = snapshot_rows(self._lake, table, snapshot) != rows
+            else:
+                erased_at = ErasedKeys(version.source, self._lake).erased_at
+                is_erased = erased_at != version.state.erased_at
+            if is_erased:
                 raise Conflict(
                     f"rows were erased from {table} while {self._source.name!r} was derived",
                     f"Run it again: tondo features derive {self._source.name}",

@@ -24,18 +24,35 @@ _FORMAT = 2
 
 
 @dataclass(frozen=True, slots=True)
+class ExternalVersion:
+    """An external table's snapshot, its bookmark for ``columns``, and its last erasure (UTC µs)."""
+
+    snapshot: int
+    bookmark: str
+    erased_at: int
+    columns: Mapping[str, DType]
+
+
+@dataclass(frozen=True, slots=True)
 class InputState:
     """The version of an input that was read.
 
     Attributes:
         rows: The row count of a lake snapshot, which only an erasure changes.
         checksums: For an external table, (start, end, checksum) of consecutive event time ranges.
+        external: The version of the external table. Earlier releases did not record it.
     """
 
     table: str
     snapshot: int
     rows: int = 0
     checksums: tuple[tuple[int, int, int], ...] = ()
+    external: ExternalVersion | None = None
+
+    @property
+    def erased_at(self) -> int:
+        """The time of the last erasure from the external table before it was read, or 0."""
+        return self.external.erased_at if self.external else 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +99,11 @@ class DerivedState:
 
     def to_summary(self) -> dict[str, str]:
         """Returns the entry to add to a commit's summary."""
-        return {DERIVED_KEY: orjson.dumps(self).decode()}
+        data = orjson.loads(orjson.dumps(self))
+        for input in data["inputs"].values():
+            if input["external"] is None:
+                del input["external"]
+        return {DERIVED_KEY: orjson.dumps(data).decode()}
 
 
 def parse_state(summary: Mapping[str, str]) -> DerivedState | None:
@@ -92,13 +113,16 @@ def parse_state(summary: Mapping[str, str]) -> DerivedState | None:
     data = orjson.loads(summary[DERIVED_KEY])
     if data.pop("format") > _FORMAT:
         raise DamagedData("the table was derived by a newer release", "Upgrade Tondo.")
-    inputs = {
-        name: InputState(**input | {"checksums": tuple(map(tuple, input["checksums"]))})
-        for name, input in data["inputs"].items()
-    }
+    inputs = {name: _parse_input(input) for name, input in data["inputs"].items()}
     check = CheckState(**data["check"] | {"days": tuple(map(tuple, data["check"]["days"]))})
     pending = tuple(map(tuple, data["pending"]))
     return DerivedState(**data | {"inputs": inputs, "check": check, "pending": pending})
+
+
+def _parse_input(data: dict[str, Any]) -> InputState:
+    external = ExternalVersion(**data["external"]) if "external" in data else None
+    checksums = tuple(map(tuple, data["checksums"]))
+    return InputState(**data | {"checksums": checksums, "external": external})
 
 
 def read_state(lake: Lake, table: str, snapshot: int | None = None) -> DerivedState | None:

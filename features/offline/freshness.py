@@ -16,7 +16,7 @@ from tondo.features.algebra.view import to_micros_array
 from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.planning import with_input_schema
-from tondo.features.derived.state import InputState, read_state
+from tondo.features.derived.state import ExternalVersion, InputState, read_state
 from tondo.features.errors import NotFound
 from tondo.features.labels.timeline import Timeline
 from tondo.features.lineage.columns import event_inputs
@@ -55,10 +55,11 @@ def caught_up_at(lake: Lake, source: Source, now: int, snapshot: int | None = No
 def copy_caught_up_at(lake: Lake, source: Source, snapshot: int, cut: int, now: int) -> int:
     """Like ``caught_up_at``, for a copy of a snapshot's rows that were available before ``cut``."""
     if source.at is not None:
-        is_whole = (
-            open_external(source).latest() == snapshot and newest_row(lake, source, now) < cut
-        )
-        return now if is_whole else cut
+        if source.is_hybrid:
+            is_same = open_event_table(source, lake).latest() == snapshot
+        else:
+            is_same = not open_external(source).has_new_data(snapshot)
+        return now if is_same and newest_row(lake, source, now) < cut else cut
     rows = next(
         (each.rows for each in table_snapshots(lake, source.table) if each.id == snapshot), 0
     )
@@ -165,10 +166,20 @@ def last_row_change(lake: Lake, table: str) -> Snapshot | None:
     return next(reversed([*snapshots[:1], *(after for _, after in _row_changes(snapshots))]), None)
 
 
-def has_changed(lake: Lake, source: Source, version: InputState) -> bool:
+def has_changed(
+    lake: Lake, source: Source, version: InputState, *, check_external: bool = True
+) -> bool:
     """Whether a table's rows may differ from those that were read."""
-    if source.at is not None:
-        return open_external(source).latest() != version.snapshot
+    if source.at is not None and check_external:
+        external = with_input_schema(lake, source).external_part
+        read = version.external or ExternalVersion(version.snapshot, "", 0, external.columns)
+        # A model's copy of the source may have fewer columns than the bookmark covers.
+        table = open_external(external.with_schema({**external.columns, **read.columns}), lake)
+        is_erased = table.erased.erased_at != read.erased_at
+        if is_erased or table.has_new_data(read.snapshot, read.bookmark):
+            return True
+    if not source.has_lake_table:
+        return False
     snapshots = table_snapshots(lake, source.table)
     ids = [each.id for each in snapshots]
     if version.snapshot not in ids:

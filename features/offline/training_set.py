@@ -21,12 +21,19 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from tondo.features.batch.bad_values import BadValueCounts
+from tondo.features.definitions.joined import sources_by_table
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import from_data, to_canonical_json, to_data
 from tondo.features.definitions.subject import Subject
 from tondo.features.errors import Conflict, DamagedData, NotFound
 from tondo.features.language.zones import TZDATA_VERSION, uses_zones
-from tondo.features.offline.join import Join, JoinReport, create_local_join, resolve_snapshots
+from tondo.features.offline.join import (
+    Join,
+    JoinReport,
+    columns_by_source,
+    create_local_join,
+    resolve_snapshots,
+)
 from tondo.features.offline.joining.partial_join import EarlierJoin, PartialJoin
 from tondo.features.offline.joining.spine import EVENT_TIME, spine_parts
 from tondo.features.offline.joining.splits import (
@@ -38,6 +45,7 @@ from tondo.features.offline.joining.splits import (
 )
 from tondo.features.offline.lake import EraseResult, Lake
 from tondo.features.offline.outputs import write_tables
+from tondo.features.outside.erased_keys import ErasedKeys
 from tondo.features.reading.files import file_digest
 from tondo.features.system.boundary import boundary
 from tondo.features.system.clock import Clock, SystemClock
@@ -145,11 +153,19 @@ def build_training_set(
         }
         if uses_zones(record["plan"]):
             record["tzdata"] = TZDATA_VERSION
-        training_set_id = hashlib.sha256(to_canonical_json(record)).hexdigest()[:16]
+        # An erasure changes the rows of an external table, but not its snapshot.
+        sources = sources_by_table(columns_by_source(plan)).values()
+        erased_at = max(
+            (ErasedKeys(each, lake).erased_at for each in sources if each.at), default=0
+        )
+        identity = [record, erased_at] if erased_at else record
+        training_set_id = hashlib.sha256(to_canonical_json(identity)).hexdigest()[:16]
         destination = Path(folder).absolute() / training_set_id
         if destination.is_dir():
             return load_training_set(destination)
-        job = PartialJoin(plan, staging_dir / SPINE_FILE, time_column, inclusive, snapshots)
+        job = PartialJoin(
+            plan, staging_dir / SPINE_FILE, time_column, inclusive, snapshots, erased_at
+        )
         rows, bad_values = job.run(
             join or create_local_join(lake),
             staging_dir / DATA_FILE,

@@ -103,7 +103,8 @@ class _KeyHashes:
 class ErasedKeys:
     """The keys that were erased from a source's external table, or from an earlier one of its name.
 
-    They are loaded on first use. A pickled copy has them, and needs no access to the lake.
+    They are loaded on first use, which fails without ``lake``. A pickled copy has them, and needs
+    no access to the lake.
     """
 
     def __init__(self, source: Source, lake: Lake | None = None) -> None:
@@ -148,20 +149,23 @@ class ErasedKeys:
         table.source = table.source.with_schema({**declared, **{n: types[n] for n in names}})
         return table
 
+    @property
+    def _known_lake(self) -> Lake:
+        if self._lake is None:
+            raise TypeError("pass the lake to open_external: it knows which rows were erased")
+        return self._lake
+
     @cached_property
     def _tables(self) -> list[_MaskedTable]:
-        if self._lake is None:
-            return []
         return [
             table
-            for address, table in _read_index(self._lake).items()
+            for address, table in _read_index(self._known_lake).items()
             if address == str(self._source.at) or self._source.name in table.sources
         ]
 
     @cached_property
     def _hashes(self) -> list[_KeyHashes]:
-        lake = self._lake
-        return [each for table in self._tables if lake for each in _read_hashes(lake, table)]
+        return [each for table in self._tables for each in _read_hashes(self._known_lake, table)]
 
 
 def hide_keys(

@@ -103,6 +103,6 @@ def test_external_tables(tmp_path, kind):
     """The rows are those that a join counts."""
     at = outside_tables.KINDS[kind](tmp_path, outside_tables.payments())
     source = outside_tables.source(at, event_id="payment", lateness=hours(1))
-    snapshot = (table := open_external(source)).latest()
+    snapshot = (table := open_external(source, MemoryLake())).latest()
     dataset = datasets.to_dataset(table_scans.scan_source(source, MemoryLake(), snapshot))
     assert read(dataset) == comparable(valid_events(table.scan(snapshot, table.names()), source))

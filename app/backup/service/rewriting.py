@@ -36,13 +36,16 @@ from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.storage import open_storage
 
 
-class _ErasureProof(TypedDict):
+class ErasureOutcome(TypedDict):
+    """What an erasure did to a backup. Hiding keys changes it, even if no rows were found."""
+
     rows: int
     left: list[str]
+    hides_keys: bool
 
 
-EraseFunction = Callable[[Platform], _ErasureProof]
-"""Erases the entity from an installation, and returns the proof."""
+EraseFunction = Callable[[Platform], ErasureOutcome]
+"""Erases the entity from an installation."""
 _UNREACHABLE_MESSAGE = "not reachable from here: remove old backups"
 
 
@@ -148,7 +151,7 @@ def _create_clean_copy(
     platform = platform_at(home)
     proof = erase(platform)
     rows, remaining_data = proof["rows"], "; ".join(proof["left"])
-    if not rows:
+    if not (rows or proof["hides_keys"]):
         return {"rows": rows, "left": remaining_data, "digest": content_digest(backup)}, None
     (clean_copy / HOME_FOLDER).mkdir(parents=True)
     copier = BackupCopier(home, clean_copy / HOME_FOLDER, None, {})

@@ -173,7 +173,9 @@ def _direct_reason(lake: Lake, source: Source, now: int, check_external: bool) -
     inputs = {n: each for n, each in source.inputs.items() if check_external or each.at is None}
     try:
         names = [
-            each.name for n, each in inputs.items() if has_changed(lake, each, state.inputs[n])
+            each.name
+            for n, each in source.inputs.items()
+            if has_changed(lake, each, state.inputs[n], check_external=check_external)
         ]
         if names:
             return f"{', '.join(names)} changed after {format_time(state.at)}"

@@ -12,8 +12,10 @@ from collections.abc import Sequence
 
 from tondo.app.times import format_time
 from tondo.features.definitions.views import FeatureView
+from tondo.features.durations import DAY
 from tondo.features.findings import Finding
 from tondo.features.offline.checks.stored_review import stored_data_remarks
+from tondo.features.offline.lake import Condition
 from tondo.features.offline.tables.maintenance import ColumnSpan, MaintainedLake
 
 _SMALL_TABLE_ROWS = 50_000
@@ -27,6 +29,10 @@ def review_stored_rows(
     """Returns warnings. ``base_cut`` (UTC µs) is the previous cut, or None after a full load."""
     source, table = view.source, view.source.table
     max_rows = _FULL_LOAD_ROWS if base_cut is None else _SMALL_TABLE_ROWS
+    if source.at is not None and base_cut is not None:
+        # A nightly job writes rows that are up to a day older than the previous cut.
+        recent = [Condition(source.external_part.available_at, ">=", base_cut - DAY)]
+        return list(stored_data_remarks([view], lake, ranges={source.name: recent}))
     if source.at is not None or lake.describe(table).rows <= max_rows:
         return list(stored_data_remarks([view], lake))
     if base_cut is not None:

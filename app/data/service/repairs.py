@@ -20,6 +20,7 @@ from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online.scanning import probe
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
+from tondo.features.outside.erased_keys import ErasedKeys
 
 
 class Repair(NamedTuple):
@@ -105,9 +106,10 @@ def _damage(platform: Platform, view: FeatureView, version: Version) -> str:
             store.tail_summary(version)
     except DamagedData as error:
         return error.what
-    # An external table may still have the erased rows, and loading it would bring them back.
+    # Earlier releases did not hide erased rows in external tables, so a load would restore them.
     is_clean = not pending.stale_tables and not any(
-        s.at for s in with_joined_sources([view.source])
+        s.at and not ErasedKeys(s, platform.lake()).erased_at
+        for s in with_joined_sources([view.source])
     )
     is_stale = any(
         version in each.versions for each in pending.stale_views if not each.is_outage_snapshot

@@ -49,7 +49,8 @@ from tondo.features.offline.checks.stored_review import stored_data_remarks
 from tondo.features.offline.checks.text_constants import join_constant_remarks
 from tondo.features.offline.join import snapshots_as_of
 from tondo.features.offline.joining.dated_spine import DateRange, write_dated_spine
-from tondo.features.offline.joining.labels import Label, with_label, write_labeled_spine
+from tondo.features.offline.joining.external_events import external_ranges
+from tondo.features.offline.joining.labels import Label, label_plan, with_label, write_labeled_spine
 from tondo.features.offline.joining.spine import spine_parts
 from tondo.features.offline.joining.splits import EntitySplit, Split
 from tondo.features.offline.outputs import check_output, sibling_scratch_dir, write_tables
@@ -350,7 +351,9 @@ def _join_warnings(
             "Add an event-based view, or pass a spine.",
         )
     yield from empty_feature_remarks(plan, result_path)
-    yield from join_constant_remarks(plan, result_path, platform.lake(), snapshots)
+    plans = [plan] if options.label is None else [plan, label_plan(options.label)]
+    ranges = external_ranges(plans, spine, options.time_column)
+    yield from join_constant_remarks(plan, result_path, platform.lake(), snapshots, ranges)
     if options.label is not None:
         yield from label_remarks(options.label, result_path, platform.lake(), snapshots)
         if not options.inclusive:
@@ -370,7 +373,7 @@ def _join_warnings(
         platform, (each.view.source for each in labeled_plan.views), snapshots
     )
     yield from stored_data_remarks(
-        (each.view for each in labeled_plan.views), platform.lake(), snapshots
+        (each.view for each in labeled_plan.views), platform.lake(), snapshots, ranges=ranges
     )
 
 

@@ -132,7 +132,7 @@ def _check_not_held(platform: Platform, source: Source) -> None:
                 f"cannot derive {source.name}: it would bring back rows of erasure {erasure}",
                 "Complete that erasure first. For details, run: tondo features erasures",
             )
-        for external in (
+        for external in (  # held by an earlier release, which did not hide the rows
             each for each in source.inputs.values() if each.at and each.table in tables
         ):
             raise Conflict(

@@ -59,7 +59,6 @@ class DerivedTableEraser:
             if not self._scope.runtime.is_live:  # else this would hold up the paused streams
                 self._finish_runs(table)
             matches = [each for each in inputs if survey.rows.get(each.table)]
-            held_tables.update(each.table for each in matches if each.at is not None)
             has_key = table in survey.changed
             if has_key and table in self._recomputed_tables and not matches:
                 held_tables.add(table)
@@ -130,7 +129,8 @@ class DerivedTableEraser:
             return False
         retained_ids = {0}
         for source in inputs:
-            if source.table in tables and not lake.summary(source.table, None).get(EXPIRED):
+            is_stored = source.at is None and source.table in tables
+            if is_stored and not lake.summary(source.table, None).get(EXPIRED):
                 retained_ids.update(each.id for each in lake.history(source.table).snapshots)
         relevant_tables = {each.table for each in inputs if self._scope.lineage.reads_entity(each)}
         states = (read_state(lake, table, each.id) for each in lake.history(table).snapshots)

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from tondo.app.backup.results import ErasedBackup
-from tondo.app.backup.service.rewriting import erase_in_backups, has_remaining_data
+from tondo.app.backup.service.rewriting import ErasureOutcome, erase_in_backups, has_remaining_data
 from tondo.app.backup.service.standby import StandbyReplicator, is_standby_enabled
 from tondo.app.cluster.service import up
 from tondo.app.erasure.results import (
@@ -22,6 +22,7 @@ from tondo.app.erasure.results import (
 )
 from tondo.app.erasure.service import job
 from tondo.app.erasure.service.audit import audit_failures
+from tondo.app.erasure.service.external_tables import EXTERNAL_KIND
 from tondo.app.erasure.service.on_ray import ClusterErasureRuntime
 from tondo.app.erasure.service.proof import key_hash, read_proof, write_proof
 from tondo.app.erasure.service.requests import accept_request, select_batch
@@ -211,14 +212,18 @@ def _erase_directly(scope: ErasureScope, on_progress: ProgressCallback) -> Erasu
 def _erase_in_backups(
     scope: ErasureScope, erasure_ids: Sequence[str], on_progress: ProgressCallback
 ) -> list[ErasedBackup]:
-    def clean(backup: Platform) -> ErasureResult:
+    def clean(backup: Platform) -> ErasureOutcome:
         # A backup that was taken while a request was pending has its keys.
         with edit_pending(backup.home) as pending:
             requests = [pending.requests.pop(n) for n in erasure_ids if n in pending.requests]
             pending.paused_workers = pending.paused_topics = ()
         proof = job.clean(scope.at(backup), on_progress)
         rows = 0 if proof["nothingToDo"] else proof["rows"]  # then it is an earlier proof
-        return {**proof, "rows": rows + sum(len(each.keys) for each in requests)}
+        return {
+            "rows": rows + sum(len(each.keys) for each in requests),
+            "left": proof["left"],
+            "hides_keys": any(place["kind"] == EXTERNAL_KIND for place in proof["places"]),
+        }
 
     return erase_in_backups(scope.platform, clean, on_progress)
 

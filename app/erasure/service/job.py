@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import secrets
 import shlex
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
@@ -28,6 +28,7 @@ from tondo.app.erasure.service.audit import audit_failures
 from tondo.app.erasure.service.computed_keys import rows_with_computed_key
 from tondo.app.erasure.service.derived_tables import DerivedTableEraser
 from tondo.app.erasure.service.excluded_paths import unrelated_paths
+from tondo.app.erasure.service.external_tables import hide_external_rows, undeleted_rows
 from tondo.app.erasure.service.followers import notify_followers
 from tondo.app.erasure.service.former_homes import check_former_homes
 from tondo.app.erasure.service.locations import LocationResult
@@ -38,7 +39,7 @@ from tondo.app.erasure.service.scope import ErasureScope, compute_scope
 from tondo.app.erasure.service.search import MIN_PATTERN_BYTES, KeyPatterns, KeySearchResult, search
 from tondo.app.erasure.service.shared_ids import tables_with_shared_ids
 from tondo.app.erasure.service.stale_views import RebuildReport
-from tondo.app.erasure.service.survey import Survey, external_rows, longer_keys, survey_scope
+from tondo.app.erasure.service.survey import Survey, longer_keys, survey_scope
 from tondo.app.erasure.service.uploaded_projects import uploaded_files_with_key
 from tondo.app.errors import BadInput
 from tondo.app.installation.audit_log.entries import FAILED
@@ -196,7 +197,9 @@ def erase_and_verify(
         _record_stale_versions(pending_proof, survey)
         derived.record(survey, is_first_pass=True)
 
-    first_pass, survey = _run_cleaning_pass(scope, on_progress, record_stale_data)
+    first_pass, survey = _run_cleaning_pass(
+        scope, on_progress, record_stale_data, is_first_pass=True
+    )
     changed_tables, second_pass = survey.changed, list[LocationResult]()
     keys_without_rows = survey.count_keys_without_rows()
     for _ in range(_MAX_PASSES - 1):
@@ -218,11 +221,7 @@ def erase_and_verify(
     search_summary, leftovers = _search_home(scope, on_progress, uploaded_files)
     copies, erased_copies = check_former_homes(scope.platform.home, scope.subject)
     leftovers = [
-        *(
-            f"{address} has {rows.num_rows:,} matching rows but is read-only: delete them at the "
-            "source, then erase again"
-            for address, rows in external_rows(scope, undecided_locations)
-        ),
+        *undeleted_rows(scope),
         *(f"{p.kind} {p.name}: data remained after the first pass" for p in second_pass if p.rows),
         *map(_undecided_message, sorted(undecided_locations)),
         *survey.unread,
@@ -319,6 +318,8 @@ def _run_cleaning_pass(
     scope: ErasureScope,
     on_progress: ProgressCallback,
     before_cleaning: Callable[[Survey], None] = lambda survey: None,
+    *,
+    is_first_pass: bool = False,
 ) -> tuple[list[LocationResult], Survey]:
     """Runs one cleaning pass and returns its results and the survey it was based on.
 
@@ -333,13 +334,14 @@ def _run_cleaning_pass(
         "training steps": locations.remove_step_outputs,
         "statistics": locations.remove_statistics,
     }
-    paused_steps = {
+    paused_steps: dict[str, Callable[..., Iterator[LocationResult]]] = {
         "online store": locations.erase_from_online_store,
         "outage snapshots": locations.erase_from_outage_snapshots,
         "shared cache": locations.clear_shared_cache,
         "exchange": locations.remove_exchange_files,
         "checkpoints": locations.erase_from_checkpoints,
         "copy of the home": locations.refresh_standby,
+        "external tables": partial(hide_external_rows, is_first_pass=is_first_pass),
         "lake tables": locations.erase_from_tables,
         "event logs": locations.erase_from_event_logs,
     }

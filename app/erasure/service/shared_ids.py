@@ -13,17 +13,18 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.erasure.service.survey import Survey, to_log_rows
+from tondo.app.erasure.service.survey import Survey, external_sources, to_log_rows
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.subject import Subject
 from tondo.features.offline.events import LakeEvents
+from tondo.features.outside.table import open_external
 from tondo.features.stream.log import first_retained_offset
 
 _READ_BATCH_SIZE = 10_000
 
 
 def tables_with_shared_ids(survey: Survey) -> set[str]:
-    """Returns the tables that have such an event, in the lake or in their stream's log."""
+    """Returns the tables that have such an event, among their rows or in their stream's log."""
     views = chain(*survey.scope.inventory.views.values())
     sources = {(v.item.source.table, v.item.source.id_columns): v.item.source for v in views}
     return {
@@ -38,11 +39,11 @@ def _has_shared_ids(survey: Survey, source: Source) -> bool:
     subject = scope.subject.with_key_columns(scope.lineage.table(source.table).erased)
     streams = [events for events in survey.events if events.source.table == source.table]
     own_rows = [row for events in streams for row in events.rows]
-    if batches := [b.filter(subject.row_mask(b)) for b in _lake_batches(survey, source, subject)]:
-        own_rows += to_log_rows(pa.concat_tables(batches))
+    for batch in _stored_batches(survey, source, subject):
+        own_rows += to_log_rows(batch.filter(subject.row_mask(batch)))
     own_ids = {_row_id(row, names) for row in own_rows} - {None}
     candidates = chain(
-        _lake_candidates(survey, source, subject, own_rows),
+        _stored_candidates(survey, source, subject, own_rows),
         *(_log_rows(survey, events.source) for events in streams),
     )
     return any(_row_id(row, names) in own_ids and not subject.is_in(row) for row in candidates)
@@ -53,7 +54,7 @@ def _row_id(row: Mapping[str, Any], names: Sequence[str]) -> str | None:
     return None if None in parts else repr(parts)  # a malformed event's parts may be unhashable
 
 
-def _lake_candidates(
+def _stored_candidates(
     survey: Survey, source: Source, subject: Subject, own_rows: Sequence[Mapping[str, Any]]
 ) -> Iterator[Mapping[str, Any]]:
     """Yields the rows in which each part of the id occurs in one of ``own_rows``."""
@@ -61,7 +62,7 @@ def _lake_candidates(
         name: pa.array({str(row.get(name)) for row in own_rows}, pa.string())
         for name in source.id_columns
     }
-    for batch in _lake_batches(survey, source, subject):
+    for batch in _stored_batches(survey, source, subject):
         rows = batch
         for name, values in parts.items():
             if pa.types.is_string(rows[name].type) or pa.types.is_integer(rows[name].type):
@@ -69,8 +70,13 @@ def _lake_candidates(
         yield from to_log_rows(rows)
 
 
-def _lake_batches(survey: Survey, source: Source, subject: Subject) -> Iterator[pa.Table]:
-    if source.at is None and source.table in survey.platform.tables():
+def _stored_batches(survey: Survey, source: Source, subject: Subject) -> Iterator[pa.Table]:
+    for each in external_sources(survey.scope):
+        if each.table == source.table and each.columns.keys() >= {*source.id_columns}:
+            external = open_external(each.external_part, survey.platform.lake())
+            needed = {*source.id_columns, *chain(*subject.columns)}
+            yield from external.pieces(external.latest(), sorted(needed & each.columns.keys()))
+    if source.table in survey.platform.tables():
         lake = survey.platform.lake()
         table = lake.describe(source.table)
         if set(source.id_columns) <= set(table.schema.names):

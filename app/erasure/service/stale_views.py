@@ -96,10 +96,8 @@ def rebuild_stale_views(
                 report.still_served[stale_view.view] = consumers
             else:
                 report.unused.add(stale_view.view)
-        elif (
-            scope.shares_servers
-            or _has_external_rows(view.source, survey)
-            or reads_table(view.source, {*map(declared_table, pending.stale_tables)})
+        elif scope.shares_servers or reads_table(
+            view.source, {*map(declared_table, pending.stale_tables)}
         ):
             report.skipped.add(view.name)
         elif view.name not in report.failed:
@@ -174,14 +172,6 @@ def _joins_gaps(view: FeatureView, survey: Survey) -> bool:
     )
 
 
-def _has_external_rows(source: Source, survey: Survey) -> bool:
-    """Whether materializing would read the entity back from a table that cannot be cleaned."""
-    return any(
-        each.at is not None and each.table in survey.changed
-        for each in with_joined_sources([source])
-    )
-
-
 def _open_store(scope: ErasureScope, is_outage_snapshot: bool) -> OnlineStore | None:
     platform = scope.platform
     if is_outage_snapshot:
@@ -202,6 +192,8 @@ def _rebuild(
     platform, store = scope.platform, _open_store(scope, stale_view.is_outage_snapshot)
     assert store is not None, "a store with versions must exist"
     lake, now, cut = platform.lake(), platform.clock.now(), store.versions(stale_view.view)[0].cut
+    if view.source.is_hybrid:
+        cut = now  # the table's boundary may have passed the old cut
     if stale_view.is_outage_snapshot:
         with online.materialization_lock(platform, view, "outage") as scratch:
             materialize(

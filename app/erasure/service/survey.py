@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from itertools import chain, zip_longest
 from typing import Any
@@ -20,7 +20,7 @@ from tondo.app.erasure.service.feature_values import cell_key_columns
 from tondo.app.erasure.service.inventory import KeyColumns
 from tondo.app.erasure.service.raw_messages import is_in_logged_message
 from tondo.app.erasure.service.scope import ErasureScope
-from tondo.app.errors import Conflict
+from tondo.app.errors import Conflict, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.features.algebra.view import event_ids
 from tondo.features.definitions.key_mappings import key_expressions
@@ -31,9 +31,11 @@ from tondo.features.errors import ValueStateError
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.expressions import Expr
 from tondo.features.offline.events import LakeEvents
+from tondo.features.offline.hybrid.boundary import read_boundary
 from tondo.features.offline.ingest import dead_letter_name
 from tondo.features.offline.lake import Condition, Snapshot
-from tondo.features.outside.table import open_external
+from tondo.features.online.placement.markers import RESERVATION_SUFFIX
+from tondo.features.outside.table import ExternalTable, open_external
 from tondo.features.stream.ids import id_digests
 from tondo.features.stream.intake import check_no_partial_appends
 from tondo.features.stream.log import first_retained_offset
@@ -73,6 +75,7 @@ class Survey:
         changed: The tables that contain such rows.
         undecided: Locations where the key occurs but may belong to another entity.
         unread: Messages about logs of deleted streams that could not be opened.
+        external_rows: The entity's rows that are not hidden yet, for each source and snapshot.
     """
 
     scope: ErasureScope
@@ -81,6 +84,7 @@ class Survey:
     changed: frozenset[str]
     undecided: set[str]
     unread: tuple[str, ...]
+    external_rows: Sequence[tuple[Source, pa.Table]] = ()
     _keys: dict[str, frozenset[bytes]] = field(default_factory=dict)
     _views_with_broken_keys: set[FeatureView] = field(default_factory=set)
 
@@ -171,7 +175,8 @@ def survey_scope(scope: ErasureScope) -> Survey:
     """
     undecided_tables, unreadable_logs = set[str](), list[str]()
     events = tuple(_find_events(scope, undecided_tables, unreadable_logs))
-    tables = [*_lake_rows(scope, undecided_tables), *external_rows(scope, undecided_tables)]
+    external = list(_external_rows(scope, undecided_tables))
+    tables = [*_lake_rows(scope, undecided_tables), *((s.table, rows) for s, rows in external)]
     rows = defaultdict[str, list[Mapping[str, Any]]](list)
     for name, table in tables:
         rows[name] += to_log_rows(table)
@@ -179,7 +184,13 @@ def survey_scope(scope: ErasureScope) -> Survey:
         rows[stream_events.source.table] += stream_events.rows
     changed_tables = frozenset(name for name, _ in tables)
     return Survey(
-        scope, events, dict(rows), changed_tables, undecided_tables, tuple(unreadable_logs)
+        scope,
+        events,
+        dict(rows),
+        changed_tables,
+        undecided_tables,
+        tuple(unreadable_logs),
+        external,
     )
 
 
@@ -209,26 +220,44 @@ def _lake_rows(scope: ErasureScope, undecided_tables: set[str]) -> Iterator[tupl
             undecided_tables.add(table.removesuffix(DEAD_LETTERS_SUFFIX))
 
 
-def external_rows(
-    scope: ErasureScope, undecided_tables: set[str]
-) -> Iterator[tuple[str, pa.Table]]:
-    """Yields the address and matching rows of each external table that contains the subject.
+def external_sources(scope: ErasureScope) -> list[Source]:
+    """Returns the current sources that have an external table."""
+    latest = (versions[-1] for versions in scope.inventory.sources.values())
+    return [each.item for each in latest if each.is_current and each.item.at is not None]
 
-    Raises Unavailable if a table is unreachable.
-    """
-    for versions in scope.inventory.sources.values():
-        source = versions[-1].item
-        if versions[-1].is_current and source.at is not None:
-            verdict = scope.lineage.table(source.table)
-            for rows in _scan_external(source, scope.subject.with_key_columns(verdict.erased)):
-                yield source.table, rows
-            if (
-                next(
-                    _scan_external(source, scope.subject.with_key_columns(verdict.undecided)), None
-                )
-                is not None
-            ):
-                undecided_tables.add(source.table)
+
+def _external_rows(
+    scope: ErasureScope, undecided_tables: set[str]
+) -> Iterator[tuple[Source, pa.Table]]:
+    """Yields the subject's rows in external tables. Raises Unavailable if one is unreachable."""
+    for source in external_sources(scope):
+        verdict = scope.lineage.table(source.table)
+        table = open_external(source.external_part, scope.platform.lake())
+        if scan_external(table, scope.subject.with_key_columns(verdict.undecided)):
+            undecided_tables.add(source.table)
+        if not scope.lineage.has_entity(source.table):
+            continue
+        subject, latest = scope.subject.with_key_columns(verdict.erased), table.latest()
+        found = [scan_external(table, subject, latest)]
+        # Rows that the table's owner has just deleted are still counted online.
+        for snapshot in set(_served_snapshots(scope, source)) - {latest}:
+            with suppress(Conflict, NotFound):
+                found.append(scan_external(table, subject, snapshot))
+        yield from ((source, pa.concat_tables(matches)) for matches in found if matches)
+
+
+def _served_snapshots(scope: ErasureScope, source: Source) -> Iterator[int]:
+    """Yields the snapshots of a source's external table that online versions were loaded from."""
+    if (store := scope.online_store()) is None:
+        return
+    for name in (view for view in store.views() if not view.endswith(RESERVATION_SUFFIX)):
+        if any(v.item.source.table == source.table for v in scope.inventory.view_versions(name)):
+            for version in store.versions(name):
+                if not source.is_hybrid:
+                    yield version.snapshot
+                    continue
+                with suppress(NotFound):
+                    yield read_boundary(scope.platform.lake(), source, version.snapshot).snapshot
 
 
 def longer_keys(scope: ErasureScope, texts: Sequence[str]) -> frozenset[str]:
@@ -252,16 +281,19 @@ def longer_keys(scope: ErasureScope, texts: Sequence[str]) -> frozenset[str]:
     return frozenset(keys.difference(texts))
 
 
-def _scan_external(source: Source, subject: Subject) -> Iterator[pa.Table]:
+def scan_external(
+    table: ExternalTable, subject: Subject, snapshot: int | None = None
+) -> list[pa.Table]:
+    """Returns the subject's rows in a snapshot, by default the latest, in non-empty batches."""
     if not subject.columns:
-        return
-    schema = pa.schema([(name, to_arrow(dtype)) for name, dtype in source.columns.items()])
+        return []
+    schema = pa.schema([(name, to_arrow(dtype)) for name, dtype in table.source.columns.items()])
+    matches = []
     for conditions in _key_filters(subject, schema):
-        events = open_external(source)
-        batches = events.pieces(events.latest(), schema.names, conditions)
-        matches = [batch.filter(subject.row_mask(batch)) for batch in batches]
-        if any(rows.num_rows for rows in matches):
-            yield pa.concat_tables(matches)
+        snapshot = table.latest() if snapshot is None else snapshot
+        batches = table.pieces(snapshot, schema.names, conditions)
+        matches += [batch.filter(subject.row_mask(batch)) for batch in batches]
+    return [rows for rows in matches if rows.num_rows]
 
 
 def _key_filters(subject: Subject, schema: pa.Schema) -> Iterator[list[Condition]]:

@@ -43,6 +43,7 @@ from tondo.features.findings.results import with_findings
 from tondo.features.offline.checks.empty_features import empty_feature_remarks
 from tondo.features.offline.checks.stored_review import stored_data_remarks
 from tondo.features.offline.checks.text_constants import join_constant_remarks
+from tondo.features.offline.joining.external_events import external_ranges
 from tondo.features.offline.lake import Lake, TableSpec
 from tondo.features.offline.outputs import (
     check_output,
@@ -183,6 +184,7 @@ def _write_predictions(
             create_join(platform, on_progress), plan, rows, joined_path, time_column
         )
         check_columns(pq.read_schema(joined_path).names, output_spec)
+        ranges = external_ranges([plan], rows, time_column)
         value_remarks = [
             *(() if isinstance(spine, str) else spine.remarks),
             *frozen_view_warnings(platform, version, package.plan),
@@ -190,8 +192,10 @@ def _write_predictions(
             *empty_feature_remarks(plan, joined_path),
             *expired_join_warnings(platform, plan, rows, time_column, join_report.snapshots),
             *derived_table_warnings(platform, sources, join_report.snapshots),
-            *join_constant_remarks(plan, joined_path, lake, join_report.snapshots),
-            *stored_data_remarks((each.view for each in plan.views), lake, join_report.snapshots),
+            *join_constant_remarks(plan, joined_path, lake, join_report.snapshots, ranges),
+            *stored_data_remarks(
+                (each.view for each in plan.views), lake, join_report.snapshots, ranges=ranges
+            ),
         ]
         predictions_path = folder / "predicted.parquet" if is_table else path
         count = _predict(platform, model, joined_path, predictions_path, on_progress)

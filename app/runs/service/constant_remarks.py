@@ -16,6 +16,7 @@ from tondo.features.language.expressions import Call, Expr
 from tondo.features.offline.checks.text_constants import LiteralCheck
 from tondo.features.offline.checks.value_origins import NameScope, TableScanner
 from tondo.features.offline.events import EventTable, open_event_table
+from tondo.features.offline.joining.external_events import external_ranges
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.training_set import load_training_set
 from tondo.features.values.dtypes import from_arrow
@@ -31,7 +32,8 @@ def model_constant_remarks(
     Checks the model's features, columns, labels and filter. ``folder`` contains the training set.
     """
     training_set = load_training_set(folder)
-    checker = LiteralCheck(lake, training_set.snapshots)
+    ranges = external_ranges([plan], training_set.spine, training_set.time_column)
+    checker = LiteralCheck(lake, training_set.snapshots, ranges)
     outputs = checker.add_plan(plan, training_set.path)
     for name, expr in (model.columns or {}).items():
         checker.add(f"The column {name}", expr, outputs)

@@ -60,6 +60,7 @@ from tondo.features.offline.checks.column_history import spine_history_remarks
 from tondo.features.offline.checks.column_periods import column_period_remarks
 from tondo.features.offline.checks.stored_review import stored_data_remarks
 from tondo.features.offline.join import pin_snapshots
+from tondo.features.offline.joining.external_events import external_ranges
 from tondo.features.offline.training_set import load_training_set, read_bad_values
 from tondo.features.outside.table import open_external
 from tondo.features.system.progress import ProgressCallback
@@ -365,6 +366,7 @@ class Run:
         gaps = split_gaps(self.model) if self.spine else []
         champion_set = seen_rows.training_set if seen_rows else None
         sources += [each.view.source for each in plan.views]
+        ranges = external_ranges([plan], training_set.spine, training_set.time_column)
         return [
             *derived_table_warnings(self.platform, sources, snapshots),
             *bad_value_remarks(plan, read_bad_values(folder), training_set.rows),
@@ -372,7 +374,9 @@ class Run:
                 self.platform, plan, training_set.spine, training_set.time_column, snapshots
             ),
             *model_constant_remarks(self.model, plan, lake, folder),
-            *stored_data_remarks((view_plan.view for view_plan in plan.views), lake, snapshots),
+            *stored_data_remarks(
+                (each.view for each in plan.views), lake, snapshots, ranges=ranges
+            ),
             *self._spine_remarks(plan),
             *(() if self.spine else spine_warnings(self.model, [plan])),
             *(
@@ -387,7 +391,8 @@ class Run:
         table, columns = self.model.spine.table, spine_columns(self.model, [plan])
         if isinstance(table, str) or table.at is None:
             return spine_history_remarks(self.model.spine.place, columns, self.platform.lake())
-        external_table = open_external(table)
+        table = table.external_part
+        external_table = open_external(table, self.platform.lake())
         values = [name for name in columns if name in table.columns and name != table.event_time]
         return column_period_remarks(external_table, external_table.latest(), values)
 

@@ -12,39 +12,56 @@ from tondo.features.definitions.nested import feature_aggregations
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.findings import Finding
-from tondo.features.offline.checks.column_periods import column_period_remarks, load_period_remarks
+from tondo.features.offline.checks.column_periods import (
+    PARTIAL_CHECK_PREFIX,
+    column_period_remarks,
+    load_period_remarks,
+)
 from tondo.features.offline.checks.load_review import LoadReader
-from tondo.features.offline.lake import Lake, TableInfo
+from tondo.features.offline.hybrid.boundary import read_boundary
+from tondo.features.offline.lake import Condition, Lake, TableInfo
 from tondo.features.offline.loading.loaded_files import unfilled_columns
 from tondo.features.offline.tables.null_counts import NullCounts
 from tondo.features.outside.table import open_external
 
 
 def missing_history_remarks(
-    view: FeatureView, lake: Lake, snapshot: int | None = None
+    view: FeatureView, lake: Lake, snapshot: int | None = None, where: Sequence[Condition] = ()
 ) -> Iterator[Finding]:
     """Reports rows that a view skips or misreads, such as rows that lack a column.
 
-    ``snapshot`` defaults to the latest. For a lake table, only file statistics are read.
+    ``snapshot`` defaults to the latest. For a lake table, only file statistics are read. For an
+    external one, ``where`` limits the rows to read.
     """
     source = view.source
     columns = [name for name in view.columns_read() if name not in source.joined]
     if source.at is not None:
-        external_table = open_external(source)
+        if source.is_hybrid:
+            snapshot = read_boundary(lake, source, snapshot).snapshot if snapshot else None
+            source = source.external_part
+            columns = [name for name in columns if name in source.columns]
+        external_table = open_external(source, lake)
         snapshot = external_table.latest() if snapshot is None else snapshot
         required_columns = [
             *dict.fromkeys((*_time_columns(source), *view.stored_key_columns, *source.id_columns))
         ]
-        counts = external_table.null_counts(snapshot, required_columns, columns)
-        yield from _ColumnGaps(view, counts).remarks()
+        if where:
+            counts = NullCounts()
+            for rows in external_table.pieces(snapshot, required_columns, where):
+                counts.rows += rows.num_rows
+                counts.add_nulls(rows)
+        else:
+            counts = external_table.null_counts(snapshot, required_columns, columns)
+        for remark in _ColumnGaps(view, counts).remarks():
+            yield remark.about(remark.subject, PARTIAL_CHECK_PREFIX) if where else remark
         value_columns = {
             name for aggregation in view.aggregations.values() for name in aggregation.columns()
         }
         unchecked_columns = [
             n for n in columns if n in value_columns - {*required_columns} and not counts.absent[n]
         ]
-        yield from column_period_remarks(external_table, snapshot, unchecked_columns)
-        yield from external_table.reading_remarks(snapshot, columns)
+        yield from column_period_remarks(external_table, snapshot, unchecked_columns, where)
+        yield from external_table.reading_remarks(snapshot, columns, where)
     elif table := _describe_nonempty_table(source, lake, snapshot):
         iceberg: Any = lake
         counts = iceberg.null_counts(source.table, columns, snapshot=snapshot)

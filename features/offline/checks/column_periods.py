@@ -18,30 +18,38 @@ from tondo.features.algebra.view import to_micros_array
 from tondo.features.durations import DAY
 from tondo.features.findings import Finding
 from tondo.features.offline.checks.load_review import LoadReader, format_row_count
+from tondo.features.offline.lake import Condition
 from tondo.features.offline.tables.maintenance import format_day_tag
 from tondo.features.offline.tables.null_counts import NullCounts
 from tondo.features.outside.table import ExternalTable
 
+PARTIAL_CHECK_PREFIX = "in the time range that was read, "
 _SIGNIFICANCE_LEVEL = 0.001
 """The p-value below which a run of nulls is reported."""
 
 
 def column_period_remarks(
-    table: ExternalTable, snapshot: int, columns: Sequence[str]
+    table: ExternalTable, snapshot: int, columns: Sequence[str], where: Sequence[Condition] = ()
 ) -> Iterator[Finding]:
-    """Reports periods in which a column is empty. Reads only columns that have nulls."""
-    null_counts = table.null_counts(snapshot, columns).nulls if columns else Counter()
-    names, time_column = [name for name in columns if null_counts[name]], table.source.event_time
+    """Reports periods in which a column is empty, in the rows that match ``where``."""
+    names, time_column = list(columns), table.source.event_time
+    if names and not where:
+        null_counts = table.null_counts(snapshot, columns).nulls
+        names = [name for name in columns if null_counts[name]]
     if not names:
         return
+    scope = PARTIAL_CHECK_PREFIX if where else ""
     rows_by_day, values_by_day = _count_by_day(
-        table.pieces(snapshot, [time_column, *names]), time_column, names
+        table.pieces(snapshot, [time_column, *names], where), time_column, names
     )
     for name, counts in values_by_day.items():
+        if where and not counts:  # a rare value may well be missing from a short range
+            continue
         for period in _empty_periods(rows_by_day, counts) if counts else ["in any row"]:
             yield Finding(
                 "missing-history",
-                f"{table.address} has no value in {name!r} {period}, so features skip those rows",
+                f"{scope}{table.address} has no value in {name!r} {period}, "
+                "so features skip those rows",
                 "If the column was renamed, merge the old and new columns in that table",
                 subject=name,
             )

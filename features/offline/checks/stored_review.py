@@ -32,6 +32,7 @@ from tondo.features.offline.checks.load_review import (
     window_clause,
 )
 from tondo.features.offline.events import open_event_table
+from tondo.features.offline.hybrid.gaps import boundary_remarks
 from tondo.features.offline.joining.joined_events import JoinedEvents
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.loading.comparison import count_duplicate_rows
@@ -43,11 +44,13 @@ def stored_data_remarks(
     lake: Lake,
     snapshots: Mapping[str, int] | None = None,
     since: Mapping[str, int] | None = None,
+    ranges: Mapping[str, Sequence[Condition]] | None = None,
 ) -> Iterator[Finding]:
     """Yields data quality warnings about the views' source tables.
 
     ``snapshots`` selects the snapshots to check and defaults to the latest. For a table in
     ``since``, only rows available from that time on (UTC µs) are checked for conflicts and ties.
+    ``ranges`` limits the checks of external sources, by name, to some of their rows.
     """
     views_by_source: dict[str, list[FeatureView]] = {}
     for view in views:
@@ -57,26 +60,30 @@ def stored_data_remarks(
     for source_views in views_by_source.values():
         source = source_views[0].source
         snapshot = (snapshots or {}).get(source.table)
+        bounds = (ranges or {}).get(source.name, ())
         try:
             gap_remarks = (
                 remark
                 for view in source_views
-                for remark in missing_history_remarks(view, lake, snapshot)
+                for remark in missing_history_remarks(view, lake, snapshot, bounds)
             )
             yield from dict.fromkeys(gap_remarks)
-            yield from _joined_error_remarks(source, source_views, lake, snapshots)
+            yield from _joined_error_remarks(source, source_views, lake, snapshots, bounds)
             read = partial(_read_batches, source, lake, snapshot)
-            read_recent = read
+            read_recent = partial(read, where=bounds)
             if since and source.table in since:
                 where = [Condition(source.available_at, ">=", since[source.table])]
                 read_recent = partial(read, where=where)
             yield from _conflict_remarks(read_recent, source, source_views)
-            yield from before_image_remarks(read, source, source_views)
+            if not bounds:  # a before-image's row may be of any age
+                yield from before_image_remarks(read, source, source_views)
             yield from dict.fromkeys(
                 remark for v in source_views for remark in tie_remarks(read_recent, source, v)
             )
+            if source.is_hybrid:
+                yield from boundary_remarks(source, lake, snapshot)
             if source.at is not None:
-                yield from _external_remarks(read, source, source_views)
+                yield from _external_remarks(read_recent, source, source_views)
         except (BadInput, Conflict, NotFound, Unavailable) as error:
             # An external table may have changed since, or have bad rows that were not needed.
             yield Finding(
@@ -89,12 +96,16 @@ def stored_data_remarks(
 def _external_remarks(
     read: LoadReader, source: Source, views: Sequence[FeatureView]
 ) -> Iterator[Finding]:
-    """Checks an external table for late rows, altered keys and duplicates. Reads all rows."""
+    """Checks an external table for late rows, altered keys and duplicates."""
     yield from (
         each.about(source.name, f"{source.table}: ") for each in late_row_remarks(read, source)
     )
     yield from key_remarks(read, source, views, source.table)
-    if not source.id_columns and (duplicates := count_duplicate_rows(read, source)):
+    used = [n for n in source.given_columns if any(n in view.columns_read() for view in views)]
+    duplicates = 0 if source.id_columns else count_duplicate_rows(read, source, used)
+    if duplicates and len(used) < len(source.given_columns):  # other columns may tell them apart
+        duplicates = count_duplicate_rows(read, source)
+    if duplicates:
         yield Finding(
             "duplicate-rows",
             f"{source.table} has {format_row_count(duplicates)} identical to another row in "
@@ -117,7 +128,11 @@ def _read_batches(
 
 
 def _joined_error_remarks(
-    source: Source, views: Sequence[FeatureView], lake: Lake, snapshots: Mapping[str, int] | None
+    source: Source,
+    views: Sequence[FeatureView],
+    lake: Lake,
+    snapshots: Mapping[str, int] | None,
+    where: Sequence[Condition],
 ) -> Iterator[Finding]:
     """Warns about errors in joined features, which downstream views treat as nulls."""
     plan = join_plan(source, {name for view in views for name in view.columns_read()})
@@ -137,7 +152,7 @@ def _joined_error_remarks(
     assert isinstance(table, JoinedEvents)
     snapshot = (snapshots or {}).get(source.table)
     bad_values, row_count = table.count_bad_values(
-        table.latest() if snapshot is None else snapshot, fallible_plan
+        table.latest() if snapshot is None else snapshot, fallible_plan, where
     )
     errors = {
         output.ref: bad_values.errors[output.ref]

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -24,7 +24,7 @@ from tondo.features.offline.checks.empty_features import read_result_batches
 from tondo.features.offline.checks.load_review import LoadReader
 from tondo.features.offline.checks.value_origins import NameScope, TableScanner, ValueOrigin
 from tondo.features.offline.events import open_event_table
-from tondo.features.offline.lake import Lake
+from tondo.features.offline.lake import Condition, Lake
 from tondo.features.values.frozen import structural_key
 
 _MIN_ROWS = 100
@@ -57,13 +57,17 @@ def view_constant_remarks(view: FeatureView, lake: Lake) -> list[Finding]:
 
 
 def join_constant_remarks(
-    plan: ServicePlan, result_path: Path, lake: Lake, snapshots: Mapping[str, int]
+    plan: ServicePlan,
+    result_path: Path,
+    lake: Lake,
+    snapshots: Mapping[str, int],
+    ranges: Mapping[str, Sequence[Condition]] | None = None,
 ) -> list[Finding]:
     """Warns about filter constants in a join plan that match no value in the data.
 
     ``result_path`` is the path of the join's result file.
     """
-    check = LiteralCheck(lake, snapshots)
+    check = LiteralCheck(lake, snapshots, ranges)
     check.add_plan(plan, result_path)
     return check.remarks()
 
@@ -96,10 +100,18 @@ class _Condition:
 
 
 class LiteralCheck:
-    """Checks that constants in conditions occur in the given or latest table snapshots."""
+    """Checks that constants in conditions occur in the given or latest table snapshots.
 
-    def __init__(self, lake: Lake, snapshots: Mapping[str, int]) -> None:
-        self._lake, self._snapshots = lake, snapshots
+    The rows outside ``ranges``, from ``external_ranges``, are read only for a missing constant.
+    """
+
+    def __init__(
+        self,
+        lake: Lake,
+        snapshots: Mapping[str, int],
+        ranges: Mapping[str, Sequence[Condition]] | None = None,
+    ) -> None:
+        self._lake, self._snapshots, self._ranges = lake, snapshots, ranges or {}
         self._tables: dict[Source, TableScanner] = {}
         self._conditions: dict[Any, _Condition] = {}
 
@@ -174,7 +186,11 @@ class LiteralCheck:
 
     def _read_batches(self, source: Source, columns: list[str]) -> Iterable[pa.Table]:
         table, snapshot = open_event_table(source, self._lake), self._snapshots.get(source.table)
-        return table.pieces(table.latest() if snapshot is None else snapshot, columns)
+        read = partial(table.pieces, table.latest() if snapshot is None else snapshot, columns)
+        bounds = self._ranges.get(source.name, ())
+        yield from read(bounds)
+        for bound in bounds:
+            yield from read([replace(bound, operator={"<": ">=", ">=": "<"}[bound.operator])])
 
 
 def _find_comparisons(expr: Expr) -> Iterator[tuple[str, Expr, tuple[Any, ...]]]:

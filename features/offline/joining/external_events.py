@@ -7,8 +7,10 @@ state of each table, even if a database changes while it runs.
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import TypeAlias
 
@@ -23,6 +25,7 @@ from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.events import EventFile, EventFiles, open_event_table
+from tondo.features.offline.joining.repeated_ids import ReadBatches, read_needed_events
 from tondo.features.offline.joining.spine import spine_parts
 from tondo.features.offline.joining.staged_join import StageRunner
 from tondo.features.offline.lake import Condition, Lake
@@ -39,13 +42,24 @@ _ROWS_PER_FILE = 500_000
 
 @dataclass(frozen=True, slots=True)
 class ExternalCopyTask:
-    """The rows and columns to copy from an external table, and the target folder."""
+    """The rows and columns to copy from an external table, and the target folder.
+
+    See ``read_needed_events`` for ``start`` and ``tie_columns``.
+    """
 
     source: Source
-    snapshot: int
+    read: ReadBatches
     columns: tuple[str, ...]
     where: tuple[Condition, ...]
     folder: str
+    start: int | None = None
+    tie_columns: frozenset[str] = frozenset()
+
+    def batches(self) -> Iterator[pa.Table]:
+        """Yields the rows to copy."""
+        return read_needed_events(
+            self.read, self.source, self.columns, self.where, self.start, self.tie_columns
+        )
 
 
 def copy_external_events(
@@ -68,15 +82,24 @@ def copy_external_events(
         if is_joined or source.at is not None:
             span = query_time_span(spine, plan, time_column, plan.lag)
             conditions = tuple(build_scan_conditions(views, span, inclusive))
-            folder, snapshot = f"{get_scratch()}/{name}", snapshots[source.table]
-            task = ExternalCopyTask(source, snapshot, columns, conditions, folder)
-            (joined_tasks if is_joined else external_tasks).append(task)
+            needs_lake = is_joined or source.is_hybrid
+            table = (
+                open_event_table(source, lake, snapshots)
+                if needs_lake
+                else open_external(source, lake)
+            )
+            read = partial(table.pieces, snapshots[source.table])
+            task = ExternalCopyTask(source, read, columns, conditions, f"{get_scratch()}/{name}")
+            if span is None:  # no table can check the empty range
+                task = replace(task, where=(*conditions, Condition(source.event_time, "<", 0)))
+            elif source.at is not None and source.id_columns:
+                task = _narrow_by_ids(task, views, span)
+            (joined_tasks if needs_lake else external_tasks).append(task)
     copies = (
         runner("read tables outside", copy_external_table, external_tasks) if external_tasks else []
     )
     for task in joined_tasks:  # here, because only this process has the lake
-        read_batches = open_event_table(task.source, lake, snapshots).pieces
-        batches = read_batches(task.snapshot, task.columns, task.where)
+        batches = task.batches()
         spec = lake.describe(task.source.table).spec if task.source.at is None else None
         if spec is not None and spec.bucket_by in task.columns:
             copies.append(write_files(batches, task.folder, spec.bucket_by, spec.buckets))
@@ -89,8 +112,19 @@ def copy_external_events(
 
 def copy_external_table(task: ExternalCopyTask) -> EventFiles:
     """Copies the selected part of an external table to Parquet files."""
-    batches = open_external(task.source).pieces(task.snapshot, task.columns, task.where)
-    return write_files(batches, task.folder)
+    return write_files(task.batches(), task.folder)
+
+
+def _narrow_by_ids(
+    task: ExternalCopyTask, views: Sequence[ViewPlan], span: TimeSpan
+) -> ExternalCopyTask:
+    used = {n for v in views for n in (*v.view.columns_read(v.aggregations), *v.matching_columns)}
+    has_start = any(each.operator == ">=" for each in task.where)
+    return replace(
+        task,
+        start=None if has_start else _earliest_event_time(views, span[0]),
+        tie_columns=frozenset(() if task.source.has_facts else task.columns) - used,
+    )
 
 
 def write_files(
@@ -167,8 +201,8 @@ def build_scan_conditions(
 ) -> list[Condition]:
     """Returns scan conditions that select every event needed by one source's views.
 
-    Rows that share an event id all have to be read up to the last query time, because the first of
-    them decides whether the others count. So do rows that a later event may refer to.
+    Rows that may share an event id with a needed one have to be read too, because the first of them
+    decides whether the others count. So do rows that a later event may refer to.
     """
     views = list(views)
     source, operator = views[0].view.source, "<=" if inclusive else "<"
@@ -176,17 +210,58 @@ def build_scan_conditions(
         return [Condition(source.event_time, "in", [])]
     start, end = span
     availability_filter = Condition(source.available_at, operator, end)
-    if source.event_id is not None or any(v.view.needs_history(v.aggregations) for v in views):
+    margin = _age_of_copies(source)
+    if margin is None or any(v.view.needs_history(v.aggregations) for v in views):
         return [availability_filter]
     conditions = [availability_filter]
     if source.event_time != source.available_at:
         conditions.append(Condition(source.event_time, operator, end))
+    if (earliest := _earliest_event_time(views, start)) is not None:
+        conditions.append(Condition(source.event_time, ">=", earliest - margin))
+    return conditions
+
+
+def external_ranges(
+    plans: Iterable[ServicePlan], spine: pa.Table | str | Path, time_column: str
+) -> dict[str, list[Condition]]:
+    """Returns the event times that joins needed, for each external table with only windows on it.
+
+    The checks after a join read these, since the whole table may be far larger.
+    """
+    spans, unbounded = defaultdict[Source, list[TimeSpan]](list), set[str]()
+    for plan in plans:
+        views = [each for each in plan.views if each.view.source.at is not None]
+        if not views or (span := query_time_span(spine, plan, time_column, plan.lag)) is None:
+            continue
+        for view in views:
+            if (start := _earliest_event_time([view], span[0])) is None:
+                unbounded.add(view.view.source.name)
+            else:
+                spans[view.view.source].append((start, span[1]))
+    return {
+        source.name: [
+            Condition(source.event_time, ">=", min(start for start, _ in ranges)),
+            Condition(source.event_time, "<", max(end for _, end in ranges) + 1),
+        ]
+        for source, ranges in spans.items()
+        if source.name not in unbounded
+    }
+
+
+def _age_of_copies(source: Source) -> int | None:
+    """Returns how much older (µs) a row can be than one that it makes a duplicate, if limited."""
+    if source.event_id is None or source.event_time in source.id_columns:
+        return 0
+    return source.duplicate_window if source.event_time == source.available_at else None
+
+
+def _earliest_event_time(views: Sequence[ViewPlan], query_time: int) -> int | None:
+    """Returns the start of the longest window, or None if events of any age may matter."""
+    if any(view.view.needs_history(view.aggregations) for view in views):
+        return None
     starts = [
-        each.earliest_event_time(start, view.view.hop)
+        each.earliest_event_time(query_time, view.view.hop)
         for view in views
         for each in view.aggregations.values()
     ]
-    window_starts = [time for time in starts if time is not None]
-    if window_starts and len(window_starts) == len(starts):
-        conditions.append(Condition(source.event_time, ">=", min(window_starts)))
-    return conditions
+    return None if None in starts else min((t for t in starts if t is not None), default=None)

@@ -73,10 +73,13 @@ class JoinedEvents:
         for rows in join(plan, self._lake, snapshots, batches, time_column):
             yield rows.select(columns)
 
-    def count_bad_values(self, snapshot: int, plan: ServicePlan) -> tuple[BadValueCounts, int]:
+    def count_bad_values(
+        self, snapshot: int, plan: ServicePlan, where: Sequence[Condition] = ()
+    ) -> tuple[BadValueCounts, int]:
         """Returns the error and NaN counts for joined columns, and the total row count."""
         time_column = self._source.available_at
-        batches = self._table.pieces(snapshot, [*dict.fromkeys([*plan.key_columns, time_column])])
+        columns = [*dict.fromkeys([*plan.key_columns, time_column])]
+        batches = self._table.pieces(snapshot, columns, where)
         with sibling_scratch_dir(Path(gettempdir(), "tondo-joined")) as folder:
             report = _join_all(plan, self._lake, self._snapshots, batches, time_column, folder)
         return report.bad_values, report.rows

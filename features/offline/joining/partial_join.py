@@ -45,6 +45,8 @@ class PartialJoin:
     time_column: str
     inclusive: bool
     snapshots: Mapping[str, int]
+    erased_at: int = 0
+    """The time of the last erasure from the plan's external tables."""
 
     @cached_property
     def _inputs(self) -> dict[str, ViewInputs]:
@@ -62,7 +64,8 @@ class PartialJoin:
             if not any(isinstance(source.at, Query) for source in inputs.sources.values()):
                 rows = [columns.get(n) for n in (self.time_column, *sorted(inputs.columns))]
                 snapshots = {table: self.snapshots[table] for table in inputs.sources}
-                text = to_canonical_json([inputs.digest, rows, snapshots, self.inclusive, *code])
+                data = [inputs.digest, rows, snapshots, self.erased_at]
+                text = to_canonical_json([*data, self.inclusive, *code])
                 keys[name] = hashlib.sha256(text).hexdigest()
         return keys
 

@@ -129,9 +129,9 @@ def reload_remarks(
         )
 
 
-def count_duplicate_rows(read: LoadReader, source: Source) -> int:
-    """Counts the rows that duplicate an earlier row in all of the source's columns."""
-    columns = [*source.given_columns]
+def count_duplicate_rows(read: LoadReader, source: Source, columns: Sequence[str] = ()) -> int:
+    """Counts the rows that duplicate an earlier row in ``columns``, by default in all."""
+    columns = [*(columns or source.given_columns)]
     digests = _concat([_hash_rows(batch, source, columns) for batch in read(columns)])
     return len(digests) - len(np.unique(digests))
 

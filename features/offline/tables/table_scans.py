@@ -15,6 +15,7 @@ from tondo.features.algebra.view import on_time_events, valid_events
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput, NotFound
 from tondo.features.offline.events import group_files, match_stored_names
+from tondo.features.offline.hybrid.events import HybridEvents
 from tondo.features.offline.joining.splits import EntitySplit, Split, select_split
 from tondo.features.offline.lake import (
     OFFSET_COLUMN,
@@ -99,10 +100,12 @@ def scan_source(
     read_schema = _project(schema, names)
     if source.at is None:
         parts = _lake_parts(lake, source.table, snapshot, read_schema, pushdown)
+    elif source.is_hybrid:
+        parts = _hybrid_parts(source, lake, snapshot, read_schema, pushdown)
     else:
         parts = [
             ScanPart(partial(table.pieces, snapshot, read_schema.names, pushdown), rows)
-            for table, rows in open_external(source).split(snapshot, pushdown, PART_ROWS)
+            for table, rows in open_external(source, lake).split(snapshot, pushdown, PART_ROWS)
         ]
     select_events = valid_events if source.id_columns else on_time_events
     filters = partial(select_events, source=source), partial(filter_rows, conditions=where)
@@ -170,6 +173,25 @@ class _FileSlice:
     size: int
     index: int = 0
     count: int = 1
+
+
+def _hybrid_parts(
+    source: Source, lake: Lake, snapshot: int, schema: pa.Schema, where: Sequence[Condition]
+) -> list[ScanPart]:
+    events = HybridEvents(source, lake)
+    boundary = events.boundary(snapshot)
+    selection = events.select_external(boundary.time, schema.names, where)
+    parts = [
+        ScanPart(partial(selection.read, partial(table.pieces, boundary.snapshot)), rows)
+        for table, rows in events.external.split(boundary.snapshot, selection.where, PART_ROWS)
+    ]
+    recent = events.since(boundary.time)
+    streamed = _lake_parts(lake, source.table, snapshot, schema, [*where, recent])
+    return parts + [ScanPart(partial(_read_matching, p, recent), p.rows) for p in streamed]
+
+
+def _read_matching(part: ScanPart, condition: Condition) -> Iterator[pa.Table]:
+    return (filter_rows(rows, [condition]) for rows in part.read())
 
 
 def _lake_parts(

@@ -73,7 +73,7 @@ def read_in_place(
 ) -> list[str]:
     """Reads an external table as joins do, and checks that a dataset's tasks get the same rows."""
     source = Source("events", at=at, event_time="at", schema=schema, **options)
-    table = open_external(source)
+    table = open_external(source, MemoryLake())
     table.check()
     snapshot = table.latest()
     rows = table.scan(snapshot, list(schema), list(where))

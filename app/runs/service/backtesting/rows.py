@@ -26,6 +26,7 @@ from tondo.features.errors import DamagedData
 from tondo.features.findings import Finding
 from tondo.features.offline.checks.stored_review import stored_data_remarks
 from tondo.features.offline.join import Join, columns_by_source, resolve_snapshots
+from tondo.features.offline.joining.external_events import external_ranges
 from tondo.features.offline.joining.spine import spine_parts
 from tondo.features.offline.outputs import write_tables
 from tondo.training.backtest.hindsight import check_label_timing
@@ -115,11 +116,14 @@ class BacktestRowSource:
         )
         joined_rows = read_selected_rows([joined_path], np.ones(len(rows), np.bool_))
         joined_path.unlink()
+        ranges = external_ranges([plan], spine_path, time_column)
         remarks = [
             # Erasure does not clean the results of runs.
             *map(without_tracebacks, bad_value_remarks(plan, report.bad_values, len(rows))),
             *expired_join_warnings(self.platform, plan, spine_path, time_column, snapshots),
-            *stored_data_remarks((each.view for each in plan.views), lake, snapshots),
+            *stored_data_remarks(
+                (each.view for each in plan.views), lake, snapshots, ranges=ranges
+            ),
         ]
         with suppress(OSError):
             if cache:

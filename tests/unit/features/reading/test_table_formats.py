@@ -11,6 +11,7 @@ from pyiceberg.catalog.sql import SqlCatalog
 
 from tondo.features import Parquet, Source
 from tondo.features.errors import BadInput
+from tondo.features.offline.memory import MemoryLake
 from tondo.features.outside.table import open_external
 from tondo.features.preparing import read_table
 
@@ -25,7 +26,9 @@ def rows(first):
 
 def external(folder, **options):
     """A folder that is read in place."""
-    return open_external(Source("s", at=Parquet(folder), event_time="at", schema=SCHEMA, **options))
+    return open_external(
+        Source("s", at=Parquet(folder), event_time="at", schema=SCHEMA, **options), MemoryLake()
+    )
 
 
 def delta(folder, changes):

@@ -1,0 +1,47 @@
+"""Hides an entity's rows in external tables, and reports those that are still stored there."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from tondo.app.erasure.service.locations import LocationResult
+from tondo.app.erasure.service.scope import ErasureScope
+from tondo.app.erasure.service.survey import Survey, external_sources, scan_external
+from tondo.features.offline.memory import MemoryLake
+from tondo.features.outside.erased_keys import hide_keys
+from tondo.features.outside.table import open_external
+
+EXTERNAL_KIND = "external table"
+
+
+def hide_external_rows(survey: Survey, *, is_first_pass: bool) -> Iterator[LocationResult]:
+    """Records the keys for every external table that has ever had a key column of the entity.
+
+    A table without the rows may have them in earlier snapshots, or get them from tonight's job.
+    """
+    scope, now = survey.scope, survey.platform.clock.now()
+    for table, versions in scope.lineage.sources.items():
+        verdict = scope.lineage.table(table)
+        if not scope.lineage.has_entity(table) or not (is_first_pass or survey.rows.get(table)):
+            continue
+        subject, counts = scope.subject.with_key_columns(verdict.erased), dict[str, int]()
+        for source in dict.fromkeys(v.item for v in versions if v.item.at and v.item.schema):
+            matches = [rows for each, rows in survey.external_rows if each == source]
+            hide_keys(survey.platform.lake(), source.external_part, subject, now, matches)
+            counts[str(source.at)] = max([counts.get(str(source.at), 0), *map(len, matches)])
+        owners = tuple(sorted(verdict.projects - {""}))
+        for address, count in counts.items():
+            description = "hidden from Tondo, but not deleted"
+            yield LocationResult(EXTERNAL_KIND, address, description, 1, count, projects=owners)
+
+
+def undeleted_rows(scope: ErasureScope) -> Iterator[str]:
+    """Describes each external table that still stores the entity's rows, hidden or not."""
+    for source in external_sources(scope):
+        table = open_external(source.external_part, MemoryLake())  # which knows no erased keys
+        subject = scope.subject.with_key_columns(scope.lineage.table(source.table).erased)
+        if count := sum(map(len, scan_external(table, subject))):
+            yield (
+                f"{source.at} has {count:,} matching rows, which Tondo no longer reads but cannot "
+                "delete: delete them at the source, then erase again"
+            )
