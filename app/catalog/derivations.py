@@ -39,26 +39,12 @@ def derived_sources(sources: Iterable[Source]) -> list[Source]:
 
 
 def check_refresh_schedules(resources: Sequence[Resource], library: Library) -> None:
-    """Raises DefinitionError for a schedule of a source or view that could never run."""
+    """Raises DefinitionError for a schedule of a source that is not derived."""
     sources = {source.name: source for source in library.sources()}
-    view_sources = {view.name: view.source for view in library.views()}
     for schedule in (each for each in resources if each.kind == "Schedule"):
-        spec = schedule.spec
-        if target := sources.get(spec.get("source", "")) or view_sources.get(spec.get("view", "")):
-            _check_schedule(schedule, target)
-
-
-def _check_schedule(schedule: Resource, source: Source) -> None:
-    spec = schedule.spec
-    if spec.get("source") and source.derived is None:
-        raise DefinitionError(
-            f"{schedule.address}: source {source.name!r} is not derived",
-            "Name a source that has derived=, or use view: to materialize a view.",
-        )
-    joined_sources = [join.view.source for join in source.joined_views]
-    for watched in upstream_sources(source) if spec.get("source") else [source, *joined_sources]:
-        if watched.at is not None and not spec["cron"]:
+        source = sources.get(schedule.spec.get("source", ""))
+        if source is not None and source.derived is None:
             raise DefinitionError(
-                f"{schedule.address}: new_data cannot watch external source {watched.name!r}",
-                'Add cron, such as cron: "0 * * * *".',
+                f"{schedule.address}: source {source.name!r} is not derived",
+                "Name a source that has derived=, or use view: to materialize a view.",
             )

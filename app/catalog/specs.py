@@ -640,7 +640,7 @@ class ScheduleSpec(Spec):
         skip_check: Whether to publish the rows of ``source`` without the leak check.
         cron: The times at which to run.
         timezone: The time zone of ``cron``, such as ``Europe/Berlin``.
-        new_data: Whether to run when the lake tables that it reads change.
+        new_data: Whether to run when the tables that it reads change.
         upstream: The model families or ``family@alias`` references whose changes trigger training.
         cool_down: The minimum delay after a run before a change can trigger another run.
             Defaults to a day for a family, and otherwise to a minute.

@@ -27,6 +27,7 @@ from tests.support.app.derived_shop import (
 from tondo.app.alerts.service.automation_alerts import refresh_alerts
 from tondo.app.api.application import build_app
 from tondo.app.automation.service.backlogs import Backlogs
+from tondo.app.automation.service.external_changes import ExternalChanges
 from tondo.app.automation.service.refresh_schedules import DERIVED_TABLES, RefreshScheduler
 from tondo.app.client.calls import as_documents
 from tondo.app.data.service import lake as lake_service
@@ -250,7 +251,7 @@ def test_new_data_derives_the_table_and_then_refreshes_the_view(
 
         jobs: Any = SimpleNamespace(start=start, outcome=outcomes.get)
         with shop.platform.catalog_writer("a test") as catalog:
-            backlogs = Backlogs(shop.platform, catalog)
+            backlogs = Backlogs(shop.platform, catalog, ExternalChanges(shop.platform))
             for _ in range(2):  # the second round finds the jobs running
                 clock.moment += 2 * MINUTE
                 RefreshScheduler(catalog, clock, jobs, backlogs.for_source, DERIVED_TABLES)()

@@ -23,6 +23,7 @@ from tests.support.app.labeled_shop import (
 from tondo import open as open_store
 from tondo.app.access.roles import Identity, Role
 from tondo.app.automation.service.backfill import plan_backfill
+from tondo.app.automation.service.external_changes import ExternalChanges
 from tondo.app.automation.service.schedules import TrainingScheduler
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.run_status import build_run_status
@@ -126,7 +127,9 @@ def test_new_label_events_retrain_the_model(shop: LabeledShop, tondo: Tondo) -> 
     number = backfill.train(backfill.times[0], lambda *_: None)["version"]
     assert version(number or 0).lineage.parameters["test_until"] == to_epoch_micros(day(168)) + 1
     with Catalog(platform.home.catalog, platform.clock) as catalog:
-        start_due_runs = TrainingScheduler(platform, catalog, requests.append)
+        start_due_runs = TrainingScheduler(
+            platform, catalog, requests.append, ExternalChanges(platform)
+        )
         assert start_due_runs()
         status = build_run_status("Unchanged", "", platform.clock.now(), {"by": "Schedule/retrain"})
         catalog.set_status("Run", requests[0].run_id, status)

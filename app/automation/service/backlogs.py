@@ -1,14 +1,16 @@
 """Tells schedules with ``new_data`` when a view or a derived table has something to process.
 
-This runs in the control loop, so it reads only the lake's metadata, and never an external table.
+This runs in the control loop, so it reads only the lake's metadata. External tables are checked in
+the background.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Collection
 from dataclasses import dataclass
 
+from tondo.app.automation.service.external_changes import ExternalChanges
 from tondo.app.catalog.definitions import service_view_names
 from tondo.app.catalog.derivations import derived_sources
 from tondo.app.catalog.store import Catalog
@@ -32,18 +34,27 @@ class Backlogs:
 
     platform: Platform
     catalog: Catalog
+    external: ExternalChanges
 
     def for_source(self, name: str) -> str:
         """Identifies what a derived table lacks. It waits until all its inputs have been loaded."""
         stored, lake = self.catalog.get("Source", name), self.platform.lake()
         source, now = stored.resource.definition, self.platform.clock.now()
         assert isinstance(source, Source)
-        if not behind_reason(lake, source, now, check_external=False):
+        states = {each: read_state(lake, each.table) for each in derived_sources([source])}
+        lacks_external_rows = any(
+            (self.external.changed_at(input) or 0) > state.at
+            for each, state in states.items()
+            for input in each.inputs.values()
+            if state is not None and input.at is not None
+        )
+        if not (lacks_external_rows or behind_reason(lake, source, now, check_external=False)):
             return ""
         # The state covers withheld rows that became due, and inputs that were derived by hand.
-        states = [read_state(lake, each.table) for each in derived_sources([source])]
-        loaded_inputs = (each for each in upstream_sources(source) if each.derived is None)
-        return _digest(lake, loaded_inputs, stored.generation, [s and s.run_id for s in states])
+        runs = [state and state.run_id for state in states.values()]
+        inputs = [each for each in upstream_sources(source) if each.derived is None]
+        streamed = (last_row_change(lake, each.table) for each in inputs if each.is_hybrid)
+        return self._digest(lake, inputs, stored.generation, runs, *(c.id for c in streamed if c))
 
     def for_view(self, name: str) -> str:
         """Identifies a view's rows. It waits until its tables have been loaded or derived."""
@@ -55,7 +66,10 @@ class Backlogs:
             state = read_state(lake, source.table)
             if state is None or state.digest != derivation_digest(source):
                 return ""
-        return _digest(lake, sources, stored.generation, *self._renewal(view))
+        # The view's own stream is online at once, but the streams that it joins are not.
+        joined = (each for each in sources if each.is_hybrid and each.name != view.source.name)
+        streamed = (c.id for each in joined if (c := last_row_change(lake, each.table)))
+        return self._digest(lake, sources, stored.generation, *self._renewal(view), *streamed)
 
     def _renewal(self, view: FeatureView) -> list[int]:
         """Changes before a view would turn stale, so that one whose source is quiet never does."""
@@ -72,10 +86,10 @@ class Backlogs:
             return []
         return [2 * self.platform.clock.now() // int(min(limits))]
 
-
-def _digest(lake: Lake, sources: Iterable[Source], *parts: object) -> str:
-    commits = [last_row_change(lake, source.table) for source in sources if source.at is None]
-    if not all(commits):
-        return ""
-    versions = [(commit.id, commit.rows) for commit in commits if commit]
-    return hashlib.sha256(repr((versions, parts)).encode()).hexdigest()[:12]
+    def _digest(self, lake: Lake, sources: Collection[Source], *parts: object) -> str:
+        commits = [last_row_change(lake, source.table) for source in sources if source.at is None]
+        times = [self.external.changed_at(source) for source in sources if source.at is not None]
+        if not all(commits) or None in times:
+            return ""
+        versions = [(commit.id, commit.rows) for commit in commits if commit]
+        return hashlib.sha256(repr((versions, parts, *times)).encode()).hexdigest()[:12]

@@ -8,6 +8,7 @@ from typing import Any, Protocol
 
 from tondo.app.automation.policy.schedules import (
     NotDue,
+    ScheduleDecision,
     StartRun,
     decide_by_backlog,
     decide_by_time,
@@ -18,7 +19,7 @@ from tondo.app.catalog.resources import Status, StatusCondition, StoredResource
 from tondo.app.catalog.run_phases import FAILED, SUCCEEDED
 from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.catalog.store import Catalog
-from tondo.app.errors import TondoError
+from tondo.app.errors import TondoError, Unavailable
 from tondo.app.installation.jobs.outcomes import JobOutcome
 from tondo.app.retries import backoff_delay
 from tondo.app.times import format_time, parse_time
@@ -81,6 +82,14 @@ class RefreshScheduler:
             self.catalog.set_status("Schedule", schedule.resource.name, status)
             return False
 
+    def _backlog(self, name: str, decision: ScheduleDecision) -> str:
+        try:
+            return self.find_backlog(name)
+        except Unavailable:
+            if isinstance(decision, NotDue):
+                raise
+            return ""  # a table that cannot be watched must not prevent a run that is due
+
     def _reconcile(self, schedule: StoredResource) -> bool:
         spec, now = ScheduleSpec.model_validate(schedule.resource.spec), self.clock.now()
         name, activity = spec.view or spec.source, self.kind.activity
@@ -99,7 +108,7 @@ class RefreshScheduler:
         if isinstance(decision, NotDue) and retry_at is not None and now >= retry_at:
             decision = StartRun("the last job timed out or was interrupted")
         attempt = schedule.status.detail.get("attempt")
-        backlog = self.find_backlog(name) if spec.new_data and not is_busy else ""
+        backlog = self._backlog(name, decision) if spec.new_data and not is_busy else ""
         backlog = backlog and f"{schedule.generation}-{backlog}"  # an edit may fix a failure
         if isinstance(decision, NotDue) and spec.new_data and not is_busy:
             decision = decide_by_backlog(

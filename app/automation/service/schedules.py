@@ -16,6 +16,7 @@ from tondo.app.automation.policy.schedules import (
     decide_by_changes,
     decide_by_time,
 )
+from tondo.app.automation.service.external_changes import ExternalChanges
 from tondo.app.catalog.cron import occurrences_after
 from tondo.app.catalog.production import without_drafts
 from tondo.app.catalog.resources import Status, StatusCondition, StoredResource
@@ -43,7 +44,9 @@ from tondo.app.runs.service.model_files import find_project_dir
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.training_quota import TrainingQuotas
 from tondo.app.times import format_time, parse_time
+from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.library import resolve
+from tondo.features.offline.freshness import last_row_change
 from tondo.training.gallery import Gallery, read_reference
 
 StartJobCallback = Callable[[RunRequest], None]
@@ -57,6 +60,7 @@ class TrainingScheduler:
     platform: Platform
     catalog: Catalog
     start: StartJobCallback
+    external: ExternalChanges
 
     def __call__(self) -> bool:
         """Starts the runs that are due; returns whether any started."""
@@ -123,6 +127,8 @@ class TrainingScheduler:
             (run.created_at for run in runs if run_message(run) != LOST_RUN_MESSAGE), default=None
         )
         change_times = self._table_change_times(spec, runs) if spec.new_data else {}
+        if change_times is None:
+            return NotDue("waiting for the first check of an external table")
         with self.platform.gallery() as gallery:
             for name in spec.upstream:
                 if (changed_at := _model_change_time(self.catalog, gallery, name)) is not None:
@@ -133,18 +139,26 @@ class TrainingScheduler:
 
     def _table_change_times(
         self, spec: ScheduleSpec, runs: Sequence[StoredResource]
-    ) -> dict[str, int]:
-        """Returns when each of the model's input tables last changed."""
+    ) -> dict[str, int] | None:
+        """Returns when each of the model's input tables last changed, or None if not yet known."""
         family = self.catalog.get("ModelFamily", spec.family).resource
         library, label_sources = self.platform.library(), family.spec.get("label_sources", ())
         plan = resolve(library, str(family.spec["service"]))
-        tables = {view.view.source.table for view in plan.views}
+        tables = {each.table for each in with_joined_sources([v.view.source for v in plan.views])}
         tables |= {source.table for source in library.sources() if source.name in label_sources}
         tables |= {str(run.status.detail["table"]) for run in runs if "table" in run.status.detail}
         lake, change_times = self.platform.lake(), {}
         for table in sorted(tables & set(lake.tables())):
             if commit_times := [s.at for s in lake.history(table).snapshots if s.kind != "compact"]:
                 change_times[table] = max(commit_times)
+        sources = [each for each in library.sources() if each.at and each.table in tables]
+        for source, time in [(each, self.external.changed_at(each)) for each in sources]:
+            if time is None:
+                return None
+            change_times[str(source.at)] = max(time, change_times.get(str(source.at), time))
+            if source.is_hybrid:  # a run's own commit of the boundary is not new data
+                commit = last_row_change(lake, source.table)
+                change_times[source.table] = commit.at if commit and commit.rows else 0
         return change_times
 
     def _create_run(

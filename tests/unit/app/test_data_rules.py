@@ -13,6 +13,7 @@ from tests.support.app.lineage_shop import DAY, KEYS, TODAY, LineageShop, is_ret
 from tests.support.findings.cases import Lab, day, row
 from tondo.app.alerts.service.background_check import refresh
 from tondo.app.automation.service.backlogs import Backlogs
+from tondo.app.automation.service.external_changes import ExternalChanges
 from tondo.app.automation.service.repair_scheduler import RepairScheduler
 from tondo.app.client.local import Store
 from tondo.app.data.service.repairs import find_repairs
@@ -251,7 +252,7 @@ def test_a_schedule_renews_a_quiet_view_before_it_turns_stale(tmp_path):
     platform, backlogs = replace(lab.store._platform, clock=clock), []
     with platform.catalog() as catalog:
         for _ in range(3):
-            backlogs.append(Backlogs(platform, catalog).for_view("v"))
+            backlogs.append(Backlogs(platform, catalog, ExternalChanges(platform)).for_view("v"))
             clock.advance(86_400_000_000)
     assert backlogs[0] == backlogs[1] != backlogs[2]
 

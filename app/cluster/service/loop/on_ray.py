@@ -22,6 +22,7 @@ from tondo.app.alerts.service.alerting import Alerting
 from tondo.app.alerts.service.outages import OutageDetector
 from tondo.app.automation.service.background_jobs import BackgroundJobs, check_for_stuck_jobs
 from tondo.app.automation.service.backlogs import Backlogs
+from tondo.app.automation.service.external_changes import ExternalChanges
 from tondo.app.automation.service.periodic_tasks import (
     AdaptationScheduler,
     MonitorScheduler,
@@ -192,14 +193,15 @@ def _build_chores(
     jobs = BackgroundJobs(platform, catalog, ray_jobs, needs_snapshot)
     monitor_scheduler = MonitorScheduler(catalog, clock, partial(submit_monitor_check, platform))
     adaptation_scheduler = AdaptationScheduler(catalog, clock, partial(jobs.start, "experiment"))
-    training_scheduler = TrainingScheduler(platform, catalog, partial(start, platform))
+    external = ExternalChanges(platform)
+    training_scheduler = TrainingScheduler(platform, catalog, partial(start, platform), external)
     rule_engine = create_rule_engine(
         platform, catalog, registry, partial(submit_unless_active, platform)
     )
     start_erasure = partial(
         ray_jobs.start, "erase", "pending", ["features", "erasures", "--resume"]
     )
-    backlogs = Backlogs(platform, catalog)
+    backlogs = Backlogs(platform, catalog, external)
     return PeriodicTasks(
         clock,
         {

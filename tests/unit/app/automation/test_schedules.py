@@ -8,11 +8,15 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.support.app.derived_shop import order_lines, write_project
 from tests.support.app.released_home import unpacked
+from tondo.app.automation.service.external_changes import ExternalChanges
 from tondo.app.automation.service.refresh_schedules import RefreshScheduler
 from tondo.app.automation.service.schedules import TrainingScheduler
 from tondo.app.automation.service.training_retries import TrainingRetries
@@ -21,6 +25,7 @@ from tondo.app.catalog.cron import latest_occurrence, occurrences_after, occurre
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.run_status import build_run_status
 from tondo.app.catalog.store import Catalog
+from tondo.app.client.local import Store
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs.outcomes import JobOutcome
@@ -109,7 +114,9 @@ class World:
     def look(self, later: int = 0) -> int:
         """Lets the control plane look after some time; returns how many runs began until now."""
         self.clock.advance(later)
-        TrainingScheduler(self.platform, self.catalog, self._start)()
+        TrainingScheduler(
+            self.platform, self.catalog, self._start, ExternalChanges(self.platform, wait=MINUTE)
+        )()
         return len(self.asked)
 
     def end(self, phase: str = "Succeeded") -> None:
@@ -162,6 +169,25 @@ def test_missed_times_are_made_up_for_once_or_skipped(world: World, missed: str,
     assert "the run at 2026-12-24T03:00:00Z was missed" in world.why()
     assert world.catalog.get("Schedule", "s").status.detail["next"] == "2026-12-25T03:00:00Z"
     assert world.look(MINUTE) == runs
+
+
+def test_new_rows_in_an_external_spine_trigger_one_run(world: World, tmp_path: Path) -> None:
+    path = tmp_path / "lines.parquet"
+    pq.write_table(pa.Table.from_pylist(order_lines(range(1))), path)
+    edit = 'table="lake.lines"', f'at=f.Parquet("{path}")'
+    Store(world.platform).apply(write_project(tmp_path / "garden", edit))
+    world.schedule(new_data=True, cool_down="1d")
+    assert world.look() == 1
+    run = world.catalog.get("Run", world.asked[-1].run_id)
+    detail = {**run.status.detail, "table": str(path)}
+    world.catalog.set_status("Run", run.resource.name, replace(run.status, detail=detail))
+    world.end()
+    assert world.look() == world.look(2 * DAY) == 1
+    pq.write_table(pa.Table.from_pylist(order_lines(range(2))), path)
+    assert world.look(MINUTE) == 2
+    assert f"{path} changed" in world.asked[-1].why
+    world.end()
+    assert world.look(2 * DAY) == 2
 
 
 def test_new_data_or_models_trigger_one_run(world: World) -> None:
