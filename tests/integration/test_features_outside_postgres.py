@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
+import psycopg
 import pyarrow.parquet as pq
+import pytest
 
 from tests.servers.postgres import PostgresServer
 from tests.support.features.outside_tables import in_postgres, payments, plan, source, spine, views
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import join_table
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.outside.changes import UnknownChanges
+from tondo.features.outside.table import open_external
 
 
 def test_a_table_in_postgresql_gives_the_same_values(
@@ -22,3 +27,23 @@ def test_a_table_in_postgresql_gives_the_same_values(
     ingest(lake, source(), [tmp_path / "rows.parquet"])
     joined = [join_table(plan(*views(own)), lake, spine()) for own in (source(), source(at))]
     assert joined[0].equals(joined[1])
+
+
+def test_a_transaction_that_commits_late_is_noticed(postgres: PostgresServer) -> None:
+    """Its change value is older than one that was already read."""
+    url = postgres.database("late_commits")
+    at = replace(in_postgres(url, payments()), change_column="loaded_at")
+    table = open_external(source(at), MemoryLake())
+    insert = "INSERT INTO payments (payment, paid_at, known_at) VALUES (%s, '2026-1-1', '2026-1-1')"
+    with psycopg.connect(url, autocommit=True) as fast, psycopg.connect(url) as slow:
+        fast.execute("ALTER TABLE payments ADD loaded_at timestamptz DEFAULT now()")
+        bookmark = table.bookmark(snapshot := table.latest())
+        slow.execute(insert, [1001])
+        fast.execute(insert, [1002])
+        added = table.changes(snapshot, table.latest(), bookmark, ["payment"]).added()
+        assert [row for rows in added for row in rows.to_pylist()] == [{"payment": 1002}]
+        bookmark = table.bookmark(snapshot)
+        assert not table.has_new_data(snapshot, bookmark)
+    assert table.has_new_data(snapshot, bookmark)
+    with pytest.raises(UnknownChanges, match="loaded_at"):
+        table.changes(snapshot, table.latest(), bookmark, ["payment"])

@@ -15,9 +15,12 @@ from tests.support.features.spark_rows import (
     read_by_ingest,
     read_in_place,
 )
-from tondo.features import Iceberg, Orc, Parquet
+from tondo.features import Iceberg, Orc, Parquet, Source
 from tondo.features.errors import BadInput
 from tondo.features.offline.lake import Condition
+from tondo.features.offline.memory import MemoryLake
+from tondo.features.offline.tables.added_rows import cancel_rewrites
+from tondo.features.outside.table import open_external
 
 pytestmark = pytest.mark.thorough
 AFTER_TEN_HOURS = Condition("at", ">=", (int(START.timestamp()) + 36_000) * 10**6)
@@ -195,3 +198,24 @@ def test_avro_data_files_are_refused(table):
     with pytest.raises(BadInput, match="Avro") as error:
         read_in_place(table.at)
     assert "rewrite_data_files" in error.value.hint
+
+
+def test_delete_files_are_changes_and_maintenance_is_not(table):
+    """Not even if the snapshot before a compaction has expired."""
+    table.create(properties={"write.delete.mode": "merge-on-read"})
+    source = Source("s", at=table.at, event_time="at", schema={"id": int, "at": "time"})
+    events = open_external(source, MemoryLake())
+    for deleted_id in (7, 8):
+        bookmark = events.bookmark(old := events.latest())
+        table.sql(f"DELETE FROM $t WHERE id = {deleted_id}")
+        changes = cancel_rewrites(events.changes(old, events.latest(), bookmark, ["id"]), "t")
+        assert [n for rows in changes.removed() for n in rows["id"].to_pylist()] == [deleted_id]
+        assert not sum(map(len, changes.added()))
+    assert table.sql("SELECT file_path FROM $t.delete_files")
+    bookmark = events.bookmark(old := events.latest())
+    table.sql(
+        "CALL hadoop.system.rewrite_data_files(table=>'$t', options => map('rewrite-all','true'))",
+        "CALL hadoop.system.expire_snapshots('$t', TIMESTAMP '2100-01-01 00:00:00')",
+    )
+    assert events.latest() != old
+    assert not events.has_new_data(old, bookmark)

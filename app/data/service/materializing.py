@@ -14,6 +14,7 @@ from tondo.app.data.service.derived_state import derived_table_warnings
 from tondo.app.data.service.expired_rows import expired_view_warnings
 from tondo.app.data.service.foreign_versions import check_can_replace
 from tondo.app.data.service.materialization_review import review_stored_rows
+from tondo.app.data.service.newest_events import NewestEvents
 from tondo.app.data.service.online import land_stream, materialize, stale_view_warnings
 from tondo.app.data.service.online_records import record_skipped, record_version
 from tondo.app.data.service.placement import unknown_placed_views
@@ -86,14 +87,23 @@ def materialize_with_older_versions(
         record_skipped(platform.home, ref, [*map(view_id, views)])
     lake = with_manifest_cache(platform.lake())
     base_cut = previous_versions[0].cut if previous_versions and "updatedKeys" in result else None
+    # An external table is checked by reading it, which may cost more than the refresh.
+    is_external_refresh = main_view.source.at is not None and base_cut is not None
+    is_unchanged = is_external_refresh and result["updatedKeys"] == 0
+    if is_unchanged:
+        previous, version = previous_versions[0], platform.online().versions(view_id(main_view))[0]
+        NewestEvents(platform.home.run / "newest-events", lambda: lake).carry_over(
+            previous, version
+        )
+        is_unchanged = previous.snapshot == version.snapshot
     warnings = [
         *stale_view_warnings(platform, platform.library(), main_view, lambda: lake),
         *read_findings(result),
-        *review_stored_rows(main_view, lake, base_cut),
+        *([] if is_unchanged else review_stored_rows(main_view, lake, base_cut)),
     ]
     warnings += expired_view_warnings(platform, main_view, cutoff)
     warnings += derived_table_warnings(platform, [main_view.source], {})
-    warnings += view_constant_remarks(main_view, lake)
+    warnings += [] if is_external_refresh else view_constant_remarks(main_view, lake)
     if any(unknown_placed_views(platform)):  # without names: they may belong to another project
         warnings.append(
             Finding(

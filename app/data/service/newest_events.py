@@ -49,6 +49,11 @@ class NewestEvents:
             self._save(version, _Entry(time, is_final=bool(names) and not view.source.stream))
         return names, time
 
+    def carry_over(self, previous: Version, version: Version) -> None:
+        """Keeps the cached time for a version that has the same events as the previous one."""
+        if (entry := self._load(previous)) is not None:
+            self._save(version, entry)
+
     def _load(self, version: Version) -> _Entry | None:
         with suppress(OSError, ValueError, TypeError, KeyError):
             data = orjson.loads(self._path(version).read_bytes())

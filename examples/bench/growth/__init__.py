@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import tempfile
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.report import Json, build_report, resolve_size
@@ -28,7 +30,8 @@ def run(platform: Platform, size: int | None = None) -> Json:
     entities = resolve_size(size, ENTITY_COUNT, 200, "entities")
     values: Json = {"entities": entities}
     ratios: dict[str, float | None] = {}
-    parts = [part.measure for part in (refresh, full_load, streams, joins, checks, training)]
+    parts: list[Callable[..., Any]] = [partial(refresh.measure, kind=k) for k in refresh.KINDS]
+    parts += [part.measure for part in (full_load, streams, joins, checks, training)]
     parts.append(partial(redis_loads.measure, feast_python=platform.settings.bench.feast_python))
     for measure in parts:
         with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:

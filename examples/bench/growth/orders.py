@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import replace
 
 import numpy as np
@@ -45,6 +46,17 @@ FULL_VIEW = replace(
 
 def append_year(lake: IcebergLake, entities: int, years_ago: int) -> None:
     """Appends a year of orders in time order, one file at a time."""
+    for orders in year_of_orders(entities, years_ago):
+        lake.append(SOURCE.table, orders)
+
+
+def append_day(lake: IcebergLake, entities: int, day: int) -> None:
+    """Appends a day of orders."""
+    lake.append(SOURCE.table, day_of_orders(entities, day))
+
+
+def year_of_orders(entities: int, years_ago: int) -> Iterator[pa.Table]:
+    """Yields a year of orders in time order, one file at a time."""
     rng, events = np.random.default_rng(years_ago), entities * ORDERS_PER_YEAR
     customers = rng.permutation(events) % entities
     year_start = CUT - (years_ago + 1) * _YEAR
@@ -52,17 +64,15 @@ def append_year(lake: IcebergLake, entities: int, years_ago: int) -> None:
         rows = np.arange(start, min(start + _FILE_ROWS, events))
         ids = _FIRST_ID_AFTER_CUT - (years_ago + 1) * events + rows
         times = year_start + rows * (_YEAR // events)
-        lake.append(SOURCE.table, _orders(rng, ids, customers[rows], times))
+        yield _orders(rng, ids, customers[rows], times)
 
 
-def append_day(lake: IcebergLake, entities: int, day: int) -> None:
-    """Appends one order each for a random 1% of the customers, ``day`` days after ``CUT``."""
+def day_of_orders(entities: int, day: int) -> pa.Table:
+    """Returns one order each for a random 1% of the customers, ``day`` days after ``CUT``."""
     rng, events = np.random.default_rng(day), entities // 100
     rows, customers = np.arange(events), rng.choice(entities, events, replace=False)
     times = CUT + day * DAY + rows * (DAY // events)
-    lake.append(
-        SOURCE.table, _orders(rng, _FIRST_ID_AFTER_CUT + day * events + rows, customers, times)
-    )
+    return _orders(rng, _FIRST_ID_AFTER_CUT + day * events + rows, customers, times)
 
 
 def _orders(rng: np.random.Generator, ids: Ints, customers: Ints, times: Ints) -> pa.Table:

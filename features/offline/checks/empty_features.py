@@ -157,9 +157,11 @@ def _latest_event_time(view: FeatureView, lake: Lake, cutoff: int, threshold: in
         return max((int(to_micros_array(part).max()) for part in times if len(part)), default=None)
 
     # Daily loads are often older than the shortest window, so try the table's last day first.
+    end = threshold
     if source.at is None and hasattr(lake, "spans"):
         end = max((span.most for span in lake.spans(source.table, column)), default=threshold)
-        last_day = Condition(column, ">=", min(end, threshold, cutoff) - DAY)
-        if (time := newest_time([*conditions, last_day])) is not None:
+    for age in (DAY, 30 * DAY):  # the end of an external table is unknown
+        recent = Condition(column, ">=", min(end, threshold, cutoff) - age)
+        if (time := newest_time([*conditions, recent])) is not None:
             return time
     return newest_time(conditions)
