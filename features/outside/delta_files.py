@@ -10,6 +10,7 @@ from urllib.parse import unquote
 
 import orjson
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 from deltalake import DeltaTable
 
@@ -31,10 +32,8 @@ class DeltaFiles:
     @cached_property
     def actions(self) -> dict[str, AddAction]:
         """The data files, by a key that changes whenever their rows do."""
-        if not self._table.file_uris():
-            return {}
-        actions = pa.table(self._table.get_add_actions(flatten=True))
-        names = [n for n in actions.column_names if not n.startswith(("max.", "null_count."))]
+        actions = self._action_table
+        names = [n for n in actions.column_names if not n.startswith(("min.", "max.", "null_"))]
         # Older releases of deltalake do not list deletion vectors, so any version may add some.
         version = self._table.version() if self._has_vectors else None
         return {
@@ -45,11 +44,25 @@ class DeltaFiles:
 
     def missing_from(self, other: DeltaFiles, bounds: Sequence[Condition]) -> list[AddAction]:
         """Returns the files that another version lacks, and that may have rows within bounds."""
+        actions, later_paths = self._action_table, set()
+        for bound in bounds:
+            name = f"min.{self.stored_name(bound.column)}"
+            is_end_time = bound.operator == "<" and isinstance(bound.value, date)
+            if is_end_time and name in actions.column_names:
+                is_later = pc.greater_equal(actions[name], bound.value)
+                later_paths.update(actions["path"].filter(is_later).to_pylist())
         return [
             action
             for key, action in self.actions.items()
-            if key not in other.actions and not any(_starts_after(action, b) for b in bounds)
+            if key not in other.actions and action["path"] not in later_paths
         ]
+
+    @cached_property
+    def _action_table(self) -> pa.Table:
+        if not self._table.file_uris():
+            return pa.table({})
+        # The library's own flatten=True fails if only some files have deletion vectors.
+        return pa.table(self._table.get_add_actions()).flatten()
 
     def stored_name(self, column: str) -> str:
         """Returns a column's name in the data files."""
@@ -125,8 +138,3 @@ def is_compaction(storage: Any, version: int) -> bool:
         return False
     files = [file for entry in entries if (file := entry.get("add") or entry.get("remove"))]
     return bool(files) and not any(file.get("dataChange", True) for file in files)
-
-
-def _starts_after(action: AddAction, bound: Condition) -> bool:
-    first = action.get(f"min.{bound.column}")
-    return bound.operator == "<" and isinstance(first, date) and bool(first >= bound.value)

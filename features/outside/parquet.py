@@ -24,10 +24,11 @@ import pyarrow.parquet as pq
 from pyarrow.fs import FileInfo, FileSelector, FileSystem, FileType, LocalFileSystem, S3FileSystem
 
 from tondo.features.definitions.sources import Source
-from tondo.features.errors import NotFound
+from tondo.features.errors import Conflict, NotFound
 from tondo.features.findings import Finding
 from tondo.features.offline.lake import Condition, filter_rows, to_arrow_expression
 from tondo.features.offline.tables.null_counts import NullCounts
+from tondo.features.outside.changes import UnknownChanges
 from tondo.features.outside.table import (
     ColumnTypes,
     ExternalSchema,
@@ -132,7 +133,10 @@ class ParquetEvents(ExternalTable):
         self, old: int, new: int, where: Sequence[Condition]
     ) -> tuple[None, ExternalTable | None]:
         old_paths = {file.path for file in self._snapshot_files(old)}
-        files = self._files_with(new, self.source.columns)
+        try:
+            files = self._files_with(new, self.source.columns)
+        except Conflict as error:  # the caller may not need that column
+            raise UnknownChanges(error.what) from error
         if not old_paths <= {file.path for file in files}:
             raise self._changed_files_error()
         new_files = [

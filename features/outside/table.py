@@ -337,13 +337,15 @@ class ExternalTable(ABC):
         This method and its readers raise UnknownChanges, or NotFound if a snapshot is gone.
         """
         ranges, removed, added = self._changed_ranges(old, new, bookmark), [], []
+        # The last snapshot with the old rows is the least likely to have lost its files.
+        while len(ranges) > 1 and not any(self._changed_files(*ranges[0], ())):
+            del ranges[0]
         for start, end in ranges:
             old_files, new_files = self._changed_files(start, end, where)
             if old_files:
                 removed.append(partial(old_files.pieces, start, columns, where))
             if new_files:
                 added.append(partial(new_files.pieces, end, columns, where))
-        # The last snapshot with the old rows is the least likely to have lost its files.
         before = partial(self.pieces, ranges[0][0] if ranges else new)
         return Changes(chain_readers(removed), chain_readers(added), before)
 

@@ -155,7 +155,12 @@ def inline_deletion_vector(positions):
     padded = data + bytes(-len(data) % 4)
     words = struct.unpack(f">{len(padded) // 4}I", padded)
     text = "".join(alphabet[word // 85**n % 85] for word in words for n in reversed(range(5)))
-    return dict(storageType="i", pathOrInlineDv=text, sizeInBytes=len(data), cardinality=size)
+    return {
+        "storageType": "i",
+        "pathOrInlineDv": text,
+        "sizeInBytes": len(data),
+        "cardinality": size,
+    }
 
 
 def test_deletion_vectors_change_only_their_entities(tmp_path):
