@@ -17,6 +17,7 @@ from tondo.features.offline.lake import Condition
 from tondo.features.offline.tables.null_counts import NullCounts
 from tondo.features.outside.changes import UnknownChanges
 from tondo.features.outside.delta_files import AddAction, DeltaFiles, is_compaction
+from tondo.features.outside.metadata_cache import metadata_cache
 from tondo.features.outside.table import (
     ColumnTypes,
     ExternalSchema,
@@ -29,6 +30,7 @@ from tondo.features.outside.table import (
 )
 from tondo.features.system.s3_endpoint import s3_endpoint
 
+_MAX_CACHED_VERSIONS = 4
 _CONNECTION_HINT = "Check the address and the credentials in the environment."
 
 
@@ -47,7 +49,7 @@ class DeltaEvents(ExternalTable):
 
     def as_of(self, moment: int) -> int:
         """Returns the version that was current at the given time."""
-        table = self._table(None)
+        table = self._load(None)
         with wrap_driver_errors(self.address, _CONNECTION_HINT, DeltaError):
             first_commit_ms = min(commit["timestamp"] for commit in table.history())
             if moment < first_commit_ms * 1_000:
@@ -146,6 +148,15 @@ class DeltaEvents(ExternalTable):
         return None
 
     def _table(self, version: int | None) -> DeltaTable:
+        """Returns a version, which callers must not modify. The latest is always loaded again."""
+        tables: dict[int, DeltaTable] = metadata_cache().setdefault((DeltaTable, self.address), {})
+        table = self._load(version) if version is None or version not in tables else tables[version]
+        tables[table.version()] = table
+        if len(tables) > _MAX_CACHED_VERSIONS:
+            del tables[next(iter(tables))]
+        return table
+
+    def _load(self, version: int | None) -> DeltaTable:
         with wrap_driver_errors(self.address, _CONNECTION_HINT, DeltaError):
             try:
                 return DeltaTable(self.address, version, self._storage_options())

@@ -27,10 +27,12 @@ from tondo.features.offline.iceberg.catalogs import (
     open_named_catalog,
     storage_properties,
 )
+from tondo.features.offline.iceberg.planning import ManifestCache, plan_tasks
 from tondo.features.offline.iceberg.tables import pushdown_filter
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.tables.null_counts import NullCounts
 from tondo.features.outside.iceberg_files import check_data_file
+from tondo.features.outside.metadata_cache import metadata_cache
 from tondo.features.outside.places import Iceberg
 from tondo.features.outside.table import (
     ColumnTypes,
@@ -210,7 +212,11 @@ class IcebergEvents(ExternalTable):
         self, table: Table, snapshot: int, row_filter: BooleanExpression
     ) -> list[FileScanTask]:
         with wrap_driver_errors(self.address, CATALOG_HINT, Exception):
-            tasks = table.scan(row_filter=row_filter, snapshot_id=snapshot).plan_files()
+            if table.catalog.supports_server_side_planning():
+                tasks = table.scan(row_filter=row_filter, snapshot_id=snapshot).plan_files()
+            else:
+                cache = metadata_cache().setdefault(ManifestCache, ManifestCache())
+                tasks = plan_tasks(table, snapshot, row_filter, cache)
             return [FileScanTask(task.file, task.delete_files) for task in tasks]
 
     def _table(self) -> Table:

@@ -35,6 +35,7 @@ from tondo.features.offline.checks.text_constants import view_constant_remarks
 from tondo.features.offline.freshness import caught_up_at, newest_row
 from tondo.features.offline.lake import with_manifest_cache
 from tondo.features.online.view_ids import view_id
+from tondo.features.outside.metadata_cache import sharing_metadata
 from tondo.features.stream.topics.history import wait_for_history
 from tondo.features.system.file_locks import file_lock
 from tondo.features.system.progress import ProgressCallback
@@ -43,6 +44,7 @@ from tondo.features.user_code.failures import FunctionUnavailable
 _TOPIC_TIMEOUT_S = 60.0
 
 
+@sharing_metadata()
 def materialize_with_older_versions(
     platform: Platform,
     ref: str,

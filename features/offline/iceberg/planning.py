@@ -8,7 +8,7 @@ from typing import Any
 from pyiceberg.expressions import BooleanExpression
 from pyiceberg.io import FileIO
 from pyiceberg.manifest import DataFile, DataFileContent, ManifestEntry, ManifestFile
-from pyiceberg.table import ManifestGroupPlanner, Table
+from pyiceberg.table import FileScanTask, ManifestGroupPlanner, Table
 
 from tondo.features.offline.iceberg.manifests import read_live_entries, read_manifest_list
 
@@ -25,6 +25,13 @@ def plan_data_files(
     table: Table, snapshot_id: int, row_filter: BooleanExpression, cache: ManifestCache
 ) -> list[DataFile]:
     """Returns the files that may contain matching rows. The snapshot must exist."""
+    return [task.file for task in plan_tasks(table, snapshot_id, row_filter, cache)]
+
+
+def plan_tasks(
+    table: Table, snapshot_id: int, row_filter: BooleanExpression, cache: ManifestCache
+) -> list[FileScanTask]:
+    """Like ``plan_data_files``, but includes each file's delete files."""
     snapshot = table.snapshot_by_id(snapshot_id)
     assert snapshot is not None, snapshot_id
     if (path := snapshot.manifest_list) not in cache.lists:
@@ -34,8 +41,8 @@ def plan_data_files(
     # plan_files also computes a residual filter for each file, which is slow and is not used.
     files = [entry.data_file for each in planner.plan_manifest_entries(manifests) for entry in each]
     if all(file.content == DataFileContent.DATA for file in files):
-        return files
-    return [task.file for task in planner.plan_files(manifests)]
+        return [FileScanTask(file) for file in files]
+    return list(planner.plan_files(manifests))
 
 
 @dataclass(frozen=True, slots=True)
