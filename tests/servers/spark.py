@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
-import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from multiprocessing.connection import Client, Connection
@@ -13,7 +11,8 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from tests.servers import maven
-from tests.servers.process import ServerProcess, missing
+from tests.servers.environments import install_environment
+from tests.servers.process import ServerProcess
 
 VERSION = "4.1.2"
 ICEBERG_VERSION = "1.11.0"
@@ -74,14 +73,7 @@ class Spark:
 def installed() -> Path:
     """Returns the folder with ``jars`` and ``env``, and fetches them if they are missing."""
     folder = maven.jars("spark", f"{VERSION}-{ICEBERG_VERSION}", *_ARTIFACTS).parent
-    with (folder / "lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not (folder / "env" / "complete").exists():
-            command = ["make", "-o", "setup", "env", f"ENV={folder}/env", f"INSTALL={_PACKAGES}"]
-            install = subprocess.run(command, cwd=maven.ROOT, capture_output=True, text=True)
-            if install.returncode:
-                missing("PySpark", f"it could not be installed: {install.stderr[-1_000:]}")
-            (folder / "env" / "complete").touch()
+    install_environment("PySpark", folder, _PACKAGES)
     return folder
 
 

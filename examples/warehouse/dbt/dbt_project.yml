@@ -1,0 +1,5 @@
+name: warehouse
+profile: warehouse
+flags:
+  send_anonymous_usage_stats: false
+  version_check: false
