@@ -49,7 +49,7 @@ def lacking_periods(table: EventCounts, stream: EventCounts, period: int) -> set
 
 
 def infer_boundary(
-    table: EventCounts, stream: EventCounts, period: int, stream_start: int
+    table: EventCounts, stream: EventCounts, period: int, stream_start: int | None, now: int
 ) -> tuple[int, int | None]:
     """Returns the boundary of a table that is written in periods, and any hole that holds it back.
 
@@ -59,7 +59,10 @@ def infer_boundary(
     """
     lacking = lacking_periods(table, stream, period)
     last_filled = max(table.by_period(period).keys() - lacking, default=START)
-    end = min(table.newest + 1, stream_start)
+    # The margin keeps the boundary before the cut of a load that has just begun.
+    table_end = min(table.newest + 1, now - MINUTE)
+    stream_start = now if stream_start is None else stream_start
+    end = min(table_end, stream_start)
 
     def stream_covers(start: int) -> bool:
         """False if the stream began too late to stand in for the table from ``start`` on."""
@@ -72,5 +75,7 @@ def infer_boundary(
         and (start + period > stream_start or stream_covers(start))
     ]
     time = min([table.newest // period * period, *holes])
+    if time not in holes and 2 * stream.between(time, table_end) < table.between(time, table_end):
+        return table_end, None  # the stream was down, so even a partly written period is better
     hole = time if time < last_filled else None
     return (time if stream_covers(time) else end), hole

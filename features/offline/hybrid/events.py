@@ -12,7 +12,7 @@ import orjson
 import pyarrow as pa
 
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Source
-from tondo.features.durations import DAY, MINUTE
+from tondo.features.durations import DAY
 from tondo.features.errors import Conflict, NotFound
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.hybrid.boundary import (
@@ -87,7 +87,7 @@ class HybridEvents:
         """Returns the current snapshot id, after committing the boundary if the table has changed.
 
         ``recheck`` also looks for what metadata cannot show: changed rows in a database, and
-        events that a new stream has caught up on. Raises Conflict if the table has lost events
+        events that the stream has caught up on. Raises Conflict if the table has lost events
         that the stream cannot replace.
         """
         source, lake, key = self._source, self._lake, boundary_key(self._source)
@@ -132,9 +132,11 @@ class HybridEvents:
 
     def is_intact(self, boundary: Boundary) -> bool:
         """Whether a boundary's snapshot id still names the same rows. May raise NotFound."""
-        # The first part of a bookmark depends on the declared columns, which may have changed.
-        bookmarks = self.external.bookmark(boundary.snapshot), boundary.bookmark
-        return len({each.partition(":")[2] for each in bookmarks}) == 1
+        bookmark = self.external.bookmark(boundary.snapshot)
+        if isinstance(self._source.at, Query):
+            return bookmark == boundary.bookmark
+        # The first part depends on the declared columns, which differ between definitions.
+        return bookmark.partition(":")[2] == boundary.bookmark.partition(":")[2]
 
     def scan(
         self, snapshot: int, columns: Sequence[str], where: Sequence[Condition] = ()
@@ -253,9 +255,7 @@ class HybridEvents:
             table = EventCounts(read_table([column], where))
             stream = EventCounts(self.streamed.pieces(snapshot, [column], where))
             if isinstance(rule, int):
-                # The margin keeps the boundary before the cut of a load that has just begun.
-                stream_start = self.stream_start() or now - MINUTE
-                time, hole = infer_boundary(table, stream, int(rule), stream_start)
+                time, hole = infer_boundary(table, stream, int(rule), self.stream_start(), now)
             else:
                 stated = read_table([str(rule)], [*where, Condition(str(rule), "<=", now)])
                 time = EventCounts(stated).newest
