@@ -306,3 +306,11 @@ def test_other_encodings_of_a_type_are_accepted(lake: Lake) -> None:
         lake.append("lake.encoded", table)
     stored = lake.scan("lake.encoded").to_pylist()
     assert sorted(stored, key=str) == sorted(2 * table.to_pylist(), key=str)
+
+
+def test_a_document_is_replaced_whole_and_is_not_a_table(lake: Lake) -> None:
+    tables = lake.tables()
+    for content in (" é".join(map(str, range(5_000))), "short", ""):
+        lake.write_document("a", content)
+        assert (lake.read_document("a"), lake.read_document("b")) == (content, "")
+    assert lake.tables() == tables

@@ -61,6 +61,20 @@ def test_no_read_brings_the_rows_back(tondo: Tondo, tmp_path: Path, has_stream: 
     assert sum(pa.concat_tables(scan.tables())["price"].to_pylist()) == total
 
 
+def test_a_streamed_event_stays_erased_when_the_table_gets_it(tondo: Tondo, tmp_path: Path) -> None:
+    shop, now = ExternalShop(tmp_path, has_stream=True), datetime.now(UTC)
+    shop.store.materialize("by_store")
+    events = [shop.lines[-1] | {"customer_id": name, "ts": now} for name in ("dora", "eve")]
+    shop.store.ingest("lines", events, stream=True)
+    lake, source = shop.platform.lake(), shop.platform.library().source("lines")
+    assert lake.describe("lake.lines").rows == 2
+    assert erase(tondo, "dora")["left"] == []
+    shop.append(events)
+    for table in (open_event_table(each, lake) for each in (source, source.external_part)):
+        customers = table.scan(table.latest(), ["customer_id"])["customer_id"].to_pylist()
+        assert ("dora" in customers, "eve" in customers) == (False, True)
+
+
 def test_rows_that_were_deleted_first_leave_the_counts_of_others(
     tondo: Tondo, tmp_path: Path
 ) -> None:

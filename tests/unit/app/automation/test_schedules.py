@@ -25,10 +25,10 @@ from tondo.app.catalog.cron import latest_occurrence, occurrences_after, occurre
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.run_status import build_run_status
 from tondo.app.catalog.store import Catalog
-from tondo.app.client.local import Store
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs.outcomes import JobOutcome
+from tondo.app.projects.service.loading.paths import load_path
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.training_quota import check_training_quota
 from tondo.app.times import format_time, parse_time
@@ -175,7 +175,8 @@ def test_new_rows_in_an_external_spine_trigger_one_run(world: World, tmp_path: P
     path = tmp_path / "lines.parquet"
     pq.write_table(pa.Table.from_pylist(order_lines(range(1))), path)
     edit = 'table="lake.lines"', f'at=f.Parquet("{path}")'
-    Store(world.platform).apply(write_project(tmp_path / "garden", edit))
+    resources = load_path(write_project(tmp_path / "garden", edit), []).resources
+    world.catalog.write([Put(each, 0) for each in resources if each.name in ("garden", "lines")])
     world.schedule(new_data=True, cool_down="1d")
     assert world.look() == 1
     run = world.catalog.get("Run", world.asked[-1].run_id)
