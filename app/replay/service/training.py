@@ -6,7 +6,6 @@ from dataclasses import replace
 from pathlib import Path
 
 from tondo.app.data.service.derived_state import check_derived_table
-from tondo.app.data.service.hybrid_sources import check_table_is_whole
 from tondo.app.installation.audit_log.record import audit_attempt
 from tondo.app.installation.compose import Platform
 from tondo.app.replay.service.candidate import Candidate
@@ -105,8 +104,6 @@ def _build_frame(
     model, labeled_spine = with_applied_sources(model, sources), None
     for name in model.spine.tables():
         check_derived_table(platform, name)
-        if name == model.spine.table:
-            check_table_is_whole(platform, name, "Pass the source itself to Spine().")
     if model.spine.has_delay:
         now = platform.clock.now()
         labeled_spine = read_labeled_spine(model, lake, [plan], sources, now=now, scratch=folder)

@@ -10,6 +10,7 @@ from tondo.app.catalog.names import TABLE, Names
 from tondo.app.catalog.production import without_drafts
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.store import Catalog
+from tondo.app.data.service.hybrid_sources import check_table_is_whole
 from tondo.app.errors import NotFound
 from tondo.app.installation.cluster import in_ray_job
 from tondo.app.installation.compose import Platform
@@ -141,6 +142,9 @@ def _with_stored_names(
     project = detect_project(folder) or _applied_project(platform, folder, model.family)
     if (spine := resolve_spine_sources(platform, model, project)) is not model.spine:
         model = replace(model, spine=spine)
+    if isinstance(spine.table, str):
+        table = names.resolve_reference(TABLE, spine.table, project) if project else spine.table
+        check_table_is_whole(platform, table, "Pass the source itself to Spine().")
     if not project:
         return model
     if isinstance(spine.table, str):

@@ -16,7 +16,6 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.data.service.derived_state import (
     check_derived_table,
 )
-from tondo.app.data.service.hybrid_sources import check_table_is_whole
 from tondo.app.data.service.large_work import create_join
 from tondo.app.data.service.origins import record_origin
 from tondo.app.errors import BadInput
@@ -153,8 +152,6 @@ class RowSource:
         wait_for_erasures(self.platform.home)
         for table in self.model.spine.tables():
             check_derived_table(self.platform, table)
-            if table == self.model.spine.table:
-                check_table_is_whole(self.platform, table, "Pass the source itself to Spine().")
 
     def _required_plans(
         self, plans: Mapping[str, ServicePlan], champion: Package | None

@@ -86,7 +86,7 @@ class ReplayShop:
             (self.project / name).write_text(text)
         _edit(self.project, edits)
         self.store.apply(self.project)
-        self.store.ingest("orders", orders(0, self.day))
+        self.load(orders(0, self.day))
         self.store.train(FAMILY, local=True)
 
     def changed(self, *edits: tuple[str, str]) -> Path:
@@ -133,6 +133,9 @@ class ReplayShop:
         self.day += 1
         self.clock.advance(START + self.day * DAY - self.clock.now())
         SpoolCommitter(self.platform.home.spool, LakePredictions(self.platform.lake())).commit()
+        self.load(table)
+
+    def load(self, table: pa.Table) -> None:
         self.store.ingest("orders", table)
 
     def replay(self, **options: Any) -> Any:

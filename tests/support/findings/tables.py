@@ -1,6 +1,9 @@
 """A mistake and a near miss for each code about files, tables, feature values and labels."""
 
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
+
+import pyarrow as pa
+import pyarrow.parquet as pq
 
 import tondo.features as f
 from tests.support.findings.cases import case, day, row
@@ -52,6 +55,14 @@ def appended_facts(lab):
 def before_images(lab):
     lab.apply("sum(col('x'))", source="before_image='flag', available_at='known'")
     lab.load(row(), row(flag=True, known=day(2), x=lab(2.5, 1.5)))
+
+
+@case
+def boundary_gap(lab):
+    path, end = lab.folder / "events.parquet", datetime.now(UTC) - timedelta(lab(9, 1))
+    pq.write_table(pa.table({"k": ["a"] * 3, "t": [end - timedelta(n) for n in range(3)]}), path)
+    lab.apply(source=f"at=Parquet('{path}'), stream='s', schema=dict(k=str, t='time')")
+    lab.store.materialize("v")
 
 
 @case
