@@ -14,6 +14,7 @@ from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.events import LakeEvents, open_event_table
+from tondo.features.offline.hybrid.events import HybridEvents
 from tondo.features.offline.join import (
     JoinReport,
     columns_by_source,
@@ -41,7 +42,7 @@ class JoinedEvents:
 
     def __init__(
         self,
-        table: LakeEvents | ExternalTable,
+        table: LakeEvents | ExternalTable | HybridEvents,
         source: Source,
         lake: Lake,
         snapshots: Mapping[str, int] | None = None,
