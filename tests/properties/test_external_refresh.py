@@ -85,22 +85,29 @@ class ExternalScript(RefreshScript):
     def wait(self):
         self.now += 1_000
 
+    def editable_rows(self):
+        """A before-image must equal its row, so neither can be changed alone."""
+        pairs = {(row["a"], row["at"]) for row in self.rows if row["was"]}
+        return [row for row in self.rows if (row["a"], row["at"]) not in pairs]
+
     def merge(self):
-        corrected, moved = self.rng.sample(self.rows, 2)
+        corrected, moved = self.rng.sample(self.editable_rows(), 2)
         rows = [corrected | {"x": self.rng.random()}, moved | {"a": "e0"}]
         rows += self.with_uids([self.event(self.now)])
         self.table.merge("uid", self.to_arrow(rows))
         self.rows = list({row["uid"]: row for row in self.rows + rows}.values())
 
     def delete(self):
-        row = self.rng.choice(self.rows)
+        row = self.rng.choice(self.editable_rows())
         column = self.rng.choice(["uid", "uid", "a"]) if row["a"] else "uid"
         self.table.delete(column, row[column])
         self.rows = [each for each in self.rows if each[column] != row[column]]
 
     def overwrite(self):
         entity = self.rng.choice(ENTITIES)
-        rows = [row for row in self.rows if row["a"] == entity][self.rng.randrange(2) :]
+        uids = [row["uid"] for row in self.editable_rows() if row["a"] == entity]
+        dropped = uids[: self.rng.randrange(2)]
+        rows = [row for row in self.rows if row["a"] == entity and row["uid"] not in dropped]
         rows += self.with_uids([self.event(self.now - 1) | {"a": entity}])
         self.table.overwrite("a", entity, self.to_arrow(rows))
         self.rows = [row for row in self.rows if row["a"] != entity] + rows
