@@ -41,6 +41,7 @@ from tondo.features.online.placement import PlacedStore
 from tondo.features.online.recomputing.boundaries import record_boundary
 from tondo.features.online.store import OnlineStore, TailSummary, Version
 from tondo.features.online.view_ids import first_version_number, view_id
+from tondo.features.outside.metadata_cache import sharing_metadata
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.user_code.call_counts import count_calls
 
@@ -69,6 +70,7 @@ class MaterializeOutcome:
     remarks: tuple[Finding, ...] = ()
 
 
+@sharing_metadata()
 def materialize(
     view: FeatureView,
     lake: Lake,

@@ -13,7 +13,7 @@ _CACHE: ContextVar[dict[Hashable, Any]] = ContextVar("external_metadata")
 @contextmanager
 def sharing_metadata() -> Iterator[None]:
     """Keeps metadata until the block ends. Over a longer time, snapshots expire or are replaced."""
-    token = _CACHE.set({})
+    token = _CACHE.set(metadata_cache())
     try:
         yield
     finally:

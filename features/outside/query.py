@@ -19,6 +19,7 @@ from tondo.features.errors import Conflict
 from tondo.features.offline.lake import Condition, filter_rows
 from tondo.features.offline.tables.null_counts import NullCounts
 from tondo.features.outside.changes import Changes, UnknownChanges, chain_readers
+from tondo.features.outside.metadata_cache import metadata_cache
 from tondo.features.outside.places import Query
 from tondo.features.outside.table import (
     ColumnTypes,
@@ -65,8 +66,12 @@ class QueryEvents(ExternalTable):
 
     def schema(self) -> pa.Schema:
         """Returns the query's result schema."""
-        with self._execute(f"SELECT * FROM {self._from_clause} WHERE 1 = 0") as rows:
-            return pa.schema([(field.name, _storage_type(field.type)) for field in rows.schema])
+        schemas = metadata_cache()
+        if self._place not in schemas:
+            with self._execute(f"SELECT * FROM {self._from_clause} WHERE 1 = 0") as rows:
+                fields = [(field.name, _storage_type(field.type)) for field in rows.schema]
+            schemas[self._place] = pa.schema(fields)
+        return schemas[self._place]
 
     def latest(self) -> int:
         """Returns the maximum ``available_at`` in UTC µs, or 0 if there are no rows."""
@@ -201,6 +206,8 @@ class QueryEvents(ExternalTable):
     @cached_property
     def _quote_char(self) -> str:
         """The identifier quote character. MySQL, for example, uses double quotes for strings."""
+        if self._row_hash:  # a known dialect, which saves a connection
+            return '"'
         with self._open_cursor() as cursor:
             return next(
                 (quote for quote in _IDENTIFIER_QUOTES if _is_identifier_quote(quote, cursor)),
