@@ -75,6 +75,13 @@ def test_a_streamed_event_stays_erased_when_the_table_gets_it(tondo: Tondo, tmp_
         assert ("dora" in customers, "eve" in customers) == (False, True)
 
 
+def test_a_table_is_listed_once_after_it_got_a_stream(tondo: Tondo, tmp_path: Path) -> None:
+    shop = ExternalShop(tmp_path)
+    shop.apply(('table="lake.lines"', f'at=f.Delta("{shop.table}"), stream="lines"'))
+    (place,) = (each for each in erase(tondo)["places"] if each["kind"] == "external table")
+    assert place["rows"] == sum(line["customer_id"] == KEY for line in shop.lines)
+
+
 def test_rows_that_were_deleted_first_leave_the_counts_of_others(
     tondo: Tondo, tmp_path: Path
 ) -> None:

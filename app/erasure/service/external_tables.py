@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
 
 from tondo.app.erasure.service.locations import LocationResult
@@ -20,19 +21,20 @@ def hide_external_rows(survey: Survey, *, is_first_pass: bool) -> Iterator[Locat
     A table without the rows may have them in earlier snapshots, or get them from tonight's job.
     """
     scope, now = survey.scope, survey.platform.clock.now()
+    counts, owners = dict[str, int](), defaultdict[str, set[str]](set)
     for table, versions in scope.lineage.sources.items():
         verdict = scope.lineage.table(table)
         if not scope.lineage.has_entity(table) or not (is_first_pass or survey.rows.get(table)):
             continue
-        subject, counts = scope.subject.with_key_columns(verdict.erased), dict[str, int]()
+        subject = scope.subject.with_key_columns(verdict.erased)
         for source in dict.fromkeys(v.item for v in versions if v.item.at and v.item.schema):
             matches = [rows for each, rows in survey.external_rows if each == source]
             hide_keys(survey.platform.lake(), source.external_part, subject, now, matches)
             counts[str(source.at)] = max([counts.get(str(source.at), 0), *map(len, matches)])
-        owners = tuple(sorted(verdict.projects - {""}))
-        for address, count in counts.items():
-            description = "hidden from Tondo, but not deleted"
-            yield LocationResult(EXTERNAL_KIND, address, description, 1, count, projects=owners)
+            owners[str(source.at)] |= verdict.projects - {""}
+    for address, count in counts.items():
+        description, projects = "hidden from Tondo, but not deleted", tuple(sorted(owners[address]))
+        yield LocationResult(EXTERNAL_KIND, address, description, 1, count, projects=projects)
 
 
 def undeleted_rows(scope: ErasureScope) -> Iterator[str]:
