@@ -13,6 +13,10 @@ def retroactive_effects(old: Source, new: Source) -> Iterator[str]:
     """Yields a note for each source change that retroactively affects stored rows."""
     if any(each.table == old.table for each in upstream_sources(new)):
         return
+    if old.is_hybrid or new.is_hybrid:
+        yield from _hybrid_effects(old, new)
+        if old.at and new.at and old.is_hybrid != new.is_hybrid:
+            old, new = old.external_part, new.external_part
     if old.table != new.table:
         yield f"rows in {old.table} will no longer be used and are not copied to {new.table}"
         if new.topic and old.stream == new.stream:
@@ -61,6 +65,19 @@ def retroactive_effects(old: Source, new: Source) -> Iterator[str]:
             if old_format.get(name) != new_format.get(name)
         ):
             yield f"{name}= applies to stored rows too: all of {new.at} will be reparsed"
+
+
+def _hybrid_effects(old: Source, new: Source) -> Iterator[str]:
+    """Describes the changes that a comparison of ``table`` does not show."""
+    if not new.has_lake_table:
+        yield f"the streamed events in {old.table} will no longer be used"
+    elif old.is_hybrid and str(old.at) != str(new.at):
+        yield f"rows in {old.at} will no longer be used"
+    elif old.at is None and old.table == new.table:
+        yield (
+            f"{new.at} replaces the rows in {old.table} before its boundary, and maintenance "
+            "will delete them"
+        )
 
 
 def _describe_deduplication(old: Source, new: Source) -> str:

@@ -12,7 +12,7 @@ from tests.conftest import Tondo
 from tondo.app.catalog.resources import StoredResource, resource_from_definition
 from tondo.app.control.plan import plan
 from tondo.app.installation.table_size import TableSize
-from tondo.features import Source, days
+from tondo.features import Delta, Source, days
 
 DEFINITIONS = """
 from datetime import datetime
@@ -81,6 +81,17 @@ def test_a_plan_says_how_stored_rows_are_reinterpreted(
     assert added in notes({}, option)
     assert removed in notes(option, {})
     assert not notes(option, {}, rows=0)
+
+
+def test_a_plan_says_which_side_of_a_hybrid_source_is_dropped() -> None:
+    external, streamed = {"at": Delta("/history"), "table": ""}, {"stream": "s"}
+    hybrid = external | streamed
+    assert not notes(external, hybrid)
+    assert "now count only once" in notes(external, hybrid | {"event_id": "id"})
+    assert "streamed events in lake.s will no longer be used" in notes(hybrid, external)
+    assert "rows in /history will no longer be used" in notes(hybrid, streamed)
+    assert "/history will no longer be used" in notes(hybrid, hybrid | {"at": Delta("/other")})
+    assert "maintenance will delete them" in notes(streamed, hybrid)
 
 
 WINDOWED = DEFINITIONS.replace('f.col("x"))', 'f.col("x")).over(f.days(1))')
