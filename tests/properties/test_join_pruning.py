@@ -12,7 +12,7 @@ import pyarrow.parquet as pq
 import pytest
 from adbc_driver_manager import dbapi
 from deltalake import DeltaTable, write_deltalake
-from hypothesis import example, given
+from hypothesis import assume, example, given
 from hypothesis import strategies as st
 
 import tondo.features as f
@@ -79,6 +79,7 @@ def to_spine(days: list[int]) -> pa.Table:
 def test_the_result_is_that_of_all_rows_and_columns(
     rows: list[Any], days: list[int], options: Any, times: Any, names: set[str], inclusive: bool
 ) -> None:
+    assume(not ("before_image" in options and "lateness" in times))  # which is refused
     names = {"short", *names} - ({"previous"} if "before_image" in options else set())
     events, spine = to_events(rows), to_spine(days)
     with TemporaryDirectory() as folder:
