@@ -24,6 +24,7 @@ _TYPES_BY_ANNOTATION: Mapping[str, tuple[Any, str]] = {
     "None": (NoneType, "None"),
     "Path": (PathLike, "a Path"),
     "TimeRangeLike": ((str, Sequence), "a period such as '2026-01-01/2026-02-01'"),
+    "VersionLike": ((str, Mapping), "a version such as 'shop.returns:2', or a training's result"),
     "bool": (bool, "True or False"),
     "datetime": (date, "a datetime"),
     "float": (Real, "a number"),
