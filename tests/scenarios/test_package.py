@@ -118,17 +118,23 @@ def test_only_what_a_command_needs_is_installed(python: str, tmp_path: Path) -> 
     folder = Path(_run(python, code, tmp_path))
     kinds = {file.suffix for file in folder.rglob("*") if file.is_file()} - {".pyc", ".txt"}
     assert kinds == {
+        "",
         ".c",
         ".cfg",
         ".html",
-        ".j2",
+        ".ipynb",
         ".js",
         ".json",
+        ".lock",
         ".py",
+        ".service",
         ".sh",
         ".so",
+        ".sql",
+        ".tpl",
         ".typed",
         ".yaml",
+        ".yml",
     }
     assert [file.name for file in folder.rglob("*.txt")] == ["version.txt"]
     assert (folder / "examples/flights/definitions.py").exists()
