@@ -136,7 +136,7 @@ def test_only_what_a_command_needs_is_installed(python: str, tmp_path: Path) -> 
         ".yaml",
         ".yml",
     }
-    assert [file.name for file in folder.rglob("*.txt")] == ["version.txt"]
+    assert sorted(file.name for file in folder.rglob("*.txt")) == ["NOTES.txt", "version.txt"]
     assert (folder / "examples/flights/definitions.py").exists()
     assert (folder / "configs/base.yaml").exists()
     assert not [file for file in folder.parent.glob("t*") if file.name == "tests"]
