@@ -37,7 +37,7 @@ from tondo.features.system.storage import open_storage
 
 
 class ErasureOutcome(TypedDict):
-    """What an erasure did to a backup. Hiding keys changes it, even if no rows were found."""
+    """The result of erasing from a backup, which must also be rewritten if it now hides keys."""
 
     rows: int
     left: list[str]

@@ -1,4 +1,4 @@
-"""What counts as a change of an external table, and what a refresh reads."""
+"""Tests how changes to external tables are detected, and which files a refresh reads."""
 
 import os
 import shutil
