@@ -14,6 +14,7 @@ from tondo.features.definitions.serial import from_data, to_canonical_json, to_d
 from tondo.features.errors import DamagedData
 from tondo.features.language.zones import TZDATA_VERSION, uses_zones, warn_on_tzdata_mismatch
 from tondo.training.package.answer import Answer, parse_answer
+from tondo.training.package.candidates.plan import CandidatePlan, parse_candidates
 from tondo.training.package.columns import OTHER_CATEGORY, MatrixColumn
 from tondo.training.package.conversions import Conversion
 from tondo.training.package.output_definitions import (
@@ -21,12 +22,12 @@ from tondo.training.package.output_definitions import (
 )
 from tondo.training.package.python_functions import reject_functions
 
-SUPPORTED_FORMATS = (1, 2, 3, 4, 6)
+SUPPORTED_FORMATS = (1, 2, 3, 4, 6, 7)
 """The supported manifest formats.
 
 Format 2 adds multi-value outputs, categories and text, which earlier releases would misread. Format
 3 adds custom code and the catch-all category. Format 4 adds columns that read the keys of a map.
-Format 6 adds the grid of a forecast.
+Format 6 adds the grid of a forecast. Format 7 adds a ranker's candidates.
 """
 ADAPTER_FORMAT = 5
 """The format of a fine-tuned language model's package, which ``training.language`` reads."""
@@ -64,6 +65,12 @@ class Manifest:
     primary_metric: str
     tzdata: str = TZDATA_VERSION
     """The version of the time zone database in training; stored only if ``in_zone`` is used."""
+    candidates: CandidatePlan | None = None
+
+    @property
+    def full_plan(self) -> ServicePlan:
+        """All features that serving may read: the model's inputs, and those of its candidates."""
+        return self.candidates.plan if self.candidates else self.plan
 
     @property
     def _needs_format_3(self) -> bool:
@@ -83,7 +90,7 @@ class Manifest:
         reads_maps = any(gathered_keys(column.expr) for column in self.columns)
         format_number = 4 if reads_maps else 3 if self._needs_format_3 else 1 if is_v1 else 2
         data = {  # the digest depends on the key order
-            "format": 6 if self.plan.grid else format_number,
+            "format": 7 if self.candidates else 6 if self.plan.grid else format_number,
             **{name: getattr(self, name) for name in _STRING_FIELDS},
             "output": self.answer.kind,
             **output_fields,
@@ -95,6 +102,8 @@ class Manifest:
             c.name: _serialize_conversion(c.conversion) for c in self.columns if c.conversion
         }:
             data["conversions"] = conversions
+        if self.candidates:
+            data["candidates"] = self.candidates.data()
         return data | ({"tzdata": self.tzdata} if uses_zones(data) else {})
 
 
@@ -147,6 +156,8 @@ def parse_manifest(data: Mapping[str, Any]) -> Manifest:
         attributes = {name: data[name] for name in _STRING_FIELDS}
         plan, parity = parse_stored_plan(data["plan"]), Parity(**data["parity"])
         answer = parse_answer(data)
+        if "candidates" in data:
+            attributes["candidates"] = parse_candidates(data["candidates"])
     except (KeyError, TypeError, ValueError) as error:
         raise DamagedData(f"the package manifest is incomplete: {error}") from error
     attributes["tzdata"] = data.get("tzdata", TZDATA_VERSION)

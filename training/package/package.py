@@ -35,6 +35,7 @@ from tondo.training.package.samples import read_samples, to_serving_rows
 MANIFEST_FILE = "manifest.json"
 BASELINE_FILE = "baseline.json"
 HELD_OUT_FOLDER = "held-out"
+TOWERS_FOLDER = "towers"
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -68,7 +69,12 @@ class Package:
     def parts(self) -> tuple[str, ...]:
         """The names of nested packages: the query and item towers of a two-tower model."""
         folders = {path.name for path in self.path.iterdir() if path.is_dir()}
-        return tuple(sorted(folders - {HELD_OUT_FOLDER}))
+        return tuple(sorted(folders - {HELD_OUT_FOLDER, TOWERS_FOLDER}))
+
+    @property
+    def towers(self) -> Path:
+        """The folder of the two-tower package that finds the model's candidates, if any does."""
+        return self.path / TOWERS_FOLDER
 
     @property
     def is_refit(self) -> bool:

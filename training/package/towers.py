@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -45,7 +45,11 @@ def tower_contents(content: PackageContent, model_path: Path) -> dict[str, Packa
 
 def prune_plan(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> ServicePlan:
     """Prunes a plan to the outputs, keys and request fields that ``columns`` need."""
-    outputs = {name for column in columns for name in column.expr.names()}
+    return narrow_plan(plan, {name for column in columns for name in column.expr.names()})
+
+
+def narrow_plan(plan: ServicePlan, outputs: Collection[str]) -> ServicePlan:
+    """Prunes a plan to these output columns, and the keys and request fields that they need."""
     subplan = select_outputs(plan, outputs)
     requests = tuple(request for request in subplan.requests if request.features)
     keys = tuple(key for view in subplan.views for key in plan.keys_of(view.role))

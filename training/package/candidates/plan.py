@@ -1,0 +1,141 @@
+"""A model's candidates, resolved against its feature service. Features are output columns."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
+from functools import cached_property
+from typing import Any
+
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.serial import from_data, to_canonical_json, to_data
+from tondo.features.definitions.views import FeatureView
+from tondo.features.language.expressions import Expr
+from tondo.features.values.dtypes import DType
+from tondo.training.package.towers import narrow_plan
+
+
+@dataclass(frozen=True, slots=True)
+class NearestPlan:
+    """A search by vectors.
+
+    Attributes:
+        query: The inputs of the query tower in its own order, or the one embedding.
+        items: The same for the items.
+        score: The request field that receives the similarity, if any.
+        model: The two-tower version's name, or "" for embeddings.
+        digest: That version's digest. The ranker's package contains a copy of it.
+    """
+
+    query: tuple[str, ...]
+    items: tuple[str, ...]
+    count: int
+    metric: str
+    score: str = ""
+    model: str = ""
+    digest: str = ""
+
+
+@dataclass(frozen=True, eq=False)
+class CandidatePlan:
+    """Everything that decides which items a ranker scores.
+
+    Attributes:
+        plan: The whole service. The ranker's own plan leaves out the lists and the embeddings.
+        item: The key column of the items.
+        exists: Whether an item is in the catalog. It is never true for an unknown or erased item.
+    """
+
+    plan: ServicePlan
+    item: str
+    exists: Expr
+    lists: tuple[str, ...] = ()
+    nearest: NearestPlan | None = None
+    where: Expr | None = None
+    exclude: tuple[str, ...] = ()
+
+    @property
+    def item_dtype(self) -> DType:
+        """The type of the items' key."""
+        return self.plan.key_columns[self.item]
+
+    @property
+    def filled_columns(self) -> tuple[str, ...]:
+        """The ranker's inputs that come from the candidates, instead of from the request."""
+        score = self.nearest.score if self.nearest else ""
+        return (self.item, score) if score else (self.item,)
+
+    @property
+    def catalog_view(self) -> FeatureView:
+        """The view whose entities are the items."""
+        return narrow_plan(self.plan, self.exists.names()).views[0].view
+
+    @cached_property
+    def condition(self) -> Expr:
+        """What must be true of a candidate at the time of the request."""
+        return self.exists if self.where is None else self.exists & self.where
+
+    @cached_property
+    def filter_arguments(self) -> tuple[str, ...]:
+        """The features of the user and the request that ``where`` reads."""
+        names = () if self.where is None else self.where.names()
+        return tuple(name for name in names if self.item not in self.inputs_of(name))
+
+    @cached_property
+    def query_plan(self) -> ServicePlan:
+        """What is read once for each request, before any item is known."""
+        search = (*self.nearest.query, *self.filter_arguments) if self.nearest else ()
+        return narrow_plan(self.plan, {*self.lists, *self.exclude, *search})
+
+    @cached_property
+    def filter_plan(self) -> ServicePlan:
+        """What ``condition`` reads for each candidate."""
+        return narrow_plan(self.plan, self.condition.names())
+
+    @cached_property
+    def index_plan(self) -> ServicePlan:
+        """What is read for every item to build the index. It needs only the item's key."""
+        assert self.nearest is not None
+        names = {*self.nearest.items, *self.condition.names()} - {*self.filter_arguments}
+        return narrow_plan(self.plan, names)
+
+    @cached_property
+    def index_fingerprint(self) -> str:
+        """Identifies the index's definition. Versions with the same one can share an index."""
+        assert self.nearest is not None
+        nearest, condition = self.nearest, to_data(self.condition)
+        parts = self.index_plan.fingerprint, condition, nearest.items, nearest.metric
+        return hashlib.sha256(to_canonical_json([*parts, nearest.digest])).hexdigest()[:16]
+
+    def inputs_of(self, column: str) -> set[str]:
+        """Returns the keys and request fields that one of the service's outputs needs."""
+        plan = narrow_plan(self.plan, [column])
+        return {*plan.key_columns, *plan.request_columns}
+
+    def data(self) -> dict[str, Any]:
+        """Serializes the plan for ``parse_candidates``."""
+        return {
+            "plan": to_data(self.plan),
+            "item": self.item,
+            "exists": to_data(self.exists),
+            "lists": self.lists,
+            "nearest": self.nearest and asdict(self.nearest),
+            "where": to_data(self.where),
+            "exclude": self.exclude,
+        }
+
+
+def parse_candidates(data: Mapping[str, Any]) -> CandidatePlan:
+    """Parses the result of ``CandidatePlan.data``."""
+    if nearest := data["nearest"]:
+        nearest = NearestPlan(**nearest | {n: tuple(nearest[n]) for n in ("query", "items")})
+    return CandidatePlan(
+        plan=from_data(data["plan"]),
+        item=data["item"],
+        exists=from_data(data["exists"]),
+        lists=tuple(data["lists"]),
+        nearest=nearest,
+        where=from_data(data["where"]),
+        exclude=tuple(data["exclude"]),
+    )
