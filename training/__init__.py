@@ -12,16 +12,19 @@ if TYPE_CHECKING:
     from tondo.features.definitions.labels import Label
     from tondo.features.offline.training_set import TrainingSet, load_training_set
     from tondo.training.canvas import CanvasModel, Gates, Resources, Spine
+    from tondo.training.definition.candidates import Candidates, Nearest
     from tondo.training.definition.naive_rules import NaiveRules
     from tondo.training.splits import RandomSplit, RollingSplit, TimeSplit
     from tondo.training.trainers.own_code import custom_model
     from tondo.training.trainers.sklearn import fit_sklearn
 
 __all__ = [
+    "Candidates",
     "CanvasModel",
     "Gates",
     "Label",
     "NaiveRules",
+    "Nearest",
     "RandomSplit",
     "Resources",
     "RollingSplit",
@@ -38,6 +41,7 @@ if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
         "tondo.training",
         {
             "canvas": "CanvasModel Gates Resources Spine",
+            "definition.candidates": "Candidates Nearest",
             "definition.naive_rules": "NaiveRules",
             "splits": "RandomSplit RollingSplit TimeSplit",
             "trainers.own_code": "custom_model",

@@ -19,6 +19,7 @@ from tondo.features.values.checks import set_fields, validate_duration
 from tondo.features.values.naming import did_you_mean
 from tondo.features.values.timestamps import to_epoch_micros
 from tondo.training.definition.argument_types import check_fields
+from tondo.training.definition.candidates import Candidates, check_spine
 from tondo.training.definition.kinds import OUTPUT_KINDS, OutputKind, kind_for_objective
 from tondo.training.definition.metric_names import DEFAULT_TOP_K, RANKED_KINDS, parse_top_k
 from tondo.training.definition.naive_rules import NaiveRules
@@ -233,6 +234,8 @@ class CanvasModel:
         offset: An input, as ``"view:feature"``, whose difference from the label the trees learn.
             With the last known value, a forecast can follow a trend. For XGBoost and one value.
         services: The objects that were passed as ``service`` and ``baselines``.
+        candidates: Makes a ranking model find its own items, so that it can be asked for the best
+            ``k``. The spine's rows are then users, and its ``Label`` is by user and item.
     """
 
     family: str
@@ -270,6 +273,7 @@ class CanvasModel:
     item: str = ""
     offset: str = ""
     services: tuple[FeatureService, ...] = field(default=(), repr=False)
+    candidates: Candidates | None = None
 
     def __post_init__(self) -> None:
         set_fields(self, **service_fields(self.family, self.service, self.baselines, self.services))
@@ -313,6 +317,7 @@ class CanvasModel:
             )
         for name, column in (self.columns or {}).items():
             reject_functions(f"{self.family}: column {name!r}", column)
+        self._set_candidates()
         self._check_language_settings()
         self._check_output_type()
         self._check_refit_settings()
@@ -328,6 +333,16 @@ class CanvasModel:
                 f"Choose one of {', '.join(metrics)}. A copy of a model keeps its metric=.",
             )
         record_creation(self)
+
+    def _set_candidates(self) -> None:
+        if self.candidates is None:
+            return
+        if self.answer not in ("", "ranking") or self.framework == "language":
+            raise DefinitionError(
+                f"{self.family}: only a ranking model has candidates", 'Set answer="ranking".'
+            )
+        check_spine(self.family, self.candidates.item, self.spine, self.split.columns)
+        set_fields(self, answer="ranking", item=self.candidates.item)
 
     def _check_language_settings(self) -> None:
         """Refuses the fields that would have no effect on a language model."""
@@ -420,7 +435,7 @@ class CanvasModel:
                 f"{self.family} splits its rows by time, but its spine has no time column",
                 "Set the timestamp column with Spine(time=…), or use a RandomSplit.",
             )
-        if self.answer_kind == "ranking" and not self.spine.group:
+        if self.answer_kind == "ranking" and not self.group_columns:
             raise DefinitionError(
                 f"{self.family} is a ranking model, but its spine has no group column",
                 "Set Spine(group=...) to the ID column shared by rows that are ranked together.",
@@ -443,6 +458,21 @@ class CanvasModel:
             return "text"
         objective = str(self.parameters.get("objective", ""))
         return self.answer or (kind_for_objective(objective) if objective else "probability")
+
+    @property
+    def row_keys(self) -> tuple[str, ...]:
+        """The keys of the labels that the spine's table provides: all but a candidate's item."""
+        return tuple(k for k in self.spine.entity_columns if not self.candidates or k != self.item)
+
+    @property
+    def group_columns(self) -> tuple[str, ...]:
+        """The columns whose values are shared by the rows that are ranked together."""
+        spine = self.spine
+        if self.candidates:
+            return (*self.row_keys, spine.time)
+        if spine.every is not None and spine.group not in ("", spine.time):
+            return spine.group, spine.time
+        return (spine.group,) if spine.group else ()
 
     @property
     def answers_several(self) -> bool:

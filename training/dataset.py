@@ -32,6 +32,7 @@ from tondo.training.package.columns import (
 from tondo.training.package.manifest import serialize_column
 from tondo.training.package.own_code.values import build_model_frame, unexpanded_columns
 from tondo.training.rows.frame_files import Mask, read_selected_rows, read_selections
+from tondo.training.rows.groups import group_ids, retrieved_mask
 from tondo.training.rows.spilling import collect_array
 from tondo.training.rows.spine import KNOWN_AT, LABEL
 from tondo.training.splits import RollingSplit
@@ -74,6 +75,14 @@ class Split:
     matrix: Matrix
     label: Floats
     group: Ints | None = None
+
+    def learnable(self) -> Split:
+        """Omits the items that a recommender did not retrieve, and lists without a relevant one."""
+        if (mask := retrieved_mask(self.table)) is None or self.group is None:
+            return self
+        if (mask := mask & np.isin(self.group, self.group[mask & (self.label > 0)])).all():
+            return self
+        return Split(self.table.filter(mask), self.matrix[mask], self.label[mask], self.group[mask])
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -275,7 +284,7 @@ def read_split_columns(model: CanvasModel, frame: TrainingFrame) -> pa.Table:
         *model.segment_columns,
         *([model.item] if model.item else []),
         *model.split.columns,
-        *([model.spine.group] if model.spine.group else []),
+        *model.group_columns,
         *(output.column for output in frame.plan.outputs),
     ]
     for path in frame.paths:
@@ -349,10 +358,7 @@ def _natural_sort_key(name: str) -> tuple[float, str]:
 
 
 def _build_split(model: CanvasModel, answer: Answer, table: pa.Table, matrix: Matrix) -> Split:
-    group = None
-    if model.spine.group:
-        codes = table.column(model.spine.group).combine_chunks().dictionary_encode()
-        group = np.asarray(codes.indices.fill_null(-1), dtype=np.int64)
+    group = group_ids(table, model.group_columns) if model.group_columns else None
     return Split(table, matrix, label_values(answer, table.column(LABEL)), group)
 
 

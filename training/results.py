@@ -50,6 +50,8 @@ class ModelInputs(TypedDict, total=False):
     refit: ModelRefit
     population: Population
     definition: dict[str, str]
+    item: str  # the key of the items, if the model has candidates
+    towers: str  # the two-tower version that finds them
 
 
 class ModelOrigin(TypedDict, total=False):

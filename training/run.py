@@ -23,6 +23,7 @@ from tondo.features.system.clock import Clock
 from tondo.features.system.extras import install_hint
 from tondo.training.artifacts import ArtifactStore
 from tondo.training.caching.keys import digest_with_environment, frame_digest
+from tondo.training.candidates.recommender import Recommender
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.checks.candidate import CANDIDATE_CHECKS, Candidate
 from tondo.training.dataset import Dataset, TrainingFrame, row_slices
@@ -50,6 +51,7 @@ from tondo.training.gates.promotion import Decision, Hold, Promote, decide
 from tondo.training.head_start import head_starts, result_of, start_early
 from tondo.training.package import Package, load_package, validate_in_child
 from tondo.training.package.arrays import Floats, Ints, Matrix
+from tondo.training.package.candidates.writing import add_candidates
 from tondo.training.package.child import with_retries
 from tondo.training.package.memory import profile_package
 from tondo.training.package.validation import prepare_validation
@@ -132,6 +134,7 @@ class RunInputs:
     """The features that segments read from outside the model's service."""
     labeled_rows: pa.Table | None = None
     """All rows of the spine with the time at which they became known, for the naive rules."""
+    recommender: Recommender | None = None
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -212,6 +215,8 @@ def run_model(
     ports.report(Progress("register"))
     ports.commit()
     package = load_package(folder / evaluated.package, evaluated.draft.digest)
+    if inputs.recommender:
+        package = add_candidates(package, inputs.recommender.plan, inputs.recommender.towers)
     digest, page_digest = map(ports.artifacts.put, (package.path, folder / _PAGE_DATA_FILE))
     version = ports.gallery.create(replace(evaluated.draft, digest=digest, evaluation=page_digest))
     result = evaluated.build_result(
@@ -287,7 +292,7 @@ def _evaluate(
         model, inputs, dataset, fitted_model, package, evaluation
     )
     stepper.remarks.extend(remarks)
-    evaluation, measurements, popularity = _measure(stepper, joined_segments)
+    evaluation, measurements, popularity = _measure(stepper, joined_segments, inputs.recommender)
     notes = _notes(model, inputs, dataset, refit, comparison)
     if refit:
         if isinstance(decision, Promote) and (
@@ -352,7 +357,7 @@ def _evaluate_baselines(
 
 
 def _measure(
-    stepper: Stepper, joined_segments: Mapping[str, Ints]
+    stepper: Stepper, joined_segments: Mapping[str, Ints], recommender: Recommender | None
 ) -> tuple[Evaluation, PageMeasurements, Mapping[str, float | None]]:
     """Returns the evaluation with all segments, its page's numbers, and the popularity baseline."""
     model = stepper.context.model
@@ -366,7 +371,7 @@ def _measure(
         evaluation, measurements = with_segments(
             model, dataset, package, joined_segments, evaluation, measurements
         )
-    popularity = popularity_metrics(model, dataset)
+    popularity = popularity_metrics(model, dataset, recommender)
     measurements = with_findings(
         measurements,
         [
@@ -442,6 +447,7 @@ def _apply_gates(
         champion_recorded=inputs.champion_recorded,
         has_parents=bool(inputs.parents),
         is_useless=bool(hold_reason),
+        candidates=inputs.recommender.plan if inputs.recommender else None,
     )
     remarks = [
         *fitted_model.remarks,
@@ -466,8 +472,11 @@ def _compare_and_decide(
         )
     elif inputs.champion and (import_warning := import_leakage_warning(model, dataset)):
         comparison = Comparison(problem=str(import_warning))
+    elif inputs.recommender and inputs.recommender.champion_problem:
+        comparison = Comparison(problem=inputs.recommender.champion_problem)
     elif inputs.champion:
-        champion = Champion(inputs.champion, inputs.champion_learned, inputs.join)
+        ranks = inputs.recommender.champion_ranks if inputs.recommender else None
+        champion = Champion(inputs.champion, inputs.champion_learned, inputs.join, ranks)
         comparison = with_retries(lambda: compare_with_champion(model, dataset, scores, champion))
     apply_gates = partial(
         decide,
@@ -515,6 +524,9 @@ def _build_draft(
     """Builds the draft version to register. The caller adds the metrics."""
     model, plan, record = context.model, dataset.plan, context.frame.record
     now, definition = context.clock.now(), dict(inputs.code.definition)
+    candidates = inputs.recommender.plan if inputs.recommender else None
+    service = candidates.plan if candidates else context.frame.plan
+    towers = candidates.nearest.model if candidates and candidates.nearest else ""
     return ModelVersion(
         family=model.family,
         digest=package.digest,
@@ -528,9 +540,7 @@ def _build_draft(
             parameters=model.settings(),
             training_set=str(record.get("id", "")),
             snapshots=dict(record.get("snapshots", {})),
-            features={
-                view_plan.role: view_plan.view.fingerprint for view_plan in context.frame.plan.views
-            },
+            features={view_plan.role: view_plan.view.fingerprint for view_plan in service.views},
             parents=inputs.parents,
             environment=library_versions(),
         ),
@@ -542,6 +552,8 @@ def _build_draft(
             "features": [column.name for column in dataset.columns],
             **(ModelInputs(label=inputs.label) if inputs.label else ModelInputs()),
             **(ModelInputs(definition=definition) if definition else ModelInputs()),
+            **(ModelInputs(item=candidates.item) if candidates else ModelInputs()),
+            **(ModelInputs(towers=towers) if towers else ModelInputs()),
             **population_inputs(model),
             **_unused_features(model, dataset),
             **training_cutoff_override(model, dataset),

@@ -18,7 +18,7 @@ from tondo.training.dataset import Dataset, Split, TrainingFrame, make_dataset, 
 from tondo.training.gates.import_leakage import IMPORTED_KEY
 from tondo.training.head_start import result_of
 from tondo.training.package import Bins, Package, PackageContent, bins_of, write_package
-from tondo.training.package.arrays import Floats
+from tondo.training.package.arrays import Floats, Ints
 from tondo.training.package.baseline import text_bins, with_codes
 from tondo.training.package.columns import (
     category_sizes,
@@ -35,6 +35,7 @@ from tondo.training.package.output_matching import OutputOptions
 from tondo.training.package.package import compiler_for
 from tondo.training.package.runtimes import FILES, open_runtime
 from tondo.training.progress import Progress, ProgressReporter
+from tondo.training.rows.groups import list_ranks, retrieved_mask
 from tondo.training.rows.population import scoring_grid
 from tondo.training.rows.spilling import release_freed_memory
 from tondo.training.rows.spine import invalid_label_error
@@ -116,7 +117,7 @@ def fit(context: RunContext, dataset: Dataset) -> FittedModel:
     model, data = context.model, context.folder / "data"
     weights = recency_weights(model, dataset.train)
     offset = fit_offset(model.offset, dataset) if model.offset else None
-    rows = [dataset.train, _validation_rows(model, dataset)]
+    rows = [dataset.train.learnable(), _validation_rows(model, dataset).learnable()]
     train_rows, validation_rows = map(offset.subtract, rows) if offset else rows
     job = TrainingJob(
         name=f"{model.family}-{context.run_id}",
@@ -149,8 +150,9 @@ def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Pack
         dataset = dataset.reading(fitted.columns, lambda split: prepare(split.table))
     model, validation_split, test_rows = context.model, dataset.validate, dataset.test.table
     indexes = np.unique(np.linspace(0, len(test_rows) - 1, SAMPLE_ROWS).astype(np.int64))
+    typical_rows = _one_candidate_each(validation_split)
     if fitted.expected is not None and len(fitted.expected) < len(validation_split.label):
-        validation_split = _drop_unseen_classes(validation_split)
+        validation_split = _drop_unseen_classes(validation_split.learnable())
     if model.without:
         used_outputs = {name for column in dataset.columns for name in column.expr.names()}
         dataset = replace(dataset, plan=select_outputs(dataset.plan, used_outputs))
@@ -170,6 +172,7 @@ def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Pack
             framework_version=fitted.framework_version,
             expected=fitted.expected,
             answer=dataset.answer,
+            drift_rows=None if typical_rows is None else dataset.validate.matrix[typical_rows],
         ),
     )
 
@@ -178,6 +181,7 @@ def evaluate(context: RunContext, dataset: Dataset, package: Package) -> Evaluat
     """Evaluates every split and segment with the runtime that will serve the model.
 
     With ``refit=True`` there are no validation metrics, because the model learned those rows.
+    With candidates there are no training metrics, because those lists are only samples.
     """
     model = context.model
     package_dataset = dataset.for_package(package)
@@ -188,9 +192,8 @@ def evaluate(context: RunContext, dataset: Dataset, package: Package) -> Evaluat
         segment_rows(model, dataset.plan, dataset.test.table),
         model.top_k_metrics,
     )
-    if model.refit is not True:
-        return evaluation
-    metrics = tuple(metric for metric in evaluation.metrics if metric.split != "validate")
+    is_omitted = {"validate": model.refit is True, "train": model.candidates is not None}
+    metrics = tuple(metric for metric in evaluation.metrics if not is_omitted.get(metric.split))
     return replace(evaluation, metrics=metrics)
 
 
@@ -210,9 +213,20 @@ def _drop_unseen_classes(split: Split) -> Split:
     return Split(split.table.take(pa.array(rows)), split.matrix[rows], split.label[rows])
 
 
+def _one_candidate_each(split: Split) -> Ints | None:
+    """Picks a random row of each list, as replicas do for drift. None without candidates."""
+    if (mask := retrieved_mask(split.table)) is None or split.group is None:
+        return None
+    draws = np.random.default_rng(0).random(len(mask))
+    return np.flatnonzero(list_ranks(split.group, draws, mask) == 0)
+
+
 def drift_baseline(dataset: Dataset, time_column: str) -> dict[str, Bins]:
     """Returns drift histograms for numeric features, list and map entries, and string inputs."""
-    rows = with_maps_as_lists(dataset.plan, dataset.columns, dataset.train.table)
+    rows = dataset.train.table
+    if (typical_rows := _one_candidate_each(dataset.validate)) is not None:
+        rows = dataset.validate.table.take(typical_rows)
+    rows = with_maps_as_lists(dataset.plan, dataset.columns, rows)
     names = input_names(numeric_outputs(dataset.plan, rows)) + map_entry_names(dataset.columns)
     vocabularies = string_output_categories(dataset.columns)
     time_order: Any = slice(None)

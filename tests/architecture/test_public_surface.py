@@ -176,6 +176,6 @@ def test_the_python_surface_has_these_names() -> None:
     assert methods >= STORE
     assert set(tondo.training.__all__) == {
         *("CanvasModel", "Gates", "Resources", "Spine", "TrainingSet", "load_training_set"),
-        *("Label", "NaiveRules", "custom_model", "fit_sklearn"),
+        *("Candidates", "Label", "NaiveRules", "Nearest", "custom_model", "fit_sklearn"),
         *("RandomSplit", "RollingSplit", "TimeSplit"),
     }

@@ -48,8 +48,8 @@ def entity_columns(model: CanvasModel, keys: Sequence[str], rows: pa.Table) -> t
     """
     if entity := resampled_entity(model, rows):  # as in the gates
         return entity
-    if model.spine.group:
-        return (model.spine.group,)
+    if model.group_columns:
+        return model.group_columns
     counts = {name: pc.count_distinct(rows[name]).as_py() for name in (*keys, *model.split.columns)}
     for minimum in (AMPLE_ENTITIES, 2 * MIN_GROUPS):
         if names := [name for name, count in counts.items() if count >= minimum]:

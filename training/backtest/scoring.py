@@ -12,6 +12,7 @@ from tondo.training.backtest.baseline import NaiveBaseline
 from tondo.training.backtest.fold_model import Scorer
 from tondo.training.backtest.folds import Fold, select_rows
 from tondo.training.dataset import label_values
+from tondo.training.rows.groups import group_ids
 from tondo.training.rows.spine import LABEL
 from tondo.training.scoring.jackknife import Predictions
 from tondo.training.scoring.metrics import Outcomes
@@ -47,8 +48,8 @@ def score_period(
         if not rows.num_rows:
             return ScoredRows(rows, {}, rejected)
     indexes, queries, items = fold.row_indexes(), None, None
-    if group := fold.model.spine.group:
-        queries = np.asarray(rows[group].combine_chunks().dictionary_encode().indices, np.int64)
+    if columns := fold.model.group_columns:
+        queries = group_ids(rows, columns)
     if fold.model.answer_kind == "retrieval":
         items = _candidate_items(select_rows(all_rows, indexes), rows)
         for scorer in scorers.values():

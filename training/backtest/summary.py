@@ -235,7 +235,7 @@ def result_warnings(
 
 
 def _count_cut_groups(model: CanvasModel, plan: FoldPlan) -> int:
-    if not model.spine.group:
+    if not model.spine.group or model.spine.time in model.group_columns:
         return 0
     edges = [*(fold.start for fold in plan.folds), plan.folds[-1].end]
     periods = np.searchsorted(edges, read_times(plan.rows, model.spine.time), "right")

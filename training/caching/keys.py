@@ -101,7 +101,7 @@ def serialize_definition(model: CanvasModel) -> dict[str, Any]:
     if not model.spine.has_delay:  # likewise
         spine = {k: v for k, v in data["spine"]["fields"].items() if k not in TIMING_OPTIONS}
         data["spine"] = {"is": "tondo.training.canvas:Spine", "fields": spine}
-    for name in ("map_keys", "top_k", "item", "offset"):  # likewise
+    for name in ("map_keys", "top_k", "item", "offset", "candidates"):  # likewise
         if not getattr(model, name):
             del data[name]
     pretrained_model = str(model.parameters.get("pretrained", ""))

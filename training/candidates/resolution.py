@@ -157,7 +157,7 @@ def _check_sides(plan: CandidatePlan) -> None:
     for output in plan.query_plan.outputs:
         for name in sorted(plan.inputs_of(output.column) & {*plan.filled_columns}):
             raise DefinitionError(
-                f"Candidates: {output.ref} needs {name}, which is unknown until the items are found",
+                f"Candidates: {output.ref} needs {name}, which is unknown before the search",
                 f"Define it in a view that has no key or request field {name}.",
             )
     for output in plan.index_plan.outputs if plan.nearest else ():

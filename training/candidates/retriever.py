@@ -27,6 +27,7 @@ from tondo.training.package.candidates.selection import gather_candidates
 from tondo.training.package.candidates.vectors import Encoder
 from tondo.training.package.columns import compute_column, output_types
 from tondo.training.package.towers import narrow_plan
+from tondo.training.rows.groups import group_ids
 
 QUERY = "__query"
 """The column with the row number of a candidate's query."""
@@ -60,22 +61,26 @@ class Retriever:
         """
         features = self.features(self.plan.query_plan, queries)
         if self.plan.nearest is None:
-            parts = [*self._gather(features, np.arange(len(queries)), None)]
+            parts = [*self.gather(features, np.arange(len(queries)), None)]
         else:
             if index_times is None:
                 index_times = to_micros_array(queries[self.time_column])
             times, parts = np.unique(index_times), []
             for time, index in zip(times, self.indexes(times), strict=True):
-                parts += self._gather(features, np.flatnonzero(index_times == time), index)
-        pairs = pa.concat_tables([self._schema.empty_table(), *parts]).sort_by(QUERY)
+                parts += self.gather(features, np.flatnonzero(index_times == time), index)
+        pairs = pa.concat_tables([self.schema.empty_table(), *parts]).sort_by(QUERY)
         return pairs.filter(self.meets_condition(queries, pairs))
 
     def meets_condition(self, queries: pa.Table, pairs: pa.Table) -> Mask:
         """Marks the pairs whose item exists and passes the filter at the query's time."""
         plan = self.plan.filter_plan
-        rows = self.features(plan, pair_rows(queries.select(self._inputs(plan, queries)), pairs))
-        values = compute_column(self.plan.condition, output_types(plan), rows)
-        return np.asarray(values.fill_null(False), np.bool_)
+        rows = pair_rows(queries.select(self._inputs(plan, queries)), pairs)
+        rows, ids = rows.select(self._inputs(plan, rows)), np.arange(len(rows))
+        if not any(map(pa.types.is_nested, rows.schema.types)):  # many users share an item and time
+            ids = group_ids(rows, rows.column_names)
+            rows = rows.take(np.unique(ids, return_index=True)[1])
+        values = compute_column(self.plan.condition, output_types(plan), self.features(plan, rows))
+        return np.asarray(values.fill_null(False), np.bool_)[ids]
 
     def features(self, plan: ServicePlan, rows: pa.Table) -> pa.Table:
         """Returns a plan's outputs for each row."""
@@ -107,9 +112,10 @@ class Retriever:
                 items = features.slice(number * len(keys), len(keys)).append_column(plan.item, keys)
                 yield build_index(plan, items, encoder)
 
-    def _gather(
+    def gather(
         self, features: pa.Table, numbers: Ints, index: ItemIndex | None
     ) -> Iterator[pa.Table]:
+        """Yields the unfiltered candidates of some rows that have the ``query_plan``'s features."""
         for start in range(0, len(numbers), _QUERY_BATCH):
             batch = numbers[start : start + _QUERY_BATCH]
             rows = features.take(batch)
@@ -123,7 +129,7 @@ class Retriever:
                 [item for items in lists for item in items],
                 [score for items in lists for score in items.values()],
             )
-            yield pa.table(dict(zip(self._schema.names, columns, strict=False)), self._schema)
+            yield pa.table(dict(zip(self.schema.names, columns, strict=False)), self.schema)
 
     def _served_values(self, rows: pa.Table) -> list[dict[str, Any]]:
         """Returns the lists and the filter's arguments as a replica has them."""
@@ -140,7 +146,8 @@ class Retriever:
         return [name for name in rows.column_names if name in names]
 
     @cached_property
-    def _schema(self) -> pa.Schema:
+    def schema(self) -> pa.Schema:
+        """The columns of the candidates."""
         types = pa.int64(), to_arrow(self.plan.item_dtype), pa.float64()
         return pa.schema(zip((QUERY, *self.plan.filled_columns), types, strict=False))
 

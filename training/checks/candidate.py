@@ -16,7 +16,7 @@ from tondo.training.checks.missing_predictions import (
     non_finite_prediction_remarks,
 )
 from tondo.training.checks.output_remarks import quantile_crossing_remarks, unnamed_result_remarks
-from tondo.training.checks.request_changes import request_remarks
+from tondo.training.checks.request_changes import list_request_remarks, request_remarks
 from tondo.training.checks.target_remarks import label_shift_remarks, weak_target_remarks
 from tondo.training.checks.tensor_layout import layout_remarks
 from tondo.training.dataset import Dataset
@@ -24,6 +24,7 @@ from tondo.training.gates.comparison import Comparison, decline_remark
 from tondo.training.gates.import_leakage import IMPORTED_KEY, import_leakage_warning
 from tondo.training.package import Package, Runtime
 from tondo.training.package.arrays import Floats
+from tondo.training.package.candidates.plan import CandidatePlan
 from tondo.training.rows.learnable_rows import overlap_warning
 
 
@@ -48,6 +49,7 @@ class Candidate:
     champion_recorded: Mapping[str, float | None]
     has_parents: bool
     is_useless: bool
+    candidates: CandidatePlan | None = None
 
 
 def _check_comparison(candidate: Candidate) -> Iterator[Finding]:
@@ -55,7 +57,9 @@ def _check_comparison(candidate: Candidate) -> Iterator[Finding]:
     if comparison.note:
         yield Finding("row-selection", f"The champion was compared on {comparison.note}.")
     yield from comparison.remarks
-    if champion:
+    if champion and champion.manifest.candidates:
+        yield from list_request_remarks(champion.manifest.candidates, candidate.candidates)
+    elif champion:
         yield from request_remarks(champion.plan, package.plan)
     if champion and not (package.has_own_code or champion.has_own_code):
         yield from layout_remarks(champion.manifest.columns, package.manifest.columns)

@@ -6,11 +6,24 @@ from collections.abc import Iterator
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.findings import Finding
+from tondo.training.candidates.queries import query_inputs
+from tondo.training.package.candidates.plan import CandidatePlan
 
 
 def request_remarks(old: ServicePlan, new: ServicePlan) -> Iterator[Finding]:
     """Warns if a request with just the keys and fields of ``old`` is invalid for ``new``."""
-    if changes := [*_breaking_changes(old, new)]:
+    return _remarks([*_breaking_changes(old, new)])
+
+
+def list_request_remarks(old: CandidatePlan, new: CandidatePlan | None) -> Iterator[Finding]:
+    """Does the same for requests for the best items."""
+    if new is None:
+        return _remarks(["has no candidates"])
+    return request_remarks(*(query_inputs(each.plan, each.filled_columns) for each in (old, new)))
+
+
+def _remarks(changes: list[str]) -> Iterator[Finding]:
+    if changes:
         yield Finding(
             "request-change",
             f"This version {', and '.join(changes)}, so it would refuse the champion's requests",

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from dataclasses import KW_ONLY, dataclass
 
+from tondo.features.definitions.labels import Label
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import Expr
 from tondo.features.values.checks import check_choice, set_fields
 from tondo.training.definition.argument_types import check_fields
 from tondo.training.package.python_functions import reject_functions
+from tondo.training.spine_definition import Spine
 
 MAX_NEAREST = 5_000
 
@@ -95,3 +97,23 @@ class Candidates:
             raise DefinitionError(
                 "Candidates: negatives must be at least 1", "To train on all, set negatives=None."
             )
+
+
+def check_spine(family: str, item: str, spine: Spine, split_columns: tuple[str, ...]) -> None:
+    """Raises DefinitionError unless the rows are users, with a label for any of their items."""
+    keys = spine.entity_columns
+    if not isinstance(spine.label, Label) or item not in keys or len(keys) < 2:
+        raise DefinitionError(
+            f"{family} has candidates, so it needs a Label by user and {item}",
+            f'For example: Label(orders, count() > 0, within=days(7), on=("user_id", "{item}")).',
+        )
+    for name in ("served", "on_grid", "group"):
+        if (value := getattr(spine, name)) and not (name == "group" and {value, item} == {*keys}):
+            raise DefinitionError(
+                f"{family}: Spine({name}=…) does not apply to a model with candidates",
+                f"Remove {name}=. Each user and time has one list.",
+            )
+    if item in split_columns:
+        raise DefinitionError(
+            f"{family}: a split by {item} would divide each user's list", "Use a RollingSplit."
+        )

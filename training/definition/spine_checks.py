@@ -65,7 +65,7 @@ def _check_regular_rows(
             f"not by {spine.time!r}",
             f"Remove time=, or pass a source with event_time={spine.time!r}.",
         )
-    labels = spine.window_labels().values()
+    labels, nearest = spine.window_labels().values(), model.candidates and model.candidates.nearest
     columns_by_reader = {
         **{f"service {p.name!r}": (*p.key_columns, *p.request_columns) for p in plans},
         "segments=": model.segment_columns,
@@ -75,7 +75,7 @@ def _check_regular_rows(
         "the label": tuple(name for label in labels for name in label.row_columns),
     }
     for reader, names in columns_by_reader.items():
-        for name in sorted({*names} - {*keys, spine.time, ""}):
+        for name in sorted({*names} - {*keys, spine.time, "", nearest.score if nearest else ""}):
             raise DefinitionError(
                 f"{model.family}: {reader} needs the column {name!r}, but rows at regular times "
                 f"have only {', '.join((*keys, spine.time))}",

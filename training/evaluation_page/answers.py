@@ -93,12 +93,15 @@ def _quantile_sections(rows: Outcomes, answer: Answer) -> AnswerSections:
 def _ranking_sections(rows: Outcomes, answer: Answer) -> AnswerSections:
     """Returns the mean label at each top rank, for the model's order and the ideal order."""
     group = rows.group if rows.group is not None else np.zeros(len(rows.label), dtype=np.int64)
+    score, label = rows.score, rows.label
+    if rows.rank is not None:  # a missed item leaves its place empty
+        score, label = -rows.rank, label * np.isfinite(rows.rank)
     return {
         "places": [
             [rank + 1, model_mean, ideal_mean]
             for rank, (model_mean, ideal_mean) in enumerate(
                 zip(
-                    _mean_by_rank(group, rows.score, rows.label),
+                    _mean_by_rank(group, score, label),
                     _mean_by_rank(group, rows.label, rows.label),
                     strict=True,
                 )

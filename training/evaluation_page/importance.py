@@ -70,9 +70,7 @@ def permutation_importances(
         return empty_result
     indexes = _sample_indexes(rows, count, rng)
     sample, outcomes = matrix[indexes], rows.take(indexes)
-    base_score = compute_metric(
-        Outcomes(outcomes.label, runtime.predict(sample), outcomes.group), answer
-    )
+    base_score = compute_metric(outcomes.with_scores(runtime.predict(sample)), answer)
     if base_score is None:
         return empty_result
     importances: list[float | None] = []
@@ -81,7 +79,7 @@ def permutation_importances(
         for _ in range(_SHUFFLE_COUNT):
             permuted_rows[:, column] = sample[rng.permutation(len(sample)), column]
             permuted_score = compute_metric(
-                Outcomes(outcomes.label, runtime.predict(permuted_rows), outcomes.group), answer
+                outcomes.with_scores(runtime.predict(permuted_rows)), answer
             )
             losses.append(
                 base_score - (permuted_score or 0.0)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
 
 import numpy as np
 import pyarrow.compute as pc
@@ -111,6 +112,7 @@ def build_page_data(
         "layout": {
             "time": model.spine.time,
             "group": model.spine.group or "",
+            "group_columns": [*model.group_columns],
             "splits": {name: serialize_split(each) for name, each in model.split.bounds().items()},
         },
     }
@@ -137,14 +139,16 @@ def sort_by_importance(features: Collection[FeatureImportance]) -> list[FeatureI
 
 def _score_sample(model: CanvasModel, split: Split, runtime: Runtime) -> Outcomes:
     """Scores enough rows to estimate a margin of error. Ranking splits are used in full."""
-    step = 1 if split.group is not None else max(1, len(split.label) // _SAMPLE_ROWS)
+    if split.group is not None:
+        return with_entities(model, split.table, outcomes(split, runtime.predict(split.matrix)))
+    step = max(1, len(split.label) // _SAMPLE_ROWS)
     if (entities := entity_ids(model, split.table)) is None:
-        return Outcomes(split.label[::step], runtime.predict(split.matrix[::step]), split.group)
+        return Outcomes(split.label[::step], runtime.predict(split.matrix[::step]))
     keys = np.unique(entities)
     step = min(step, len(keys) // _MIN_ROWS)
     rows = np.isin(entities, keys[::step]) if step > 1 else slice(None)
     scores = runtime.predict(split.matrix[rows])
-    return Outcomes(split.label[rows], scores, split.group, entities[rows])
+    return Outcomes(split.label[rows], scores, entity=entities[rows])
 
 
 def date_range(split: Split, time_column: str) -> list[str | None]:
@@ -181,8 +185,11 @@ def bootstrap_margins(
     Entities and ranking groups are resampled as units. If ``rows`` is a sample, ``of`` is the total
     row count. The margin is None if the metric is undefined, or if all rows have the same entity.
     """
+    share = len(rows.label) / (of or len(rows.label))
+    if rows.rank is not None and rows.label.any():  # the other rows are not read, and are most
+        rows = rows.take(rows.label > 0)
     resample, fraction = _row_sampler(rows, np.random.default_rng(0))
-    fraction *= len(rows.label) / (of or len(rows.label))
+    fraction *= share
     functions, factor = METRIC_FUNCTIONS[answer.kind], _margin_factor(rows)
     metric_functions = {name: functions[name] for name in metrics or functions}
     if factor is None:
@@ -252,7 +259,7 @@ def _group_sampler(
         group_indexes = rng.integers(0, len(members), size)
         index = np.concatenate([members[k] for k in group_indexes])
         group_ids = np.repeat(np.arange(size), sizes[group_indexes])
-        return Outcomes(rows.label[index], rows.score[index], group_ids)
+        return replace(rows.take(index), group=group_ids)
 
     return draw, size / len(members)
 
@@ -272,6 +279,6 @@ def _entity_sampler(
         sample = rows.take(order[np.arange(len(draws)) + offsets[draws]])
         # The queries of an entity that is drawn twice must not merge.
         group = None if sample.group is None else sample.group * size + draws
-        return Outcomes(sample.label, sample.score, group)
+        return replace(sample, group=group, entity=None)
 
     return draw, size / len(sizes)

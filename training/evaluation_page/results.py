@@ -93,6 +93,7 @@ class RowLayout(TypedDict):
 
     time: str
     group: str
+    group_columns: NotRequired[list[str]]
     splits: dict[str, Any]
 
 

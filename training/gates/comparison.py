@@ -16,6 +16,7 @@ from tondo.features.offline.joining.view_inputs import shared_views, without_vie
 from tondo.features.values.naming import did_you_mean
 from tondo.features.values.number_text import format_score
 from tondo.training import steps
+from tondo.training.candidates.recommender import rival_outcomes
 from tondo.training.canvas import CanvasModel
 from tondo.training.checks.target_remarks import CHAMPION_TOLERANCE, weak_target_remarks
 from tondo.training.dataset import Dataset, Split, TrainingFrame, label_values
@@ -108,12 +109,14 @@ class Comparison:
 class Champion:
     """The current champion's package and the rows it was trained on.
 
-    If ``learned`` is None, all test rows are assumed to be unseen.
+    If ``learned`` is None, all test rows are assumed to be unseen. ``ranks`` are those of
+    the relevant test items in its own lists, if both models have candidates.
     """
 
     package: Package
     learned: SeenRows | None = None
     join: FeatureJoiner | None = None
+    ranks: pa.Table | None = None
 
 
 def compare_with_champion(
@@ -149,7 +152,11 @@ def compare_with_champion(
             return Comparison(problem=f"{problem}; test on newer rows, or use the champion's split")
     is_joined = model.prepare is None and not model.spine.served
     try:
-        champion_outcomes = predict_test_rows(dataset, package, champion.join, is_joined)
+        champion_outcomes = (
+            predict_test_rows(dataset, package, champion.join, is_joined)
+            if champion.ranks is None
+            else rival_outcomes(test, champion.ranks)
+        )
     except Unavailable as error:
         raise type(error)(
             f"the champion could not be evaluated: {error.what}", error.hint

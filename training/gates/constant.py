@@ -14,6 +14,7 @@ from tondo.training.canvas import CanvasModel, Gates
 from tondo.training.dataset import Dataset, Split
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
+from tondo.training.rows.groups import retrieved_mask
 from tondo.training.rows.training_rows import concat_splits, recency_weights
 from tondo.training.scoring.jackknife import Predictions
 from tondo.training.scoring.metrics import Outcomes, quantile_levels
@@ -136,6 +137,8 @@ def _fit_constant(model: CanvasModel, answer: Answer, train: Split, scored: Spli
 def _build_baseline(
     metric: str, answer: Answer, splits: Sequence[Split], scores: Floats
 ) -> Predictions:
+    if retrieved_mask(splits[0].table) is not None:  # ties would keep the retrieval's order
+        scores = np.random.default_rng(0).random(len(scores))
     predictions = _combine_predictions(answer, splits, scores)
     return RandomBaseline(predictions.outcomes, answer) if metric == "f1" else predictions
 
@@ -179,9 +182,9 @@ def _combine_predictions(answer: Answer, splits: Sequence[Split], scores: Floats
         if split.group is not None
     ]
     labels = np.concatenate([split.label for split in splits])
-    return Predictions(
-        Outcomes(labels, scores, np.concatenate(queries) if queries else None), answer
-    )
+    masks = [mask for split in splits if (mask := retrieved_mask(split.table)) is not None]
+    rows = Outcomes(labels, scores, np.concatenate(queries) if queries else None)
+    return Predictions(rows.listing(np.concatenate(masks) if masks else None), answer)
 
 
 def _groups_of_both_splits(model: CanvasModel, dataset: Dataset) -> Ints:

@@ -27,6 +27,7 @@ from tondo.training.dataset import Dataset
 from tondo.training.gallery import ModelVersion
 from tondo.training.gates.import_leakage import version_training_cutoff
 from tondo.training.results import ModelInputs
+from tondo.training.rows.groups import RETRIEVED
 from tondo.training.rows.spine import KNOWN_AT, LABEL
 
 Mask = npt.NDArray[np.bool_]
@@ -158,7 +159,7 @@ def identity_columns(spine: pa.Table, rows: pa.Table) -> list[str]:
         field.name
         for field in spine.schema
         if field.name in rows.column_names
-        and field.name not in (LABEL, KNOWN_AT, ARRIVAL_COLUMN)
+        and field.name not in (LABEL, KNOWN_AT, RETRIEVED, ARRIVAL_COLUMN)
         and not pa.types.is_nested(field.type)
     ]
 

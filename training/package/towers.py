@@ -89,5 +89,6 @@ def _build_tower_content(
         reference={k: v for k, v in content.reference.items() if k.partition("[")[0] in outputs},
         score_rows=content.score_rows[:, indexes],
         expected=None,
+        drift_rows=None,
         answer=Answer(EMBEDDING, width=tower.arguments["outputs"]),
     )

@@ -49,6 +49,7 @@ class PackageContent:
         score_rows: Held-out rows whose scores form the baseline for prediction drift.
         expected: The trainer's scores for ``score_rows``, if available.
         answer: The kind and shape of the model's output.
+        drift_rows: Replaces ``score_rows`` in the baseline, if those are not typical.
     """
 
     family: str
@@ -64,6 +65,7 @@ class PackageContent:
     framework_version: str = ""
     expected: Floats | None = None
     answer: Answer = PROBABILITY
+    drift_rows: Matrix | None = None
 
 
 def write_package(folder: Path, content: PackageContent) -> Package:
@@ -87,6 +89,8 @@ def write_package(folder: Path, content: PackageContent) -> Package:
     parity, runtime = _select_runtime(folder, content, matrix)
     with closing(runtime), reject_unusable_results():
         sample_scores, holdout_scores = _score_and_validate(folder, content, runtime, matrix)
+        if content.drift_rows is not None:
+            holdout_scores = runtime.predict(content.drift_rows)
     write_samples(folder, outputs, sample_scores)
     scores = content.answer.series(holdout_scores)
     baseline = Baseline(

@@ -28,7 +28,7 @@ def population_inputs(model: CanvasModel) -> ModelInputs:
         table=spine.place,
         label_source=short_name(label.source.name),
         label_table=label.source.table,
-        keys=[*spine.entity_columns],
+        keys=[*model.row_keys],
         time=spine.time,
         schedule={
             n: int(value) if isinstance(value, int) else value for n, value in options.items()
@@ -43,7 +43,7 @@ def population_inputs(model: CanvasModel) -> ModelInputs:
 def scoring_grid(model: CanvasModel) -> Grid | None:
     """Returns the times as of which a model reads its features, or None if any time will do."""
     spine, on_grid = model.spine, model.spine.on_grid
-    if not isinstance(spine.every, int | str) or model.framework == "language":
+    if not isinstance(spine.every, int | str) or model.framework == "language" or model.candidates:
         return None
     if on_grid is None:
         step = Period.of(spine.every).longest

@@ -58,8 +58,7 @@ def _sample_split(model: CanvasModel, split: pa.Table, fraction: float) -> pa.Ta
 
 def _sampling_unit_ids(model: CanvasModel, split: pa.Table) -> Ints:
     """Returns an ID for each row; rows that must stay together share an ID."""
-    group = (model.spine.group,) if model.spine.group else ()
-    columns = model.split.columns or group
+    columns = model.split.columns or model.group_columns
     return (
         assign_buckets(split.select(columns), _HASH_BUCKETS)
         if columns

@@ -13,6 +13,7 @@ from tondo.training.gallery import Metric
 from tondo.training.package import Runtime
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
+from tondo.training.rows.groups import retrieved_mask
 from tondo.training.scoring import scores
 from tondo.training.scoring.metrics import (
     Outcomes,
@@ -103,7 +104,7 @@ def evaluate(
 
 def outcomes(split: Split, score: Floats) -> Outcomes:
     """Pairs a split's labels with their scores."""
-    return Outcomes(split.label, score, split.group)
+    return Outcomes(split.label, score, split.group).listing(retrieved_mask(split.table))
 
 
 def segment_metrics(

@@ -12,7 +12,9 @@ import numpy.typing as npt
 from tondo.training.definition.metric_names import NamesWithTopK, parse_top_k
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
-from tondo.training.scoring import scores
+from tondo.training.rows.frame_files import Mask
+from tondo.training.rows.groups import list_ranks
+from tondo.training.scoring import list_scores, scores
 
 HIGHER_IS_BETTER = NamesWithTopK(
     {"auc", "accuracy", "f1", "mrr", "ndcg", "precision", "recall", "recall_10", "recall_100"}
@@ -29,13 +31,26 @@ class Outcomes:
     the output's names, or negative if the model has not seen them. ``group`` identifies the rows
     that were ranked together. For retrieval, ``score`` is the rank of the row's item among all
     items, or its best and worst rank among ties. If ``entity`` is set, rows with the same value
-    depend on each other, and intervals resample them together.
+    depend on each other, and intervals resample them together. With candidates, ``rank`` is
+    the row's position in its list from 0, or infinity if it was not retrieved.
     """
 
     label: Floats
     score: Floats
     group: Ints | None = None
     entity: Ints | None = None
+    rank: Floats | None = None
+
+    def listing(self, is_retrieved: Mask | None) -> Outcomes:
+        """Adds the ranks among the retrieved rows, if the model has candidates."""
+        if is_retrieved is None or self.group is None:
+            return self
+        return replace(self, rank=list_ranks(self.group, self.score, is_retrieved))
+
+    def with_scores(self, score: Floats) -> Outcomes:
+        """Returns the same rows with other scores."""
+        rows = replace(self, score=score)
+        return rows if self.rank is None else rows.listing(np.isfinite(self.rank))
 
     @property
     def parts(self) -> Floats:
@@ -49,6 +64,7 @@ class Outcomes:
             self.score[rows],
             None if self.group is None else self.group[rows],
             None if self.entity is None else self.entity[rows],
+            None if self.rank is None else self.rank[rows],
         )
 
 
@@ -84,9 +100,17 @@ def _top_k_metric(rows: Outcomes, answer: Answer, measure: str, k: int) -> float
     if answer.kind == "retrieval":  # each query has one relevant item
         recall = scores.recall(rows.score, k)
         precision = None if recall is None else recall / k
+    elif rows.rank is not None and rows.group is not None:
+        precision, recall = list_scores.precision_and_recall(rows.label, rows.rank, rows.group, k)
     else:
         precision, recall = scores.precision_and_recall_at(rows.label, rows.score, rows.group, k)
     return recall if measure == "recall" else precision
+
+
+def _ndcg(rows: Outcomes, answer: Answer) -> float | None:
+    if rows.rank is not None and rows.group is not None:
+        return list_scores.ndcg(rows.label, rows.rank, rows.group)
+    return scores.ndcg(rows.label, rows.score, rows.group)
 
 
 _REGRESSION_METRICS: dict[str, MetricFunction] = {
@@ -115,9 +139,7 @@ METRIC_FUNCTIONS: Mapping[str, Mapping[str, MetricFunction]] = {
             rows.label, rows.parts, quantile_levels(answer)
         ),
     },
-    "ranking": _RankedMetrics(
-        ndcg=lambda rows, answer: scores.ndcg(rows.label, rows.score, rows.group),
-    ),
+    "ranking": _RankedMetrics(ndcg=_ndcg),
     "retrieval": _RankedMetrics(
         recall_10=lambda rows, answer: scores.recall(rows.score, 10),
         recall_100=lambda rows, answer: scores.recall(rows.score, 100),

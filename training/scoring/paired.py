@@ -26,7 +26,7 @@ def resampled_entity(model: CanvasModel, rows: pa.Table) -> tuple[str, ...]:
     An entity's labels depend on each other, most of all if their windows overlap.
     """
     entity = tuple(model.spine.entity_columns)
-    unit = (model.spine.group,) if model.spine.group else model.split.columns
+    unit = model.group_columns or model.split.columns
     if not entity or not {*entity, *unit} <= {*rows.column_names}:
         return ()
     if unit and count_distinct(rows, [*unit, *entity]) > (unit_count := count_distinct(rows, unit)):
@@ -51,7 +51,7 @@ def jackknife_groups(model: CanvasModel, rows: pa.Table) -> Ints:
     """Assigns each row to a jackknife group, by entity, query or time span."""
     if (entities := entity_ids(model, rows)) is not None:
         return np.unique(entities, return_inverse=True)[1] % GROUPS
-    columns = (model.spine.group,) if model.spine.group else model.split.columns
+    columns = model.group_columns or model.split.columns
     if columns and set(columns) <= set(rows.column_names):
         return np.asarray(assign_buckets(rows.select(columns), 2**31 - 1) % GROUPS, np.int64)
     ranks = np.arange(rows.num_rows)

@@ -10,10 +10,12 @@ import pyarrow.compute as pc
 
 from tondo.features.findings import Finding
 from tondo.features.values.number_text import format_score
+from tondo.training.candidates.recommender import Recommender, rival_outcomes
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset
 from tondo.training.definition.metric_names import RANKED_KINDS
 from tondo.training.package.arrays import Floats
+from tondo.training.rows.groups import retrieved_mask
 from tondo.training.scoring.evaluation import outcomes
 from tondo.training.scoring.metrics import compute_metrics
 from tondo.training.scoring.paired import count_distinct
@@ -48,8 +50,13 @@ def item_popularity(items: pa.ChunkedArray, labels: Floats, candidates: pa.Chunk
     return np.asarray(counts.field("counts").take(indexes).fill_null(0), np.float64)
 
 
-def popularity_metrics(model: CanvasModel, dataset: Dataset) -> dict[str, float | None]:
+def popularity_metrics(
+    model: CanvasModel, dataset: Dataset, recommender: Recommender | None = None
+) -> dict[str, float | None]:
     """Returns the popularity baseline's test metrics, or {} if the model has no such baseline."""
+    if recommender and recommender.popular_ranks is not None:
+        rows = rival_outcomes(dataset.test, recommender.popular_ranks)
+        return compute_metrics(rows, dataset.answer, model.top_k_metrics)
     if (scores := popularity_scores(model, dataset)) is None:
         return {}
     return compute_metrics(outcomes(dataset.test, scores), dataset.answer, model.top_k_metrics)
@@ -59,6 +66,14 @@ def popularity_notes(model: CanvasModel, dataset: Dataset) -> list[str]:
     """Says which column a ranking's popularity baseline counts, or how to choose one."""
     if dataset.answer.kind != "ranking":
         return []
+    if (is_retrieved := retrieved_mask(dataset.test.table)) is not None:
+        is_relevant = dataset.test.label > 0
+        return [
+            f"The candidates contain {is_retrieved[is_relevant].mean():.0%} of the "
+            f"{is_relevant.sum():,} relevant test items. The metrics count the others as missed.",
+            f"The popularity baseline lists each {model.item} by how often it was relevant in "
+            "training, with the same filter and exclusions.",
+        ]
     columns = item_columns(model, dataset.plan.key_columns, dataset.train.table)
     if len(columns) == 1:
         return [f"The popularity baseline ranks each {columns[0]} by its relevant training rows."]
@@ -87,13 +102,13 @@ def popularity_remarks(
 
 def item_columns(model: CanvasModel, keys: Iterable[str], rows: pa.Table) -> list[str]:
     """Returns the declared item column, or the entity keys that tell a group's rows apart."""
-    group = model.spine.group
+    group = model.group_columns
     if model.item:
         return [model.item] if model.item in rows.column_names else []
     return [
         key
         for key in keys
-        if {key, group} <= {*rows.column_names}
-        and (pairs := count_distinct(rows, [group, key])) >= _MIN_DISTINCT_FRACTION * len(rows)
-        and pairs > count_distinct(rows, [group])
+        if {key, *group} <= {*rows.column_names}
+        and (pairs := count_distinct(rows, [*group, key])) >= _MIN_DISTINCT_FRACTION * len(rows)
+        and pairs > count_distinct(rows, group)
     ]

@@ -97,7 +97,10 @@ def _check_comparable(first: Holdout, other: Holdout, training_sets: Path) -> No
         outputs = (" ".join([each.answer.kind, *each.answer.names]) for each in (first, other))
         reason = reason or f"their outputs differ ({' versus '.join(outputs)})"
     if first.answer.kind == "ranking" and first.group != other.group:
-        reason = reason or f"they rank within different groups ({first.group}, {other.group})"
+        groups = ", ".join(" and ".join(each.group) for each in (first, other))
+        reason = reason or f"they rank within different groups ({groups})"
+    if first.version.inputs.get("item") != other.version.inputs.get("item"):
+        reason = reason or "only one of them finds its own candidates"
     if reason:
         raise BadInput(
             f"{first.version.name} and {other.version.name} are not comparable, because {reason}",
@@ -109,6 +112,8 @@ def _shared_outcomes(holdouts: Sequence[Holdout]) -> list[Outcomes]:
     first = holdouts[0]
     names = [name for name in first.spine_columns if all(name in h.spine_columns for h in holdouts)]
     names = identity_columns(first.rows.select(names), first.rows)
+    if item := first.version.inputs.get("item"):  # a pair's similarity depends on the version
+        names = [*first.group, item]
     indexes = match_rows([_identities(each.rows, names) for each in holdouts])
     count = len(indexes[0]) if names else 0
     if count < min(MIN_UNSEEN_ROWS, *(each.rows.num_rows for each in holdouts)):

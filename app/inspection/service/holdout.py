@@ -38,6 +38,7 @@ from tondo.training.gallery import ModelVersion, check_not_pruned
 from tondo.training.package import Package, load_package
 from tondo.training.package.answer import Answer
 from tondo.training.rows.frame_files import read_selected_rows
+from tondo.training.rows.groups import group_ids, retrieved_mask
 from tondo.training.rows.spine import KNOWN_AT, LABEL
 from tondo.training.scoring.metrics import METRIC_FUNCTIONS, Outcomes
 from tondo.training.scoring.retrieval import ItemRankRuntime, select_items
@@ -69,9 +70,11 @@ class Holdout:
         return self.package.manifest.answer
 
     @property
-    def group(self) -> str:
-        """The column of the ranking groups, or "" if there is none or it was not recorded."""
-        return self.evaluation["layout"]["group"] if "layout" in self.evaluation else ""
+    def group(self) -> list[str]:
+        """The columns of the ranking groups; empty if there are none or they were not recorded."""
+        if (layout := self.evaluation.get("layout")) is None:
+            return []
+        return layout.get("group_columns", [*filter(None, [layout["group"]])])
 
     @cached_property
     def outcomes(self) -> Outcomes:
@@ -85,8 +88,8 @@ class Holdout:
         labels = label_values(self.answer, self.rows.column(LABEL))
         if not self.group:
             return Outcomes(labels, scores)
-        groups = self.rows.column(self.group).combine_chunks().dictionary_encode()
-        return Outcomes(labels, scores, np.asarray(groups.indices, np.int64))
+        groups = group_ids(self.rows, self.group)
+        return Outcomes(labels, scores, groups).listing(retrieved_mask(self.rows))
 
 
 def load_holdout(platform: Platform, caller: Identity, version: ModelVersion) -> Holdout:

@@ -35,6 +35,10 @@ def tabulate_predictions(holdout: Holdout) -> pa.Table:
         columns[PREDICTED_CLASS] = answer.predicted_classes(outcomes.score)
     if answer.kind == "retrieval":
         columns |= {"best_rank": outcomes.score[:, 0], "worst_rank": outcomes.score[:, 1]}
+    elif outcomes.rank is not None:
+        is_missed = np.isinf(outcomes.rank)
+        columns[PREDICTION] = pa.array(outcomes.score, mask=is_missed)
+        columns["rank"] = pa.array(outcomes.rank + 1, mask=is_missed).cast(pa.int64())
     else:
         columns |= by_output(PREDICTION, outcomes.score)
     return _append(holdout.rows.select(holdout.spine_columns), columns)

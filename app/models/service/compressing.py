@@ -58,6 +58,11 @@ def compress(
             f"{version.name} is a two-tower model, which cannot be compressed",
             "Train it with smaller layers: --set hidden=[32]",
         )
+    if package.manifest.candidates:
+        raise BadInput(
+            f"{version.name} has candidates, so it cannot be compressed",
+            "Train it with fewer trees: --set rounds=50",
+        )
     loss_limit = abs(version.primary or 0.0) * _DEFAULT_MAX_LOSS if max_loss is None else max_loss
     advance("load inputs", 0, 0)
     with restore_run_inputs(platform, version) as run:

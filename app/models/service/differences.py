@@ -50,6 +50,11 @@ def measure_difference(
         message = f"{older.name} and {newer.name} are not comparable, because {reason}"
         raise BadInput(message, "Compare versions that were trained on the same label.")
     packages = {v.name: _load_version_package(platform.artifacts(), v) for v in (first, second)}
+    if any("item" in each.inputs for each in (first, second)):
+        raise BadInput(
+            "a version with candidates cannot be measured on another version's rows",
+            f"Compare their lists in Python: store.compare_runs({first.name!r}, {second.name!r})",
+        )
     advance("load test rows", 0, 0)
     with restore_run_inputs(platform, newer) as run:
         trainer = LazyTrainer(partial(in_process_trainer, run.model))

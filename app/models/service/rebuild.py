@@ -18,6 +18,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.models.results import RebuiltModel
 from tondo.app.projects.service.loading.paths import load_library, load_model
+from tondo.app.runs.service.candidates import load_recommender
 from tondo.app.runs.service.compute_usage import new_standalone_usage_file, track_usage
 from tondo.app.runs.service.model_files import model_file, uploaded_project
 from tondo.app.runs.service.request import new_run_id
@@ -35,12 +36,14 @@ from tondo.features.offline.training_set import rebuild_training_set as rebuild_
 from tondo.features.reading.files import file_digest
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.project_folders import find_import_roots
+from tondo.training.candidates.resolution import ranker_plan
 from tondo.training.canvas import CanvasModel
 from tondo.training.compression.distillation import SERVED_ROWS_KEY, STUDENT_OF_KEY, build_student
 from tondo.training.dataset import TrainingFrame
 from tondo.training.gallery import MemoryGallery, ModelVersion
 from tondo.training.legacy_baseline import with_legacy_baseline
 from tondo.training.package import Package, load_package
+from tondo.training.package.candidates.writing import add_candidates
 from tondo.training.package.own_code.archive import read_metadata
 from tondo.training.package.parity import RECORDED_TOLERANCE
 from tondo.training.package.runtimes import FILES
@@ -61,6 +64,7 @@ class RecordedRun:
     model: CanvasModel
     frame: TrainingFrame
     folder: Path
+    service: ServicePlan
 
 
 @contextmanager
@@ -86,13 +90,16 @@ def restore_run_inputs(platform: Platform, version: ModelVersion) -> Iterator[Re
     scratch_dir = tempfile.TemporaryDirectory(prefix="rebuild-", dir=platform.home.training)
     with _restore_code(platform, version) as file, scratch_dir as name:
         folder = Path(name)
-        plan = _restore_plan(platform, version, file)
+        service = _restore_plan(platform, version, file)
         record = {"id": lineage.training_set, "snapshots": lineage.snapshots}
-        frame = TrainingFrame(plan, (_restore_rows(platform, version, folder),), record)
+        frame = TrainingFrame(service, (_restore_rows(platform, version, folder),), record)
         model = load_model(file).with_settings({"refit": False, **lineage.parameters})
         model = replace(model, family=version.family, service=version.service)
         model = _restore_train_step(platform, version, model)
-        yield RecordedRun(file, model, frame, folder)
+        if model.candidates:
+            columns = (model.columns or {}).values()
+            frame = replace(frame, plan=ranker_plan(model.candidates, service, columns))
+        yield RecordedRun(file, model, frame, folder, service)
 
 
 @contextmanager
@@ -204,13 +211,13 @@ def _restore_plan(platform: Platform, version: ModelVersion, file: Path) -> Serv
     """Loads the version's service plan from its package, or else from the project's definitions."""
     try:
         path = platform.artifacts().path(version.digest)
-        return load_package(path, version.digest).plan
+        return load_package(path, version.digest).manifest.full_plan
     except (NotFound, DamagedData):
         # The project may no longer have a function's code or files, but the store does.
         with suppress(NotFound):
             folder = platform.home.training_sets / version.lineage.training_set
             plan: ServicePlan = from_data(load_training_set(folder).plan)
-            if plan.name == version.service and code_digests(plan):
+            if plan.name == version.service and code_digests(plan) and "item" not in version.inputs:
                 return plan
         library = load_library(find_import_roots(file)[1], platform.all_view_versions())
         plan = resolve(platform.with_table_schemas(library), version.service)
@@ -253,7 +260,9 @@ def rebuild(platform: Platform, version: ModelVersion, advance: ProgressCallback
             package = stepper.outputs["assemble"].value
             if run.model.refits_all:
                 package = refit_on_all_rows(stepper).package
-        if package.digest != version.digest:
+        if run.model.candidates:
+            package = _restore_candidates(platform, version, run, package)
+        elif package.digest != version.digest:
             package = with_legacy_baseline(package, stepper.outputs["prepare"].value)
         if package.digest != version.digest:
             raise _digest_mismatch_error(platform, version, package)
@@ -264,6 +273,14 @@ def rebuild(platform: Platform, version: ModelVersion, advance: ProgressCallback
             gallery = controlled_gallery(platform, control_service)
             gallery.restore(version.family, version.version, actor=whoami())
     return {"version": version.name, "digest": version.digest, "restored": was_lost}
+
+
+def _restore_candidates(
+    platform: Platform, version: ModelVersion, run: RecordedRun, package: Package
+) -> Package:
+    towers = version.inputs.get("towers", "")
+    recommender = load_recommender(platform, run.model, run.service, run.file, towers)
+    return add_candidates(package, recommender.plan, recommender.towers)
 
 
 def _fallback_reason(platform: Platform, version: ModelVersion) -> str:

@@ -41,6 +41,7 @@ from tondo.features.offline.join import Join, create_local_join, resolve_snapsho
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.training_set import build_training_set, staging_folder
 from tondo.training.caching.cache import StepCache
+from tondo.training.candidates.resolution import ranker_plan
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import TrainingFrame, read_split_columns
 from tondo.training.gallery import Gallery
@@ -80,8 +81,16 @@ class RowSource:
 
     def resolve_plans(self) -> dict[str, ServicePlan]:
         """Returns the service plans for the model and its baselines, by service name."""
-        library = self._library()
-        return {s: resolve(library, s) for s in (self.model.service, *self.model.baselines)}
+        library, model = self._library(), self.model
+        plans = {name: resolve(library, name) for name in (model.service, *model.baselines)}
+        if model.candidates is None:
+            return plans
+        columns = (model.columns or {}).values()
+        return {name: ranker_plan(model.candidates, plan, columns) for name, plan in plans.items()}
+
+    def resolve_service(self) -> ServicePlan:
+        """Returns the model's whole service, with what only its candidates read."""
+        return resolve(self._library(), self.model.service)
 
     def resolve_segment_plan(self, plans: Mapping[str, ServicePlan]) -> ServicePlan | None:
         """Returns the plan for the features that segments read from outside the model's service."""
@@ -123,6 +132,11 @@ class RowSource:
         With ``as_of`` (UTC µs), they are the rows that were mature at that time.
         """
         self._check_tables()
+        return self.read_labeled_rows(self._required_plans(plans, champion), as_of)
+
+    def read_labeled_rows(self, plans: Sequence[ServicePlan], as_of: int | None) -> LabeledSpine:
+        """Does the same, with exactly the input columns of these plans."""
+        self._check_tables()
         self.report(Progress("compute labels"))
         max_bytes = self.platform.settings.training.cache_bytes
         # An erasure removes any staging folder that a killed process left behind.
@@ -130,7 +144,7 @@ class RowSource:
             spine = read_labeled_spine(
                 self.model,
                 self.platform.lake(),
-                self._required_plans(plans, champion),
+                plans,
                 self.platform.library().sources(),
                 now=self.platform.clock.now(),
                 join=self.create_join(),

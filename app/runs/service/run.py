@@ -30,6 +30,7 @@ from tondo.app.installation.jobs.files import write_error, write_progress, write
 from tondo.app.installation.jobs.submitters import current_job_id
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service import run_folder, run_result
+from tondo.app.runs.service.candidates import read_pairs
 from tondo.app.runs.service.cluster_fit import check_schedulable
 from tondo.app.runs.service.compute_usage import USAGE_FILE, Usage, track_usage
 from tondo.app.runs.service.constant_remarks import model_constant_remarks
@@ -69,6 +70,8 @@ from tondo.features.system.storage import open_storage
 from tondo.features.values.number_text import format_score
 from tondo.training.caching.cache import StepCache
 from tondo.training.caching.keys import Project
+from tondo.training.candidates.queries import query_inputs, query_model
+from tondo.training.candidates.recommender import Recommender
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.checks.narrowed_rows import narrowed_row_remarks
 from tondo.training.definition.gpus import check_gpu_requests
@@ -157,6 +160,9 @@ class Run:
     labeled_rows: pa.Table | None = None
     edits: ProjectEdits = field(default_factory=ProjectEdits)
     drafts: Sequence[Resource] = ()
+    recommender: Recommender | None = None
+    champion: ModelVersion | None = None
+    """The version whose lists ``recommender`` has."""
 
     @property
     def folder(self) -> Path:
@@ -261,11 +267,15 @@ class Run:
         row_source = self._row_source
         version = self._find_champion(controlled_gallery(self.platform, self.commands))
         champion = None if version is None else self._load_package(version)
-        spine = row_source.read_labeled_spine(
-            row_source.resolve_plans(), champion, self.request.as_of
-        )
-        run = replace(self, labeled_rows=spine.rows)
-        model, spine = split_with_gaps(self.model, spine)
+        if self.model.candidates:
+            model, spine, recommender = read_pairs(row_source, champion, self.request.as_of)
+            run = replace(self, recommender=recommender, champion=version)
+        else:
+            spine = row_source.read_labeled_spine(
+                row_source.resolve_plans(), champion, self.request.as_of
+            )
+            run = replace(self, labeled_rows=spine.rows)
+            model, spine = split_with_gaps(self.model, spine)
         with pin_snapshots(self.platform.lake(), spine.snapshots):
             result = replace(run, model=model, spine=spine)._train_and_evaluate()
         if "remarks" in result:
@@ -328,9 +338,8 @@ class Run:
                 result.version, gallery.get(model.family, previous_champion)
             )
             result = replace(result, remarks=(*result.remarks, *filter(None, [warning])))
-        views_to_materialize = unmaterialized_views(
-            self.platform.online(), inputs.plans[self.model.service]
-        )
+        service = self.recommender.plan.plan if self.recommender else inputs.plans[model.service]
+        views_to_materialize = unmaterialized_views(self.platform.online(), service)
         if self.drafts and not is_promoted:  # its views may not be applied
             views_to_materialize = []
         return run_result.registered_result(
@@ -362,7 +371,8 @@ class Run:
         plan, lake = inputs.plans[self.model.service], self.platform.lake()
         folder = self.platform.home.training_sets / frame.record["id"]
         training_set, snapshots = load_training_set(folder), frame.record["snapshots"]
-        seen_rows = None if self.request.is_trial else inputs.champion_learned
+        # A recommender's rows change with its candidates, which the metrics cover.
+        seen_rows = None if self.request.is_trial or self.recommender else inputs.champion_learned
         gaps = split_gaps(self.model) if self.spine else []
         champion_set = seen_rows.training_set if seen_rows else None
         sources += [each.view.source for each in plan.views]
@@ -388,7 +398,13 @@ class Run:
 
     def _spine_remarks(self, plan: ServicePlan) -> Iterator[Finding]:
         """Returns warnings for spine columns that are missing for part of the time range."""
-        table, columns = self.model.spine.table, spine_columns(self.model, [plan])
+        model = self.model
+        if self.recommender:
+            model, plan = (
+                query_model(model),
+                query_inputs(plan, self.recommender.plan.filled_columns),
+            )
+        table, columns = model.spine.table, spine_columns(model, [plan])
         if isinstance(table, str) or table.at is None:
             return spine_history_remarks(self.model.spine.place, columns, self.platform.lake())
         table = table.external_part
@@ -446,7 +462,7 @@ class Run:
     def _build_inputs(self, gallery: Gallery) -> RunInputs:
         row_source, champion, seen_rows = self._row_source, None, None
         max_loss = self.platform.settings.training.max_loss
-        version = self._find_champion(gallery)
+        version = self.champion if self.recommender else self._find_champion(gallery)
         champion_metrics: dict[str, float | None] = {}
         if version is not None:
             champion = self._load_package(version)
@@ -474,6 +490,7 @@ class Run:
             champion_learned=seen_rows,
             most_lost=max_loss,
             champion_recorded=champion_metrics,
+            recommender=self.recommender,
         )
         return self._with_label(inputs, version)
 

@@ -121,6 +121,8 @@ def unregistered_result(
 def inputs_digest(model: CanvasModel, inputs: RunInputs) -> str:
     """Returns a digest of a run's parameters, code and joined rows."""
     frame_digests = sorted(frame_digest(frame) for frame in inputs.frames.values())
+    if inputs.recommender and (nearest := inputs.recommender.plan.nearest):
+        frame_digests.append(nearest.digest)
     return hashlib.sha256(
         to_canonical_json([*_code_fingerprint(model, inputs), *frame_digests])
     ).hexdigest()[:16]

@@ -8,6 +8,7 @@ from tondo.app.data.service.origins import RowLineage
 from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Col
 from tondo.training.canvas import CanvasModel
+from tondo.training.rows.groups import RETRIEVED
 from tondo.training.rows.spine import KNOWN_AT, LABEL
 
 _SELECTING_KINDS = ("first", "last", "max", "min", "mode", "top_k")
@@ -18,8 +19,11 @@ def spine_origins(model: CanvasModel, names: Iterable[str]) -> Iterator[RowLinea
     """Yields the lineage of a spine's columns. The label is included, since it may be a key."""
     spine = model.spine
     if spine.every is not None:  # the times are not the table's
-        names = spine.entity_columns
-    columns = {name: name for name in names if name not in (LABEL, KNOWN_AT)}
+        names = model.row_keys
+    added = {LABEL, KNOWN_AT, RETRIEVED}
+    if candidates := model.candidates:
+        added |= {candidates.item, candidates.nearest.score if candidates.nearest else ""}
+    columns = {name: name for name in names if name not in added}
     if isinstance(expr := spine.column_labels().get(""), Col):
         columns[LABEL] = expr.name
     yield RowLineage(spine.place, columns, model.family)

@@ -9,16 +9,16 @@ from tondo.features.definitions.sources import Source
 from tondo.features.language.composition import aggregations_in
 
 if TYPE_CHECKING:
-    from tondo.training.canvas import Spine
+    from tondo.training.canvas import CanvasModel
 
 
-def label_source_columns(spine: Spine) -> dict[str, list[str]]:
+def label_source_columns(model: CanvasModel) -> dict[str, list[str]]:
     """Returns the columns that each ``Label`` and any regular rows read, by source name."""
-    columns = defaultdict[str, set[str]](set)
+    spine, columns = model.spine, defaultdict[str, set[str]](set)
     for label in spine.window_labels().values():
         inputs = (name for each in aggregations_in(label.outcome) for name in each.columns())
         columns[label.source.name] |= {label.source.event_time, *label.keys.values(), *inputs}
     if spine.every is not None and isinstance(source := spine.table, Source):
         conditions = () if spine.where is None else spine.where.names()
-        columns[source.name] |= {source.event_time, *spine.entity_columns, *conditions}
+        columns[source.name] |= {source.event_time, *model.row_keys, *conditions}
     return {name: sorted(columns[name]) for name in sorted(columns)}

@@ -15,6 +15,7 @@ from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.findings import Finding
+from tondo.features.language.derivation import error_context
 from tondo.features.values.naming import did_you_mean
 
 if TYPE_CHECKING:
@@ -85,6 +86,11 @@ def _delay_warnings(model: CanvasModel, plan: ServicePlan, library: Library) -> 
     )
 
     try:
+        if model.candidates:
+            from tondo.training.candidates.resolution import resolve_candidates
+
+            with error_context(model.family):
+                resolve_candidates(model.candidates, plan)
         check_spine_inputs(model, [plan], row_source(model.spine, library.sources()))
     except DefinitionError as error:
         yield Finding("unknown-name", f"ModelFamily/{error.what}", error.hint, subject=model.family)

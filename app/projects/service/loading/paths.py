@@ -439,7 +439,7 @@ def family_resource(model: CanvasModel, origin: str = "") -> Resource:
     }
     if model.answers_several or model.answer_kind == "text":
         spec["answer"] = model.answer_kind
-    spec["label_sources"] = label_source_columns(model.spine)
+    spec["label_sources"] = label_source_columns(model)
     metadata = {"owner": model.owner, "description": model.description, "origin": origin}
     return make("ModelFamily", model.family, spec, **metadata)
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from tondo.app.data.service.derived_state import derived_table_warnings
 from tondo.app.data.service.origins import record_origin
+from tondo.app.errors import BadInput
 from tondo.app.installation.cluster import connect
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service import run_folder
@@ -52,6 +53,12 @@ class BacktestRun(Run):
     """Trains and scores the folds of a backtest. It never opens the registry for writing."""
 
     def _run_model(self, model: CanvasModel) -> TrainingResult:
+        if model.candidates:
+            raise BadInput(
+                f"{model.family} has candidates, which backtests do not support",
+                f"To test on an earlier period, run: tondo train {model.family} --set "
+                "test_until=TIME",
+            )
         start_time = time.perf_counter()
         model = replace(model, baselines=())
         with work_folder(self.folder) as folder, ExitStack() as stack:
