@@ -8,6 +8,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.views import FeatureView
 
 _FIRST_GRID_VERSION = 1_000_000_001
+_INDEX_MARK = "~index-"
 
 
 def view_id(view: FeatureView, grid: Grid | None = None) -> str:
@@ -18,8 +19,18 @@ def view_id(view: FeatureView, grid: Grid | None = None) -> str:
     return f"{view.name}@{view.fingerprint}" + (f"~{fingerprint_of(grid)}" if grid else "")
 
 
+def index_id(catalog: FeatureView, fingerprint: str) -> str:
+    """Returns the id of an index of a view's entities, which has that view's store and owner."""
+    return f"{view_id(catalog)}{_INDEX_MARK}{fingerprint}"
+
+
+def is_index(online_id: str) -> bool:
+    """Whether the cells under an id are the chunks of an index, instead of entities."""
+    return _INDEX_MARK in online_id
+
+
 def base_view_id(online_id: str) -> str:
-    """Returns the id without its grid."""
+    """Returns the id without its grid or index."""
     return online_id.partition("~")[0]
 
 

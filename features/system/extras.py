@@ -19,6 +19,7 @@ EXTRA_BY_MODULE = {
     "cassandra": "cassandra",
     "confluent_kafka": "kafka",
     "deltalake": "delta",
+    "faiss": "vectors",
     "fastavro": "kafka",
     "genai_prices": "llm",
     "gguf": "llm",

@@ -86,6 +86,8 @@ ONLY_HERE_MAY = {
     "training/trainers/xgboost": {"xgboost"},
     **{f"training/trainers/{name}": {"safetensors", "torch"} for name in NETWORKS},
     "training/language/": {"peft", "safetensors", "torch", "transformers"},
+    "training/package/candidates/clusters": {"faiss"},
+    "training/package/candidates/index": {"msgpack"},
     "training/package/columns": {"tokenizers"},
     "training/trainers/pretrained": {"huggingface_hub"},
     "training/package/runtimes/": {

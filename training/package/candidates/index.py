@@ -2,27 +2,53 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
+from functools import lru_cache
 from typing import Any
 
+import msgpack
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
+from tondo.features.errors import BadInput
 from tondo.features.values.dtypes import to_arrow
 from tondo.training.package.arrays import Ints, Matrix
+from tondo.training.package.candidates.clusters import (
+    ClusterSearch,
+    Subset,
+    build_search,
+    exact_scores,
+)
 from tondo.training.package.candidates.plan import CandidatePlan
 from tondo.training.package.candidates.vectors import Encoder
 from tondo.training.package.columns import compute_column, output_types
 
+MAX_EXACT_ITEMS = 50_000
+"""Up to this many items, in all or after the filter, are searched exactly."""
+_FILTER_CACHE_BYTES, _MAX_FILTERS, _MAX_CACHED_ARGUMENT_BYTES = 64 << 20, 1_024, 4_096
+_FLOAT32 = np.finfo(np.float32)
+
 
 class ItemIndex:
-    """The items of one time, in the order of their keys.
+    """The items of one time, in the order of their keys. Threads may share it.
 
     ``items`` has their keys, and the features that a filter compares with the request's.
     """
 
-    def __init__(self, plan: CandidatePlan, items: pa.Table, vectors: Matrix) -> None:
-        self._plan, self.items, self.vectors = plan, items, vectors
+    def __init__(
+        self,
+        plan: CandidatePlan,
+        items: pa.Table,
+        vectors: Matrix,
+        approximate: ClusterSearch | None = None,
+    ) -> None:
+        self.items, self.vectors, self.approximate = items.combine_chunks(), vectors, approximate
+        self._keys = self.items[plan.item]
+        squares = np.einsum("ij,ij->i", vectors, vectors, dtype=np.float64)
+        self._max_norm = float(squares.max(initial=0)) ** 0.5
+        has_filter = plan.filter_arguments and len(items)
+        self._filter = _compile_filter(plan, self.items, approximate) if has_filter else None
 
     def search(
         self, vector: Matrix, count: int, arguments: Sequence[Any], exclude: Collection[Any]
@@ -30,32 +56,101 @@ class ItemIndex:
         """Returns the similarities of the nearest items by key, best first, and then by key.
 
         ``arguments`` are the values of the plan's ``filter_arguments``, with times in UTC µs.
+        Raises BadInput if the vector's length differs from the items'.
         """
+        vector = np.asarray(vector, np.float32)
         if not len(self.vectors) or not np.isfinite(vector).all():
             return {}
-        rows = self._allowed_rows(arguments)
-        scores = (self.vectors[rows] * vector.astype(np.float64)).sum(1).astype(np.float32)
-        order = np.argsort(-scores, kind="stable")[: count + len(exclude)]
-        keys = self.items[self._plan.item].take(rows[order]).to_pylist()
-        pairs = zip(keys, scores[order].tolist(), strict=True)
+        if vector.shape != self.vectors.shape[1:]:
+            raise BadInput(
+                f"the query's embedding has {vector.size} values, but the items' have "
+                f"{self.vectors.shape[1]}",
+                "Compute both with the same model.",
+            )
+        depth = count + len(exclude)
+        rows = self._preselect(vector, depth, self._filter(arguments) if self._filter else None)
+        with np.errstate(over="ignore"):
+            scores = exact_scores(self.vectors.take(rows, 0), vector)
+        order = np.argsort(-scores, kind="stable")[:depth]
+        pairs = zip(self._keys.take(rows[order]).to_pylist(), scores[order].tolist(), strict=True)
         return dict([pair for pair in pairs if pair[0] not in exclude][:count])
 
-    def _allowed_rows(self, arguments: Sequence[Any]) -> Ints:
-        plan, rows, types = self._plan, self.items, output_types(self._plan.plan)
-        if plan.where is None or not arguments:
-            return np.arange(len(rows))
-        for name, value in zip(plan.filter_arguments, arguments, strict=True):
-            scalar = pa.scalar(value, to_arrow(types[name]))
-            rows = rows.append_column(name, pa.repeat(scalar, len(rows)))
-        return np.flatnonzero(compute_column(plan.where, types, rows).fill_null(False))
+    def _preselect(self, vector: Matrix, count: int, rows: Ints | Subset | None) -> Ints:
+        """Narrows the rows (None for all) to those that may be among the nearest, in order."""
+        norm = float(np.linalg.norm(vector.astype(np.float64)))
+        if self.approximate and norm and not isinstance(rows, np.ndarray):
+            shortlist = self.approximate.shortlist(vector, count, rows)
+            rows = shortlist if len(shortlist) >= count else rows
+        if isinstance(rows, Subset):
+            rows = np.flatnonzero(np.unpackbits(rows.bits, bitorder="little"))
+        total, max_score = len(self.vectors if rows is None else rows), norm * self._max_norm
+        if total <= count or not 0 < max_score < float(_FLOAT32.max) / 2:
+            best = np.arange(total if max_score else min(total, count))
+        else:
+            vectors = self.vectors if rows is None else self.vectors.take(rows, 0)
+            scores = np.einsum("ij,j->i", vectors, vector)  # BLAS would start threads
+            # Rounding cannot move two float32 sums further apart than this.
+            margin = 2 * (len(vector) + 2) * (_FLOAT32.eps * max_score + _FLOAT32.tiny)
+            best = np.flatnonzero(scores >= np.partition(scores, -count)[-count] - margin)
+        return best if rows is None else rows[best]
 
 
 def build_index(plan: CandidatePlan, rows: pa.Table, encoder: Encoder) -> ItemIndex:
-    """Builds the index from each item's features of ``index_plan``."""
-    condition = plan.exists if plan.filter_arguments else plan.condition
-    rows = rows.filter(compute_column(condition, output_types(plan.plan), rows)).sort_by(plan.item)
-    vectors = encoder.encode_table(rows)
+    """Builds the index from each item's features of ``index_plan``.
+
+    Raises BadInput if there are too many items for an exact search, and FAISS is missing.
+    """
+    assert plan.nearest is not None
+    is_indexed = compute_column(plan.index_condition, output_types(plan.plan), rows)
+    rows = rows.filter(is_indexed).sort_by(plan.item)
+    vectors = encoder.encode_table(rows) if len(rows) else np.empty((0, 1), np.float32)
     has_vector = np.isfinite(vectors).all(1)
-    names = plan.where.names() if plan.where is not None and plan.filter_arguments else ()
-    items = rows.select([plan.item, *(n for n in names if n not in plan.filter_arguments)])
-    return ItemIndex(plan, items.filter(has_vector), vectors[has_vector])
+    items, vectors = rows.select([plan.item, *plan.filter_columns]), vectors[has_vector]
+    is_large = len(vectors) > MAX_EXACT_ITEMS
+    approximate = build_search(vectors, plan.nearest.count) if is_large else None
+    return ItemIndex(plan, items.filter(has_vector), vectors, approximate)
+
+
+def _compile_filter(
+    plan: CandidatePlan, items: pa.Table, approximate: ClusterSearch | None
+) -> Callable[[Sequence[Any]], Ints | Subset]:
+    """Returns a function from the filter's arguments to the rows that pass, with a cache."""
+    types = output_types(plan.plan)
+    examples, groups = _group_equal_rows(items, plan.filter_columns)
+
+    def evaluate(arguments: bytes) -> Ints | Subset:
+        assert plan.where is not None
+        rows, values = examples, msgpack.unpackb(arguments, strict_map_key=False)
+        for name, value in zip(plan.filter_arguments, values, strict=True):
+            scalar = pa.scalar(value, to_arrow(types[name]))
+            rows = rows.append_column(name, pa.repeat(scalar, len(rows)))
+        mask = np.asarray(compute_column(plan.where, types, rows).fill_null(False))
+        mask = mask if groups is None else mask.take(groups)
+        if approximate and np.count_nonzero(mask) > MAX_EXACT_ITEMS:
+            return approximate.subset(mask)
+        return np.flatnonzero(mask)
+
+    entry_bytes = max(8 * MAX_EXACT_ITEMS, len(items) // 7) if approximate else 8 * len(items)
+    cached = lru_cache(min(_MAX_FILTERS, _FILTER_CACHE_BYTES // entry_bytes))(evaluate)
+
+    def allowed_rows(arguments: Sequence[Any]) -> Ints | Subset:
+        key = msgpack.packb(arguments, default=dict)  # lists and maps are not hashable
+        return cached(key) if len(key) <= _MAX_CACHED_ARGUMENT_BYTES else evaluate(key)
+
+    return allowed_rows
+
+
+def _group_equal_rows(items: pa.Table, names: Sequence[str]) -> tuple[pa.Table, Ints | None]:
+    """Returns a row for each combination of values and each item's number of it, if they repeat."""
+    groups, count = np.zeros(len(items), np.int64), 1
+    for name in names:
+        if pa.types.is_nested(items[name].type):
+            return items, None
+        values = items[name].chunk(0).dictionary_encode(null_encoding="encode")
+        pairs = pc.dictionary_encode(groups * len(items) + np.asarray(values.indices))
+        groups, count = np.asarray(pairs.indices, np.int64), len(pairs.dictionary)
+    if count * 4 > len(items):
+        return items, None
+    rows = np.empty(count, np.int64)
+    rows[groups] = np.arange(len(items))
+    return items.take(rows), groups

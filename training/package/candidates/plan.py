@@ -12,6 +12,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import from_data, to_canonical_json, to_data
 from tondo.features.definitions.views import FeatureView
 from tondo.features.language.expressions import Expr
+from tondo.features.online.view_ids import index_id
 from tondo.features.values.dtypes import DType
 from tondo.training.package.towers import narrow_plan
 
@@ -83,6 +84,17 @@ class CandidatePlan:
         return tuple(name for name in names if self.item not in self.inputs_of(name))
 
     @cached_property
+    def filter_columns(self) -> tuple[str, ...]:
+        """The items' features that the index keeps, because ``where`` depends on the request."""
+        names = self.where.names() if self.where is not None and self.filter_arguments else ()
+        return tuple(sorted({*names} - {*self.filter_arguments}))
+
+    @property
+    def index_condition(self) -> Expr:
+        """What must be true of an item for it to be in the index."""
+        return self.exists if self.filter_arguments else self.condition
+
+    @cached_property
     def query_plan(self) -> ServicePlan:
         """What is read once for each request, before any item is known."""
         search = (*self.nearest.query, *self.filter_arguments) if self.nearest else ()
@@ -104,9 +116,26 @@ class CandidatePlan:
     def index_fingerprint(self) -> str:
         """Identifies the index's definition. Versions with the same one can share an index."""
         assert self.nearest is not None
-        nearest, condition = self.nearest, to_data(self.condition)
-        parts = self.index_plan.fingerprint, condition, nearest.items, nearest.metric
-        return hashlib.sha256(to_canonical_json([*parts, nearest.digest])).hexdigest()[:16]
+        nearest, plan = self.nearest, self.index_plan
+        features = {}
+        for output in plan.outputs:  # one by one, so that their order in the service is ignored
+            part = narrow_plan(plan, [output.column])
+            features[output.column] = ServicePlan(
+                "", part.views, part.requests, part.outputs, computed_keys=part.computed_keys
+            ).fingerprint
+        rows = sorted(features.items()), to_data(self.index_condition), self.filter_columns
+        search = nearest.items, nearest.metric, nearest.digest, nearest.count
+        return hashlib.sha256(to_canonical_json([*rows, *search])).hexdigest()[:16]
+
+    @cached_property
+    def index_id(self) -> str:
+        """The index's id in the online store."""
+        return index_id(self.catalog_view, self.index_fingerprint)
+
+    @cached_property
+    def index_hint(self) -> str:
+        """Says how to build the index."""
+        return f"Run: tondo features materialize {self.catalog_view.name}"
 
     def inputs_of(self, column: str) -> set[str]:
         """Returns the keys and request fields that one of the service's outputs needs."""
