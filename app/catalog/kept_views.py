@@ -23,8 +23,9 @@ from tondo.training.gallery import ModelVersion
 
 
 def trained_plan(package: Path) -> ServicePlan:
-    """Returns the features of any package, also of a language model's, without loading it."""
-    plan: ServicePlan = from_data(orjson.loads((package / "manifest.json").read_bytes())["plan"])
+    """Returns all features of any package, also of a language model's, without loading it."""
+    manifest = orjson.loads((package / "manifest.json").read_bytes())
+    plan: ServicePlan = from_data(manifest.get("candidates", manifest)["plan"])
     return plan
 
 

@@ -104,6 +104,8 @@ class Home:
     """The timestamp of the last alert evaluation, and the checks that produced no result."""
     jobs = _HomePath("run/jobs")
     """The background jobs that are running, or whose last attempt failed."""
+    indexes = _HomePath("run/indexes")
+    """This node's copies of the item indexes, which its replicas map into memory."""
     spool = _HomePath("run/predictions")
     """Logged predictions waiting to be written to the lake."""
     work = _HomePath("run/work")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import threading
 import weakref
-from collections.abc import Mapping
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -25,6 +25,9 @@ from tondo.training.package.candidates.stored import (
     read_header,
 )
 
+_SKIPPED_REFRESHES = 30
+"""After a failure such as a full disk, so that the store is not flooded with downloads."""
+
 
 @dataclass(eq=False)
 class CurrentIndex:
@@ -34,6 +37,7 @@ class CurrentIndex:
     index: ItemIndex | None = None
     digest: str = ""
     failure: str = ""
+    skips_left: int = 0
 
     def get(self) -> ItemIndex:
         """Returns the index without waiting. Raises Unavailable if there is none yet."""
@@ -70,6 +74,9 @@ class NodeIndexes:
         with self._lock:
             for current in (opened := [*self._open.values()]):
                 try:
+                    if current.skips_left:
+                        current.skips_left -= 1
+                        raise Unavailable(current.problem())
                     self._update(current)
                 except (FeatureError, OSError) as error:
                     errors.append(error)
@@ -94,14 +101,14 @@ class NodeIndexes:
             elif header is None and is_dropped(self._store, plan.index_id):
                 current.index, current.digest = None, ""
                 if self._folder is not None:
-                    remove_copies(self._folder, {plan.index_id: ""})
-            current.failure = ""
+                    remove_copies(self._folder, (), plan.index_id)
+            current.failure, current.skips_left = "", 0
         except Unavailable as error:  # an outage has its own alert
             self._use_last_copy(current)
             current.failure = "" if current.index else error.what
             raise
         except (FeatureError, OSError) as error:
-            current.failure = str(error)
+            current.failure, current.skips_left = str(error), _SKIPPED_REFRESHES
             raise
         self._use_last_copy(current)  # the store may have lost its data
 
@@ -131,16 +138,16 @@ class NodeIndexes:
         return content
 
 
-def remove_copies(folder: Path, current_digests: Mapping[str, str]) -> None:
-    """Removes a node's other files of the indexes with these ids. Open ones stay readable."""
-    for online_id, digest in current_digests.items():
-        with suppress(FileNotFoundError), file_lock(folder / online_id, create=False):
-            _keep_only(folder / online_id, digest)
+def remove_copies(folder: Path, keep: Collection[str], online_id: str = "*") -> None:
+    """Removes a node's files except those with the digests in ``keep``. Open ones stay readable."""
+    for each in folder.glob(online_id):
+        with file_lock(each, create=False):
+            _keep_only(each, *keep)
 
 
-def _keep_only(folder: Path, digest: str) -> None:
+def _keep_only(folder: Path, *digests: str) -> None:
     for path in folder.iterdir():
-        if path.stem != digest:
+        if path.stem not in digests:
             path.unlink()
 
 

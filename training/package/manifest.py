@@ -73,6 +73,11 @@ class Manifest:
         return self.candidates.plan if self.candidates else self.plan
 
     @property
+    def indexed_candidates(self) -> CandidatePlan | None:
+        """The candidates, if finding them needs an index."""
+        return self.candidates if self.candidates and self.candidates.nearest else None
+
+    @property
     def _needs_format_3(self) -> bool:
         has_other_category = any(
             (column.categories or ("",))[-1] == OTHER_CATEGORY for column in self.columns

@@ -81,6 +81,7 @@ def join_in_small_tasks(
     time_column: str,
     *,
     may_use_cluster: bool = True,
+    waits_for_erasures: bool = True,
 ) -> pa.Table:
     """Joins features onto a spine that fits in memory, without loading whole sources.
 
@@ -89,7 +90,8 @@ def join_in_small_tasks(
     cluster, lake = platform.cluster() if may_use_cluster else None, platform.lake()
     if not spine.num_rows:  # needs no events
         return join_table(plan, lake, spine, time_column=time_column)
-    wait_for_erasures(platform.home)
+    if waits_for_erasures:
+        wait_for_erasures(platform.home)
     # Backups skip a staging folder, and an erasure removes any that a killed process left behind.
     with staging_folder(platform.home.training_sets) as folder:
         out = folder / "joined.arrow"

@@ -1,4 +1,4 @@
-"""Materializes a view together with its earlier definitions and grid copies that are in use."""
+"""Materializes a view together with its earlier definitions, grid copies and indexes in use."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from tondo.app.data.results.online import MaterializeResult
 from tondo.app.data.service.derived_state import derived_table_warnings
 from tondo.app.data.service.expired_rows import expired_view_warnings
 from tondo.app.data.service.foreign_versions import check_can_replace
+from tondo.app.data.service.indexes import refresh_indexes
 from tondo.app.data.service.materialization_review import review_stored_rows
 from tondo.app.data.service.newest_events import NewestEvents
 from tondo.app.data.service.online import land_stream, materialize, stale_view_warnings
@@ -87,6 +88,7 @@ def materialize_with_older_versions(
         result, *older_results = _materialize_definitions(views, load)
     if "@" not in ref:
         record_skipped(platform.home, ref, [*map(view_id, views)])
+    refresh_indexes(platform, views, on_progress, full=full)
     lake = with_manifest_cache(platform.lake())
     base_cut = previous_versions[0].cut if previous_versions and "updatedKeys" in result else None
     # An external table is checked by reading it, which may cost more than the refresh.

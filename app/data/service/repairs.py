@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from tondo.app.catalog.view_versions import grids_in_use
 from tondo.app.data.service.foreign_versions import find_foreign_version, was_restored_after
+from tondo.app.data.service.indexes import index_cut, indexes_in_use
 from tondo.app.data.service.online_records import OnlineRecord, read_online_records, record_version
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import read_pending
@@ -21,15 +22,17 @@ from tondo.features.online.scanning import probe
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.outside.erased_keys import ErasedKeys
+from tondo.training.package.candidates.stored import usable_header
 
 
 class Repair(NamedTuple):
-    """A view to load again, or with ``grid`` its copy for that grid.
+    """A view to load again, or with ``grid`` its copy for that grid, or an index of its items.
 
     Attributes:
-        problem: What is wrong, or "" if a grid has merely reached its next time.
+        problem: What is wrong, or "" if a model merely needs a new grid copy or index.
         until: The cutoff that the user last chose, if any.
         is_automatic: False if only a person can tell whether the values may be replaced.
+        index: The id of the index that is missing.
     """
 
     view: FeatureView
@@ -37,6 +40,7 @@ class Repair(NamedTuple):
     until: int | None = None
     grid: Grid | None = None
     is_automatic: bool = True
+    index: str = ""
 
 
 def find_repairs(platform: Platform) -> list[Repair]:
@@ -51,6 +55,11 @@ def find_repairs(platform: Platform) -> list[Repair]:
     for view in (*definitions.library.views(), *definitions.retained_views()):
         with suppress(Unavailable):  # an outage has its own alert, and nothing can be repaired yet
             repairs += _check_view(platform, view, records, grids.get(view.fingerprint, set()))
+    with suppress(DamagedData, Unavailable):
+        for name, index in indexes_in_use(platform).items():
+            store = platform.online()
+            if not usable_header(store, name) and index_cut(store, index.plan) is not None:
+                repairs.append(Repair(index.plan.catalog_view, "", index=name))
     return repairs
 
 

@@ -37,6 +37,7 @@ class PackageValidator:
     unfamiliar: Callable[[Package], str] = lambda package: ""
     kept_views: Callable[[], Sequence[FeatureView]] = tuple
     has_copy: Callable[[str], bool] = lambda online_id: True
+    has_index: Callable[[str], bool] = lambda online_id: True
     _last_package: Package | None = None
 
     def __call__(self, family: str, candidate: VersionCandidate) -> ValidationVerdict:
@@ -66,14 +67,15 @@ class PackageValidator:
                 f"the package was built for {package.manifest.family}, not for {family}",
                 "Register the package under the family that it was built for.",
             )
-        self._check_features(package.plan, self.library())
+        plan, indexed = package.manifest.full_plan, package.manifest.indexed_candidates
+        self._check_features(plan, self.library())
         output_spec, hint, input_drift = package.manifest.answer, "", ""
         try:
-            views = dict.fromkeys(view_plan.view for view_plan in package.plan.views)
-            if missing_views := [
-                view.name for view in views if not self._is_ready(view, package.plan)
-            ]:
+            views = dict.fromkeys(view_plan.view for view_plan in plan.views)
+            if missing_views := [view.name for view in views if not self._is_ready(view, plan)]:
                 hint = "Run: " + "; ".join(f"tondo features materialize {v}" for v in missing_views)
+            elif indexed and not self.has_index(indexed.index_id):
+                hint = indexed.index_hint  # the repair job builds it too
             else:
                 input_drift = self._describe_input_drift(package)
         except Unavailable as error:  # an outage must not let the version pass unchecked

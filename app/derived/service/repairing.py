@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tondo.app.access.roles import Identity
+from tondo.app.data.service.indexes import refresh_indexes
 from tondo.app.data.service.materializing import load_grid_copy, load_view, repair_lock
 from tondo.app.data.service.repairs import Repair, find_repairs
 from tondo.app.derived.results import RepairedView
@@ -54,10 +55,13 @@ def _repair(
     (view,) = locate_views(
         lake, [platform.library().view(view.name) if view.source.is_open else view]
     )
-    reason = repair.problem or "a model needs it as of the latest time of its grid"
+    need = "an index of its items" if repair.index else "it as of the latest time of its grid"
+    reason = repair.problem or f"a model needs {need}"
     with audit_attempt(platform, "FeatureView", view.name, "materialize", reason):
         if repair.grid is None:
-            load_view(platform, view, repair.until, on_progress, full=True)
+            if not repair.index:
+                load_view(platform, view, repair.until, on_progress, full=True)
+            refresh_indexes(platform, [view], on_progress)
         else:
             load_grid_copy(
                 platform, view, repair.grid, repair.until, on_progress, full=bool(repair.problem)

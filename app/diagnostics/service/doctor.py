@@ -46,6 +46,7 @@ from tondo.features import compiled
 from tondo.features.durations import SECOND
 from tondo.features.errors import DamagedData
 from tondo.features.online.store import Version
+from tondo.features.online.view_ids import base_view_id
 from tondo.features.system.extras import install_hint, is_module_missing, packages_install_hint
 
 OK, NOTICE, BROKEN = "ok", "notice", "broken"
@@ -237,7 +238,7 @@ def _lost_redis_data(platform: Platform) -> Iterator[CheckOutcome]:
         try:
             store.read([(view, key) for key in keys], platform.clock.now())
         except DamagedData as error:
-            command = f"tondo features materialize {quote(view)}"
+            command = f"tondo features materialize {quote(base_view_id(view))}"
             yield CheckOutcome("online store", BROKEN, error.what, command)
 
 

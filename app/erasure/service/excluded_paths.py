@@ -61,6 +61,7 @@ def _view_paths(scope: ErasureScope) -> Iterator[Path]:
         matching_views = [view for view in views if view_file_prefix(view) == label]
         if matching_views and all(scope.is_unrelated(scope.view(view)) for view in matching_views):
             yield path
+    yield from (p for p in home.indexes.glob("*") if scope.is_unrelated(scope.view(p.name)))
     yield from (
         path for path in home.statistics.glob("*") if not scope.statistics_include_entity(path)
     )

@@ -31,6 +31,7 @@ from tondo.app.erasure.service.excluded_paths import unrelated_paths
 from tondo.app.erasure.service.external_tables import hide_external_rows, undeleted_rows
 from tondo.app.erasure.service.followers import notify_followers
 from tondo.app.erasure.service.former_homes import check_former_homes
+from tondo.app.erasure.service.indexes import rebuild_indexes
 from tondo.app.erasure.service.locations import LocationResult
 from tondo.app.erasure.service.notices import notify_projects
 from tondo.app.erasure.service.packages import packages_with_key
@@ -215,6 +216,7 @@ def erase_and_verify(
         scope.runtime.sync()
         for table in changed_tables.intersection(scope.platform.tables()):
             locations.mark_erased(scope.platform, table)
+    first_pass += rebuild_indexes(scope, views, on_progress)
     stale_versions = locations.stale_joined_versions(survey, pending_proof.get("staleVersions", ()))
     undecided_locations = survey.undecided
     uploaded_files = list(uploaded_files_with_key(scope))

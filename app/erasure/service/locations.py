@@ -26,7 +26,7 @@ from tondo.app.erasure.service.keyless_rows import keyless_rows
 from tondo.app.erasure.service.lineage import KeyVerdict
 from tondo.app.erasure.service.raw_messages import match_dead_letters
 from tondo.app.erasure.service.runtime import LOCK_TIMEOUT_S, ErasureRuntime, retry
-from tondo.app.erasure.service.scope import ErasureScope
+from tondo.app.erasure.service.scope import ErasureScope, entity_views
 from tondo.app.erasure.service.stale_views import dropped_versions_with_keys
 from tondo.app.erasure.service.survey import SubjectEvents, Survey
 from tondo.app.errors import Conflict
@@ -156,7 +156,7 @@ def mark_erased(platform: Platform, table: str) -> None:
 def erase_from_online_store(survey: Survey) -> Iterator[LocationResult]:
     """Erases the entity from every version of the online views."""
     if (store := survey.scope.online_store()) is not None:
-        yield from _erase_cells(survey, "online", store, store.views())
+        yield from _erase_cells(survey, "online", store, entity_views(store))
 
 
 def erase_from_outage_snapshots(survey: Survey) -> Iterator[LocationResult]:
@@ -297,6 +297,8 @@ def describe_retained_data(scope: ErasureScope) -> list[str]:
     elif folder := settings.stream.checkpoint_dir or (settings.storage.url and platform.home.run):
         status = "no longer used; removed the next time a worker starts on that node"
         messages.append(f"checkpoints in {folder} on other nodes: {status}")
+    if settings.storage.url and not scope.runtime.is_live and platform.home.indexes.exists():
+        messages.append("item indexes on other nodes: removed when a replica starts on that node")
     if any(platform.home.work.glob("*/*/*")):
         messages.append(f"uploads and results in {platform.home.work}: removed after one day")
     for source, verdict in scope.streams():
@@ -317,7 +319,7 @@ def stale_joined_versions(survey: Survey, recorded: Collection[str]) -> dict[str
     scope, warnings = survey.scope, {}
     if (store := scope.online_store()) is None:
         return {}
-    for view_id in store.views():
+    for view_id in entity_views(store):
         for view in (each.item for each in scope.inventory.view_versions(view_id)[-1:]):
             columns = (
                 feature_values.cell_key_columns(scope.lineage, view) & view.source.joined.keys()

@@ -10,7 +10,7 @@ from tondo.app.data.service.served_log import load_version_package
 from tondo.app.erasure.service import feature_values
 from tondo.app.erasure.service.scope import ErasureScope
 from tondo.app.errors import DamagedData
-from tondo.training.package import Package
+from tondo.training.package import Package, load_package
 from tondo.training.package.output_definitions import (
     gathered_keys,
 )
@@ -44,6 +44,11 @@ def packages_with_key(scope: ErasureScope) -> Iterator[str]:
 def _has_key(scope: ErasureScope, family: str, package: Package) -> bool:
     if package.is_refit and _has_key(scope, family, package.held_out()):
         return True
+    plan = package.manifest.candidates
+    if plan and plan.nearest and plan.nearest.digest:  # the copy outlives the two-tower version
+        towers = load_package(package.towers, plan.nearest.digest)
+        if _has_key(scope, family, towers):
+            return True
     values = feature_values.input_key_features(scope.lineage, family, scope.model(family).erased)
     subject = scope.subject.with_key_columns(()).with_feature_columns(values)
     if pc.any(subject.row_mask(package.samples())).as_py():

@@ -30,7 +30,9 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.subject import Subject
 from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.training_set import RECORD_FILE, load_training_set
+from tondo.features.online.placement.markers import RESERVATION_SUFFIX
 from tondo.features.online.store import OnlineStore
+from tondo.features.online.view_ids import is_index
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, base_table_name, table_name
 from tondo.training.caching.cache import read_entry_family
@@ -438,3 +440,8 @@ def online_views(platform: Platform) -> list[str]:
     if not platform.has_online_store:
         return []
     return list(platform.online().views())
+
+
+def entity_views(store: OnlineStore) -> list[str]:
+    """Lists the views whose cells belong to entities, unlike those of markers and indexes."""
+    return [v for v in store.views() if not (v.endswith(RESERVATION_SUFFIX) or is_index(v))]

@@ -12,7 +12,7 @@ from functools import partial
 
 from tondo.app.data.service import online
 from tondo.app.erasure.service.feature_values import cell_key_columns
-from tondo.app.erasure.service.scope import ErasureScope
+from tondo.app.erasure.service.scope import ErasureScope, entity_views
 from tondo.app.erasure.service.survey import Survey
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
@@ -23,7 +23,6 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.derived.side_tables import locate_views
 from tondo.features.online.materialize import materialize
-from tondo.features.online.placement.markers import RESERVATION_SUFFIX
 from tondo.features.online.reads.erasure_mask import StaleView, key_digest
 from tondo.features.online.store import OnlineStore, Version
 from tondo.features.online.view_ids import base_view_id, view_id
@@ -62,7 +61,7 @@ def record_views_of_table(scope: ErasureScope, table: str) -> None:
     for is_outage_snapshot in (False, True):
         if (store := _open_store(scope, is_outage_snapshot)) is None:
             continue
-        for name in (view for view in store.views() if not view.endswith(RESERVATION_SUFFIX)):
+        for name in entity_views(store):
             sources = [each.item.source for each in scope.inventory.view_versions(name)]
             if any(reads_table(source, {table}) for source in sources):
                 versions = frozenset(store.versions(name))
@@ -128,7 +127,7 @@ def _find_stale_views(survey: Survey, shared_id_tables: Collection[str]) -> Iter
     for is_outage_snapshot in (False, True):
         if (store := _open_store(survey.scope, is_outage_snapshot)) is None:
             continue
-        for name in (view for view in store.views() if not view.endswith(RESERVATION_SUFFIX)):
+        for name in entity_views(store):
             views = [each.item for each in survey.scope.inventory.view_versions(name)]
             gaps = survey.referencing_keys(name) - survey.own_keys(name)
             has_shared_ids = any(view.source.table in shared_id_tables for view in views)

@@ -19,7 +19,7 @@ from tondo.app.erasure.policy.pattern_search import PatternSet
 from tondo.app.erasure.service.feature_values import cell_key_columns
 from tondo.app.erasure.service.inventory import KeyColumns
 from tondo.app.erasure.service.raw_messages import is_in_logged_message
-from tondo.app.erasure.service.scope import ErasureScope
+from tondo.app.erasure.service.scope import ErasureScope, entity_views
 from tondo.app.errors import Conflict, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.features.algebra.view import event_ids
@@ -34,7 +34,6 @@ from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.hybrid.boundary import read_boundary
 from tondo.features.offline.ingest import dead_letter_name
 from tondo.features.offline.lake import Condition, Snapshot
-from tondo.features.online.placement.markers import RESERVATION_SUFFIX
 from tondo.features.outside.table import ExternalTable, open_external
 from tondo.features.stream.ids import id_digests
 from tondo.features.stream.intake import check_no_partial_appends
@@ -250,7 +249,7 @@ def _served_snapshots(scope: ErasureScope, source: Source) -> Iterator[int]:
     """Yields the snapshots of a source's external table that online versions were loaded from."""
     if (store := scope.online_store()) is None:
         return
-    for name in (view for view in store.views() if not view.endswith(RESERVATION_SUFFIX)):
+    for name in entity_views(store):
         if any(v.item.source.table == source.table for v in scope.inventory.view_versions(name)):
             for version in store.versions(name):
                 if not source.is_hybrid:

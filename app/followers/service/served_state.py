@@ -11,7 +11,7 @@ from pathlib import Path
 from tondo.app.followers.results import FollowedView
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.follower_registry import FollowerRegistry
-from tondo.app.models.service.package_plans import stored_views
+from tondo.app.models.service.package_plans import served_views
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import SECOND
 from tondo.features.online.copying.changes import Epochs
@@ -96,7 +96,7 @@ class ServedState:
     def _read_package(self, digest: str) -> PackageFacts:
         path = self.platform.artifacts().path(digest)
         manifest = parse_manifest(read_json(path / MANIFEST_FILE))
-        return PackageFacts(manifest.family, stored_views([manifest.plan]))
+        return PackageFacts(manifest.family, served_views(manifest))
 
 
 @lru_cache(1)

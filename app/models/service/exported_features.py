@@ -15,6 +15,7 @@ from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.served_models import deployed_models, serving_policies
 from tondo.app.catalog.store import Catalog
 from tondo.app.data.service.caller_features import check_readable
+from tondo.app.data.service.indexes import index_definition, index_lock, update_index
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.audit_log.record import audit_attempt
 from tondo.app.installation.compose import Platform
@@ -41,6 +42,7 @@ from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.keys import key_bytes
 from tondo.serving.inputs.policy import ServingPolicy, index_by_model
 from tondo.training.gallery import ModelVersion
+from tondo.training.package.candidates.stored import usable_header
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +86,12 @@ def export_features(
     with mask_not_found(choice.caller, "Features of", version.name), platform.catalog() as catalog:
         _check_access(catalog, choice.caller, {view.name for view in views.values()})
     keys = None if choice.keys is None else _read_keys(choice.keys, plans)
+    item_index = index_definition(platform, version)
+    if keys is not None and (item := version.inputs.get("item")) in keys.column_names:
+        raise BadInput(
+            f"{version.name} chooses among all items, so they cannot be restricted by {item}",
+            f"Remove {item} from the table, or use --features all.",
+        )
     selections = {} if keys is None else _select_entities(plans, keys)
     details = f"{version.name}, {'all entities' if keys is None else f'{len(keys):,} keys'}"
     wait_for_erasures(platform.home)
@@ -111,6 +119,11 @@ def export_features(
                 }
             )
         _check_some_key_matches(results)
+        if item_index:
+            with index_lock(platform):  # that of a version without an alias could be dropped
+                if not usable_header(store, item_index.plan.index_id):
+                    update_index(platform, item_index, choice.advance)
+                copy.apply(view_changes(store, store.versions(item_index.plan.index_id)[0]))
         if _erasure_stamp(platform) != erasures or read_pending(platform.home).requests:
             raise Conflict("an erasure began during the export", "Export the version again.")
         copy.freeze()

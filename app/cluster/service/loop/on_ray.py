@@ -114,6 +114,7 @@ from tondo.serving.capacity.node_pools import RESERVED_CPU, RESERVED_POOL, RESER
 from tondo.serving.front_door.on_ray import publish_deployed
 from tondo.serving.front_door.request_counts import latency_slos
 from tondo.serving.models.desired import DesiredState, load_state, save_state
+from tondo.training.package.candidates.stored import usable_header
 
 _log = logging.getLogger("tondo.control")
 _STATUS_TIMEOUT_S = 5.0
@@ -152,6 +153,7 @@ def build_plane(home: str) -> ControlPlane:
         is_online=partial(is_online_for_model, platform),
         kept_views=lambda: platform.active_definitions().kept,
         has_copy=lambda online_id: bool(platform.online().versions(online_id)),
+        has_index=lambda online_id: bool(usable_header(platform.online(), online_id)),
         unfamiliar=partial(describe_input_drift, platform),
     )
     return ControlPlane(

@@ -12,7 +12,7 @@ from tondo.app.errors import DamagedData, NotFound
 from tondo.app.followers.service.signatures import CheckSigner
 from tondo.app.installation.home import Home
 from tondo.app.models.service.bundle import CODE_FOLDER, check_digest, open_bundle
-from tondo.features.online.view_ids import view_id
+from tondo.app.models.service.package_plans import served_views
 from tondo.features.user_code.store import CodeStore
 from tondo.training.artifacts import LocalArtifacts, delete_path
 from tondo.training.package.manifest import parse_manifest
@@ -36,8 +36,8 @@ class PackageCache:
             except (NotFound, DamagedData):
                 self._download(_root(digest))
                 path = self.artifacts.path(digest)
-            plan = parse_manifest(read_json(path / MANIFEST_FILE)).plan
-            self._views[digest] = frozenset(view_id(each.view) for each in plan.views)
+            manifest = parse_manifest(read_json(path / MANIFEST_FILE))
+            self._views[digest] = frozenset(served_views(manifest))
         return self._views[digest]
 
     def recheck(self, digest: str) -> None:
