@@ -70,8 +70,8 @@ class ClusterSearch:
             codes = clusters.codes[rows]
             plain.invlists.add_entries(number, len(rows), *map(faiss.swig_ptr, (rows, codes)))
         plain.is_trained, plain.ntotal = True, len(order)
-        self._index = faiss.IndexIVFPQFastScan(plain)
-        self._index.orig_invlists = None
+        self.faiss_index = faiss.IndexIVFPQFastScan(plain)
+        self.faiss_index.orig_invlists = None
         plain.reset()
 
     def subset(self, mask: NDArray[np.bool_]) -> Subset:
@@ -95,7 +95,7 @@ class ClusterSearch:
         options.sel = _selector = subset and faiss.IDSelectorBitmap(subset.bits)  # kept alive
         rows = np.empty(length, np.int64)
         arrays = order, scores[order], np.empty(length, np.float32), rows
-        self._index.search_preassigned_c(
+        self.faiss_index.search_preassigned_c(
             1, faiss.swig_ptr(vector), length, *map(faiss.swig_ptr, arrays), False, options
         )
         return np.sort(rows[rows >= 0])
