@@ -67,8 +67,8 @@ class RequestHandler:
         self.is_stopping = self.runs_functions = False
         self._cached_caller = lru_cache(1_024)(self._find_caller)  # a key never changes its name
 
-    def handle_inline(self, call: Call) -> Any:
-        """Serves a short, fully received request inline.
+    def handle_inline(self, call: Call, weight: int) -> Any:
+        """Serves a short, fully received request inline. ``weight`` is from ``Admission.weigh``.
 
         Raises NotLoaded if the request needs a model first, unless it has already been suspended.
         """
@@ -80,7 +80,7 @@ class RequestHandler:
                 set_caller(call.headers)
             request = self.admission.enter(call.path, call.headers, call.came)
             call.tier = request.tier
-            with request.check_cost(len(call.body)):
+            with request.check_cost(weight):
                 try:
                     return request.run_timed(self.predictor, call.answer)
                 except NotLoaded:
@@ -92,7 +92,12 @@ class RequestHandler:
 
     def handle_group(self, call: Call, group: RequestGroup, to_response: ErrorResponder) -> None:
         """Answers or refuses what it can of a group of predictions, for which ``call`` stands."""
-        if self.is_stopping or self.admission.is_costly(call.path, len(call.body)):
+        weight = self.admission.weigh(call.arguments["model"], call.body)
+        if (
+            self.is_stopping
+            or weight > len(call.body)
+            or self.admission.is_costly(call.path, weight)
+        ):
             return
         start_ns, admitted, predictions = perf_counter_ns(), None, group.predictions
         requests = sorted(group.requests, key=_ARRIVAL)
@@ -145,7 +150,7 @@ class RequestHandler:
             call.body = await body.read(call.headers)
             if not request.left():
                 request.until = CLIENT_GONE
-            request.check_cost(len(call.body))
+            request.check_cost(self.admission.weigh(call.arguments.get("model", ""), call.body))
         with request:
             reply = request.run_when_loaded(self.predictor, call.answer)
             return await (body.await_reply(reply, request) if body and request.is_long else reply)

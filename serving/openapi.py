@@ -68,6 +68,17 @@ def native_request_schema(shape: RequestShape | None = None) -> Schema:
     return {"anyOf": [single_row_schema, _object_schema({"rows": rows, **time_property}, ["rows"])]}
 
 
+def predict_request_schema(model: LoadedModel | None = None) -> Schema:
+    """Adds the request with ``k``, unless the model has no candidates."""
+    schema = native_request_schema(model.plan if model else None)
+    if model and not model.recommender:
+        return schema
+    row = native_request_schema(model.for_request(1)[0] if model else None)["anyOf"][0]
+    k = {"type": "integer", "minimum": 1, "maximum": MAX_ROWS}
+    with_k = _object_schema({**row["properties"], "k": k}, [*row.get("required", ()), "k"])
+    return {"anyOf": [*schema["anyOf"], with_k]}
+
+
 def _fields_schema(fields: Sequence[Field]) -> Schema:
     properties = {field.name: type_schema(field.dtype) for field in fields}
     for name in (field.name for field in fields if field.is_optional):
@@ -117,7 +128,7 @@ _TENSOR_SCHEMA = _object_schema(
 )
 
 REQUEST_SCHEMAS: Mapping[str, Schema] = {
-    "predict": native_request_schema(),
+    "predict": predict_request_schema(),
     "features": native_request_schema(),
     "events": {"type": "object"},
     "infer": {
@@ -141,11 +152,13 @@ _PARTS_PROPERTY = {"parts": {"type": "object", "additionalProperties": _MODEL_SC
 _PROVENANCE_PROPERTY = {"provenance": {"type": "array", "items": _ANY_OBJECT}}
 
 
-def prediction_schema(output_spec: Answer | None = None) -> Schema:
+def prediction_schema(output_spec: Answer | None = None, item_dtype: str = "") -> Schema:
     """Returns the prediction response schema; generic if ``output_spec`` is None."""
     has_classes = output_spec is None or output_spec.kind == "classes"
+    items = {"type": "array", "items": type_schema(item_dtype) if item_dtype else {}}
     return _object_schema(
         {
+            **({"items": items} if output_spec is None or item_dtype else {}),
             "predictions": {"type": "array", "items": _predicted_value_schema(output_spec)},
             "model": _MODEL_SCHEMA,
             "degradation": _DEGRADATION_SCHEMA,
@@ -204,6 +217,7 @@ RESPONSE_SCHEMAS: Mapping[str, Schema] = {
                     "service": _STRING,
                     "entities": _STRING_MAP,
                     "request": _STRING_MAP,
+                    "recommends": _ANY_OBJECT,
                 },
                 ["name", "version", "arm", "digest", "loaded"],
             ),
@@ -268,8 +282,9 @@ def build_openapi_document(name: str = "", model: LoadedModel | None = None) -> 
     paths: dict[str, dict[str, Any]] = {}
     requests, responses = REQUEST_SCHEMAS, RESPONSE_SCHEMAS
     if model is not None:
-        requests = {**REQUEST_SCHEMAS, "predict": native_request_schema(model.plan)}
-        responses = {**RESPONSE_SCHEMAS, "predict": prediction_schema(model.answer)}
+        requests = {**REQUEST_SCHEMAS, "predict": predict_request_schema(model)}
+        item_dtype = model.recommender.plan.item_dtype if model.recommender else ""
+        responses = {**RESPONSE_SCHEMAS, "predict": prediction_schema(model.answer, item_dtype)}
     for route in ROUTES:
         path = route.path
         if model is not None:

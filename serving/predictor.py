@@ -28,7 +28,7 @@ from tondo.serving.arms.trial import ActiveSplit
 from tondo.serving.callers import CALLER
 from tondo.serving.capacity.cpu_affinity import unpin_thread
 from tondo.serving.errors import DidNotLoad, NotFound, Unavailable, UnknownModel
-from tondo.serving.inputs.body import Request, read_request
+from tondo.serving.inputs.body import Request, read_k, read_request
 from tondo.serving.inputs.call import Call
 from tondo.serving.inputs.degradation import Degradation, compute_degradation, has_no_features
 from tondo.serving.inputs.fields import suggest_names
@@ -51,6 +51,7 @@ from tondo.serving.models.model import (
     FeatureRowReader,
     HealthProbe,
     LoadedModel,
+    Recommendation,
     RespondingVersion,
     ScoreResult,
     with_arm,
@@ -282,8 +283,7 @@ class Predictor:
         if (trial := loaded.trials.get(name)) is None:
             responses |= self._score_together(name, loaded.models[name], current_model, parsed, now)
             return
-        keys = [key.name for key in current_model.plan.keys]
-        for arm, members in trial.assign_all(parsed.rows, keys).items():
+        for arm, members in trial.assign_all(parsed.rows, current_model.unit_keys).items():
             start_ns, desired = perf_counter_ns(), loaded.models[serving_name(name, arm)]
             model, own = self._get_ready_model(desired), ParsedRequests(members, parsed.query_time)
             if model.plan is not current_model.plan:
@@ -327,7 +327,8 @@ class Predictor:
         explain: bool,
     ) -> dict[str, object]:
         """Predicts with one arm of a split. The current version validates the body."""
-        request, plan = read_request(body), self._get_ready_model(current_model).plan
+        request, model = read_request(body), self._get_ready_model(current_model)
+        plan, _ = model.for_request(request.k)
         rows = plan.rows(request)
         plan.time(request, 0)
         caller = CALLER.get()
@@ -341,7 +342,7 @@ class Predictor:
                 arm, self._served_version(arm), subset, request_id, explain, plan
             )
 
-        return trial.answer(rows, [key.name for key in plan.keys], predict_arm)
+        return trial.answer(rows, model.unit_keys, predict_arm)
 
     def _predict_with_model(
         self,
@@ -355,18 +356,23 @@ class Predictor:
         """Predicts with one model version, from a body that may be ``meant_for`` another one."""
         start_ns = perf_counter_ns()
         model, arm = self._get_ready_model(desired_model), desired_model.arm
-        if meant_for is not None and meant_for is not model.plan:
-            body = restrict_request(read_request(body), model.plan)
+        shape, score = (
+            model.for_request(read_k(body)) if model.recommender else (model.plan, model.score)
+        )
+        if meant_for is not None and meant_for is not shape:
+            body = restrict_request(read_request(body), shape)
         now = self.clock.now()
-        rows, query_time = model.plan.read(body, now)
-        score_result = self._circuit_breaker.call(name, model.check, model.score, rows, query_time)
+        rows, query_time = shape.read(body, now)
+        score_result = self._circuit_breaker.call(name, model.check, score, rows, query_time)
+        if type(score_result) is Recommendation:
+            rows = score_result.pairs
         if score_result.degradation.level and arm != SHADOW:
             self._check_degradation(
                 name if arm == CURRENT_ARM else strip_arm_suffix(name), score_result
             )
         latency_us = self._record_latency(name, start_ns)
         version = with_arm(model.version, arm)
-        if self._is_observed:
+        if self._is_observed and rows:
             self._log.record(
                 PredictionEntry(
                     request_id, version, model.plan, rows, now, score_result, latency_us
@@ -430,9 +436,10 @@ class Predictor:
         if model is None:
             return _build_response(version, score_result, request_id)
         now = self.clock.now()
-        self._log.record(
-            PredictionEntry(request_id, version, model.plan, fallback.rows, now, score_result, 0)
-        )
+        if rows := score_result.pairs if type(score_result) is Recommendation else fallback.rows:
+            self._log.record(
+                PredictionEntry(request_id, version, model.plan, rows, now, score_result, 0)
+            )
         if explain:
             self._count_read(model.plan, now)
         return _build_response(
@@ -471,6 +478,12 @@ class Predictor:
             for name, desired_model in sorted(self._loaded.models.items())
             if desired_model.arm == CURRENT_ARM
         ]
+
+    def candidate_count(self, name: str) -> int | None:
+        """Returns a model's ``Recommender.size``, or None unless it is a loaded recommender."""
+        desired = self._loaded.models.get(name)
+        model = None if desired is None else self._models.peek(desired.key)
+        return model.recommender.size if model and model.recommender else None
 
     def has_fallback(self, name: str) -> bool:
         """Whether a model has a fallback, even if the model itself is not served."""
@@ -609,6 +622,8 @@ def _build_response(
         "degradation": score_result.degradation.data(),
         "request_id": request_id,
     }
+    if type(score_result) is Recommendation:
+        response = {"items": [pair[score_result.item] for pair in score_result.pairs], **response}
     if score_result.classes:
         response["predicted_classes"] = score_result.classes
     if plan is not None:
@@ -640,13 +655,21 @@ def _describe_model(
     }
     if model is None:
         return description
+    if recommender := model.recommender:
+        description["recommends"] = {"item": recommender.plan.item, **_inputs(recommender.shape)}
     return {
         **description,
         **with_arm(model.version, desired_model.arm).data(),
         "answer": model.answer.data(),
         "service": model.plan.service,
-        "entities": {key.name: key.dtype for key in model.plan.keys},
-        "request": {field.name: field.dtype for field in model.plan.fields},
+        **_inputs(model.plan),
+    }
+
+
+def _inputs(shape: RequestShape) -> dict[str, object]:
+    return {
+        "entities": {key.name: key.dtype for key in shape.keys},
+        "request": {field.name: field.dtype for field in shape.fields},
     }
 
 

@@ -124,8 +124,10 @@ class Replica:
             return predictor.predict(model, _parse_body(body), call.id, explain=explain)
 
         operation = ServedOperation("handle_predict", respond, is_open=True)
-        path = f"/v1/models/{quote(model, safe='')}"
-        return await self._handle(operation, path, body, request_id, timeout_s)
+        path, length = f"/v1/models/{quote(model, safe='')}", _estimate_length(body)
+        if isinstance(body, bytes) or "k" in body:
+            length = self.app.admission.weigh(model, body if isinstance(body, bytes) else b'"k"')
+        return await self._handle(operation, path, length, request_id, timeout_s)
 
     async def features(
         self,
@@ -142,21 +144,16 @@ class Replica:
 
         operation = ServedOperation("handle_features", respond, is_open=True)
         path = f"/v1/features/{quote(service, safe='')}"
-        return await self._handle(operation, path, body, request_id, timeout_s)
+        return await self._handle(operation, path, _estimate_length(body), request_id, timeout_s)
 
     async def _handle(
         self,
         operation: ServedOperation,
         path: str,
-        body: Body,
+        length: int,
         request_id: str,
         timeout_s: float | None,
     ) -> dict[str, object]:
-        length = (
-            len(body)
-            if isinstance(body, bytes)
-            else _ESTIMATED_ROW_BYTES * len(body.get("rows", ()))
-        )
         headers = headers_of(length, None if timeout_s is None else int(timeout_s * SECOND))
         call = Call(path, headers, operation=operation, id=str(request_id))
         response: dict[str, object] = await self.app.handler.handle(call)
@@ -204,6 +201,12 @@ class Replica:
     def _flush_refusals(self) -> None:
         if self.app.handler.refusals is not None:
             self.app.handler.refusals.flush()
+
+
+def _estimate_length(body: Body) -> int:
+    return (
+        len(body) if isinstance(body, bytes) else _ESTIMATED_ROW_BYTES * len(body.get("rows", ()))
+    )
 
 
 def _parse_body(body: Body) -> object:

@@ -47,8 +47,12 @@ class ServedProvenance(TypedDict):
 
 
 class PredictionResponse(TypedDict):
-    """One prediction per row, with ``provenance`` if it was requested and ``parts`` for a chain."""
+    """One prediction per row, with ``provenance`` if it was requested and ``parts`` for a chain.
 
+    For a request with ``k``, the rows are the ``items``, best first.
+    """
+
+    items: NotRequired[list[Any]]
     predictions: list[PredictedValue]
     model: AnsweringModel
     degradation: PredictionDegradation

@@ -96,6 +96,7 @@ class DeploymentMethods(OperationClient):
         entities: Mapping[str, Any] | None = None,
         *,
         request: Mapping[str, Any] | None = None,
+        k: int | None = None,
         explain: bool = False,
     ) -> PredictionResponse:
         """Returns one online prediction, with the model version and degradation level.
@@ -104,11 +105,14 @@ class DeploymentMethods(OperationClient):
             model: The name under which the model is served.
             entities: The entity keys, such as ``{"carrier": "UA"}``.
             request: The values of the request fields, if the model has any.
+            k: The number of items to recommend, for a model with candidates. The result then
+                has ``items``, best first, and their scores.
             explain: Whether to include where each feature value came from.
         """
         body = {
             "entities": to_json_row("entities", entities),
             "request": to_json_row("request", request),
+            **({} if k is None else to_json_row("arguments", {"k": k})),
         }
         return self.predict_raw(model, body, explain=explain)
 

@@ -98,6 +98,7 @@ class ExampleRequest(TypedDict):
 
     entities: dict[str, Any]
     request: dict[str, Any]
+    k: NotRequired[int]
 
 
 class PredictionExample(TypedDict):

@@ -81,6 +81,11 @@ def compile_columns(expr: Expr, schema: Mapping[str, DType]) -> ColumnFunction:
     return run
 
 
+def compile_masked(expr: Expr, schema: Mapping[str, DType]) -> _Evaluator:
+    """Compiles an expression without a query time into a function of (columns, row count)."""
+    return _compile(annotate_types(expr, schema))
+
+
 def _input_names(tree: TypedExpr) -> set[str]:
     if isinstance(tree.node, Col):
         return {tree.node.name}

@@ -44,6 +44,8 @@ DIRECT_HEADER = b":direct"
 _LENGTH_HEADER = b"content-length"
 LONG = 32 * 1024 - 1
 """The body size (bytes) above which a request runs in a worker thread."""
+_CANDIDATE_BYTES = 32
+"""The size of a short row as JSON. A request with over 1,000 candidates is therefore long."""
 _LONG_SIZE_BUCKET = LONG.bit_length()
 _LONG_REQUEST_POOL = WorkerPool(2, "tondo:long", unpin_thread)
 T = TypeVar("T")
@@ -313,6 +315,13 @@ class Admission:
                 lane, length, remaining_us, queued_us, expected_us, self._clock.now()
             )
         return expected_us
+
+    def weigh(self, model: str, body: bytes) -> int:
+        """Returns the length that a body would have with a row for each candidate of its ``k``."""
+        if body.find(b'"k"') < 0 or (count := self._predictor.candidate_count(model)) is None:
+            return len(body)
+        count += body.count(b",")  # for the items that it lists itself
+        return max(len(body), min(count * _CANDIDATE_BYTES, MAX_BODY))
 
     def is_costly(self, path: str, length: int) -> bool:
         """Whether requests for this path with a body of this length usually take over 1 ms."""

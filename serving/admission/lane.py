@@ -83,7 +83,8 @@ class Lane:
 
     def cost(self, size: int) -> float:
         """Returns the estimated cost (µs) of a request in the given size bucket."""
-        return self.costs[size] or self.short_us / max(self.short, 1)
+        # A recommendation that is refused by its headers was not weighed yet.
+        return self.costs[size] or self.short_us / max(self.short, 1) or max(self.costs)
 
     def decay_estimate(self, size: int) -> None:
         """Lowers a size bucket's cost estimate after a rejection, so that it is soon retested."""

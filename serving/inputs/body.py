@@ -14,9 +14,10 @@ from tondo.serving.inputs.fields import parse_time, suggest_names
 
 MAX_BODY = 16 * 1024 * 1024
 MAX_ROWS = 10_000
-_TOP_LEVEL_KEYS = ("entities", "request", "rows", "at")
+_TOP_LEVEL_KEYS = ("entities", "request", "rows", "at", "k")
 _ROW_KEYS = ("entities", "request")
 _EMPTY_OBJECT: Mapping[str, object] = {}
+K_HINT = 'Send one JSON request for each user: {"entities": {…}, "request": {…}, "k": 10}.'
 _FORMAT_HINT = (
     'Send {"entities": {…}, "request": {…}} or {"rows": [{"entities": {…}, "request": {…}}, …]}.'
 )
@@ -30,10 +31,11 @@ class Row(NamedTuple):
 
 
 class Request(NamedTuple):
-    """A request's rows and optional timestamp (UTC µs)."""
+    """A request's rows, optional timestamp (UTC µs), and the number of items to recommend."""
 
     rows: tuple[Row, ...]
     at: int | None
+    k: int = 0
 
 
 def parse_json(body: bytes, format_hint: str = _FORMAT_HINT) -> object:
@@ -63,10 +65,21 @@ def read_request(body: object) -> Request:
         raise BadInput("the body must be a JSON object", _FORMAT_HINT)
     timestamp = parse_time(body["at"], '"at"') if "at" in body else None
     if "rows" in body:
+        if "k" in body:
+            raise BadInput('a request with "k" cannot have "rows"', K_HINT)
         _reject_unknown_fields(body, ("rows", "at"))
         return Request(_parse_rows(body["rows"]), timestamp)
     _reject_unknown_fields(body, _TOP_LEVEL_KEYS)
-    return Request((_parse_row(body),), timestamp)
+    return Request((_parse_row(body),), timestamp, read_k(body) if "k" in body else 0)
+
+
+def read_k(body: object) -> int:
+    """Returns how many items a JSON body or a ``Request`` asks for, or 0. Raises BadInput."""
+    if not isinstance(body, dict) or "k" not in body:
+        return body.k if isinstance(body, Request) else 0
+    if type(k := body["k"]) is not int or not 0 < k <= MAX_ROWS:
+        raise BadInput(f'"k" must be an integer from 1 to {MAX_ROWS:,}', K_HINT)
+    return k
 
 
 def _parse_rows(rows: object) -> tuple[Row, ...]:

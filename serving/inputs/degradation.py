@@ -32,6 +32,15 @@ class Degradation:
     reason: str = ""
     snapshot: int = 0
 
+    def merge(self, other: Degradation) -> Degradation:
+        """Combines the degradation of two reads, keeping each feature's worse problem."""
+        if not other.level:
+            return self
+        problems = [*self.features.items(), *other.features.items()]
+        features = dict(sorted(problems, key=lambda pair: _LEVEL_BY_PROBLEM[pair[1]]))
+        snapshot = min(filter(None, (self.snapshot, other.snapshot)), default=0)
+        return Degradation(max(self.level, other.level), features, snapshot=snapshot)
+
     def data(self) -> PredictionDegradation:
         """Returns the ``degradation`` object of a response."""
         data: PredictionDegradation = {"level": self.level, "features": self.features}
@@ -70,7 +79,7 @@ def _oldest_snapshot_time(rows: Sequence[Served]) -> int:
 
 def has_no_features(rows: Sequence[Served]) -> bool:
     """Whether every row's store reads failed, leaving features that have no default."""
-    return all(not row.positions and _has_unfilled_error(row) for row in rows)
+    return bool(rows) and all(not row.positions and _has_unfilled_error(row) for row in rows)
 
 
 def _has_unfilled_error(row: Served) -> bool:

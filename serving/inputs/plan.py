@@ -27,6 +27,7 @@ class RequestShape:
     """A feature service's request schema and output columns.
 
     ``shared`` lists entity keys that are also request fields, and may be sent as either or both.
+    In the shape for requests with ``k``, ``filled`` lists the inputs that the candidates provide.
     """
 
     service: str
@@ -39,6 +40,7 @@ class RequestShape:
     replay: bool
     shared: tuple[Field, ...] = ()
     views: tuple[str, ...] = field(default=(), compare=False)
+    filled: tuple[str, ...] = ()
     _program: tuple[object, ...] = field(init=False, compare=False, repr=False)
 
     def __post_init__(self) -> None:
@@ -57,6 +59,8 @@ class RequestShape:
 
     def rows(self, request: Request) -> list[dict[str, object]]:
         """Checks the keys and request fields of every row, and merges them."""
+        if request.k:
+            self._check_recommendation(request.rows[0])
         rows = native and native.request_rows(self._program, request.rows)
         return rows or [self._validate_row(row) for row in request.rows]
 
@@ -77,6 +81,19 @@ class RequestShape:
             name: _format_if_time(value) if i in self.times else value
             for i, (name, value) in enumerate(zip(self.outputs, values, strict=True))
         }
+
+    def _check_recommendation(self, row: Row) -> None:
+        if not self.filled:
+            raise BadInput(
+                'only a model with candidates accepts "k"',
+                'Remove "k", or deploy a version that was trained with candidates=Candidates(…).',
+            )
+        for name in self.filled:
+            if name in row.entities or name in row.request:
+                raise BadInput(
+                    f'a request with "k" cannot have {name!r}, which the candidates provide',
+                    f'Remove {name!r} to get the best items, or "k" to score your own.',
+                )
 
     def _validate_row(self, row: Row) -> dict[str, object]:
         # Callers need not change when a new version also looks a request field up as a key.

@@ -99,6 +99,8 @@ class ChainRun:
     degradations: dict[str, PredictionDegradation] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
+        if self.request.k:
+            raise BadInput('a chain does not accept "k"', "Send it to a model with candidates.")
         self.answers = [{} for _ in self.request.rows]
         self._reject_unknown_fields()
 

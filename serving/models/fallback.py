@@ -37,7 +37,7 @@ ScoreFunction = Callable[
 
 
 class NoFeatures(ServingError, Unavailable):
-    """All store reads failed and the features have no defaults."""
+    """All store reads failed and the features have no defaults, or failures left no candidates."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +72,7 @@ def predict_with_fallback(
         if policy.fallback
         else None
     )
-    if result is None and policy.constant is not None:
+    if result is None and policy.constant is not None and not request.k:
         return _constant_prediction(policy, policy.constant, len(request.rows), reason)
     return result
 
@@ -98,10 +98,12 @@ def _try_fallback_model(
 ) -> FallbackPrediction | None:
     try:
         model = find_model(policy.fallback)
-        rows = model.plan.rows(restrict_request(request, model.plan))
-        query_time = model.plan.time(request, now)
+        if request.k and model.recommender is None:
+            return None
+        shape, score_rows = model.for_request(request.k)
+        rows, query_time = shape.read(restrict_request(request, shape), now)
         current_deadline().check()
-        result = score(policy.fallback, model.check, model.score, rows, query_time)
+        result = score(policy.fallback, model.check, score_rows, rows, query_time)
     except _FORWARDING_ERRORS:
         return None
     except NO_FALLBACK_ERRORS:

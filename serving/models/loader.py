@@ -24,10 +24,25 @@ from tondo.serving.arms.split import strip_arm_suffix
 from tondo.serving.inputs.plan import RequestShape, request_shape
 from tondo.serving.models.batch_profile import with_batching
 from tondo.serving.models.desired import DesiredModel
-from tondo.serving.models.model import LoadedModel, RespondingVersion
-from tondo.serving.monitoring.input_counts import InputCounts, select_monitored_columns
+from tondo.serving.models.indexes import NodeIndexes
+from tondo.serving.models.model import (
+    FeatureRowReader,
+    LoadedModel,
+    RespondingVersion,
+    no_op_monitor,
+)
+from tondo.serving.monitoring.input_counts import (
+    InputCounts,
+    InputObserver,
+    select_monitored_columns,
+)
 from tondo.serving.predictor import OnlineFeatures
-from tondo.training.package import load_package
+from tondo.serving.recommending.pairs import PairLayout
+from tondo.serving.recommending.recommender import Recommender, query_plan, recommendation_shape
+from tondo.serving.recommending.shared_reads import SharedReads
+from tondo.training.package import Package, load_package
+from tondo.training.package.candidates.plan import CandidatePlan
+from tondo.training.package.candidates.vectors import Encoder
 from tondo.training.package.columns import category_codes, text_encoders
 from tondo.training.package.devices import CPU, GPU, GpuRefused
 from tondo.training.package.input_checks import conversions_by_input
@@ -63,6 +78,7 @@ class ReplicaLoader:
     ``create_function_host`` is called for the first feature with a Python function. Unless
     ``warms_services`` is set, a feature service's functions start with its first request.
     If ``store`` is a copy, ``is_outdated`` tells whether its values must be reported as stale.
+    ``indexes`` has the indexes of items; by default, they are private to this loader.
     """
 
     store: OnlineReads
@@ -82,6 +98,7 @@ class ReplicaLoader:
     create_function_host: Callable[[], FunctionHost] | None = None
     warms_services: bool = True
     is_outdated: Callable[[], bool] | None = None
+    indexes: NodeIndexes | None = None
     _function_host: FunctionHost | None = None
     _shapes: dict[int, tuple[ServicePlan, RequestShape]] = field(default_factory=dict)
     _readers: weakref.WeakValueDictionary[int, FeatureReader] = field(
@@ -89,18 +106,28 @@ class ReplicaLoader:
     )
     _lock: threading.Lock = field(default_factory=threading.Lock)
     _mask: ErasureMask = field(default_factory=dict)
+    _generation: int = 0
     _all_readers: weakref.WeakSet[FeatureReader] = field(default_factory=weakref.WeakSet)
+    _query_readers: weakref.WeakSet[FeatureReader] = field(default_factory=weakref.WeakSet)
 
     def set_mask(self, mask: ErasureMask) -> None:
         """Sets what all current and future readers hide for erasures."""
         with self._lock:
-            self._mask = mask
+            self._mask, self._generation = mask, self._generation + 1
             for reader in self._all_readers:
-                reader.set_mask(mask)
+                self._apply_mask(reader)
+
+    def _apply_mask(self, reader: FeatureReader) -> None:
+        mask = self._mask
+        if reader in self._query_readers:
+            # Lists with an erased item stay usable: nobody sees them, and the catalog drops it.
+            mask = {view: replace(each, in_values=()) for view, each in mask.items()}
+        reader.set_mask(mask)
 
     def clear_caches(self) -> None:
         """Makes all readers forget their cached features."""
         with self._lock:
+            self._generation += 1
             for reader in self._all_readers:
                 reader.clear_cache()
 
@@ -127,6 +154,7 @@ class ReplicaLoader:
             manifest.answer,
             category_codes(manifest.columns),
             text_encoders(manifest.columns),
+            self._create_observer(package),
             prepare_many=package.prepare_many,
             kinds=column_kinds(package.plan, manifest.columns) if package.has_own_code else {},
             trouble=runtime.health_warning,
@@ -137,27 +165,59 @@ class ReplicaLoader:
             gpu_refusal=gpu_refusal,
         )
         if functions := self._with_functions(reader, f"ModelFamily/{manifest.family}"):
-            functions.load()
-            warnings = (runtime.health_warning, functions.health_warning)
-            loaded_model = replace(
-                loaded_model,
-                reader=functions,
-                read_ready=None,
-                trouble=lambda: "; ".join(filter(None, (warning() for warning in warnings))),
-                function_error=functions.load_error,
+            loaded_model = _load_functions(
+                replace(loaded_model, reader=functions, read_ready=None), functions
             )
-        if self.inputs is None:
+        if manifest.candidates is None:
             return loaded_model
-        monitored_columns = select_monitored_columns(
-            manifest.columns, package.baseline(), manifest.answer
+        return self._with_recommender(loaded_model, package, manifest.candidates)
+
+    def _create_observer(self, package: Package) -> InputObserver:
+        if self.inputs is None:
+            return no_op_monitor
+        manifest = package.manifest
+        columns = select_monitored_columns(manifest.columns, package.baseline(), manifest.answer)
+        record_inputs = self.inputs.create_observer(package.digest, columns)
+        if not package.has_own_code:
+            return record_inputs
+        encode = drift_encoder(package.plan, manifest.columns)
+        return lambda values, scores: record_inputs(encode(values), scores)
+
+    def _with_recommender(
+        self, model: LoadedModel, package: Package, plan: CandidatePlan
+    ) -> LoadedModel:
+        layout, readers = PairLayout(plan, package.plan), list[FeatureRowReader]()
+        for reader in self._candidate_readers(query_plan(plan), layout.plan):
+            if functions := self._with_functions(reader, f"ModelFamily/{model.version.family}"):
+                model = _load_functions(model, functions)
+            readers.append(functions or reader)
+        index = None
+        if plan.nearest:
+            with self._lock:
+                indexes = self.indexes = self.indexes or NodeIndexes(self.store)
+            index = indexes.open(plan)
+            model = _with_warning(model, index.problem)
+        recommender = Recommender(
+            plan=plan,
+            shape=recommendation_shape(plan),
+            layout=layout,
+            query_reader=readers[0],
+            pair_reader=readers[1],
+            watch=model.watch,
+            encoder=Encoder(plan.nearest, "query", package.towers) if plan.nearest else None,
+            index=index.get if index else None,
         )
-        record_inputs = self.inputs.create_observer(desired.digest, monitored_columns)
-        if package.has_own_code:
-            encode = drift_encoder(package.plan, manifest.columns)
-            return replace(
-                loaded_model, watch=lambda values, scores: record_inputs(encode(values), scores)
-            )
-        return replace(loaded_model, watch=record_inputs)
+        # Pairs that a client chose are unlike the candidates that the drift baseline describes.
+        return replace(model, recommender=recommender, watch=no_op_monitor)
+
+    def _candidate_readers(self, query: ServicePlan, pairs: ServicePlan) -> list[FeatureReader]:
+        readers = [self._create_reader(plan, shares_reads=True) for plan in (query, pairs)]
+        with self._lock:
+            self._query_readers.add(readers[0])
+            self._all_readers.update(readers)
+            for reader in readers:
+                self._apply_mask(reader)
+        return readers
 
     def service(self, data: dict[str, Any]) -> OnlineFeatures:
         """Builds a feature service from its serialized plan."""
@@ -207,7 +267,7 @@ class ReplicaLoader:
                 self._all_readers.add(reader)
             return self._shapes[plan_id][1], reader
 
-    def _create_reader(self, plan: ServicePlan) -> FeatureReader:
+    def _create_reader(self, plan: ServicePlan, *, shares_reads: bool = False) -> FeatureReader:
         needs_fresh_values = plan.max_staleness is not None and plan.max_staleness < self.shared_us
         needs_fresh_values |= any(view.needs_latest_events for view in plan.views)
         has_short_window = any(
@@ -217,6 +277,8 @@ class ReplicaLoader:
             for aggregation in view_plan.aggregations.values()
         )
         online_reads = self.store if needs_fresh_values or has_short_window else self.reads
+        if shares_reads:
+            online_reads = SharedReads(online_reads, lambda: self._generation)
         create: Callable[..., FeatureReader] = GridReader if plan.grid else FeatureReader
         if self.is_outdated is not None:
             create = partial(GridReader if plan.grid else AgingReader, is_outdated=self.is_outdated)
@@ -230,3 +292,16 @@ class ReplicaLoader:
             budget=self.cache_budget,
             flush_us=self.flush_us,
         )
+
+
+def _load_functions(model: LoadedModel, functions: FunctionReader) -> LoadedModel:
+    """Waits for a reader's functions, and makes the model report their problems too."""
+    functions.load()
+    other_error = model.function_error or (lambda: None)
+    model = replace(model, function_error=lambda: other_error() or functions.load_error())
+    return _with_warning(model, functions.health_warning)
+
+
+def _with_warning(model: LoadedModel, warning: Callable[[], str]) -> LoadedModel:
+    other_warning = model.trouble
+    return replace(model, trouble=lambda: "; ".join(filter(None, (other_warning(), warning()))))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import lru_cache
-from typing import Any, Protocol
+from functools import lru_cache, partial
+from typing import TYPE_CHECKING, Any, Protocol
 
 import numpy as np
 from numpy.typing import NDArray
@@ -24,6 +24,9 @@ from tondo.training.package.batch_inputs import PrepareBatch
 from tondo.training.package.columns import TextEncoder
 from tondo.training.package.conversions import Conversion
 from tondo.training.package.own_code.process import CodeFailed
+
+if TYPE_CHECKING:
+    from tondo.serving.recommending.recommender import Recommender
 
 _SMALL_REQUEST_ROWS = 32
 """Requests with at most this many rows are fast enough to skip the deadline check."""
@@ -90,7 +93,15 @@ class ScoreResult:
     classes: Sequence[str | None] = ()
 
 
-def _no_op_monitor(matrix: NDArray[np.float32], scores: NDArray[np.float64]) -> None:
+@dataclass(slots=True, kw_only=True)
+class Recommendation(ScoreResult):
+    """The best candidates, best first. ``pairs`` are their rows, with the key column ``item``."""
+
+    item: str
+    pairs: list[dict[str, object]]
+
+
+def no_op_monitor(matrix: NDArray[np.float32], scores: NDArray[np.float64]) -> None:
     """A no-op callback for models that are not monitored."""
 
 
@@ -119,7 +130,7 @@ class LoadedModel:
     answer: Answer = PROBABILITY
     codes: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     texts: Mapping[str, TextEncoder] = field(default_factory=dict)
-    watch: InputObserver = _no_op_monitor
+    watch: InputObserver = no_op_monitor
     prepare_many: PrepareBatch | None = None
     kinds: Mapping[str, str] = field(default_factory=dict)
     trouble: Callable[[], str] = str
@@ -134,6 +145,20 @@ class LoadedModel:
     """The reason that the model is not on its deployment's GPU. Such a model is never ready."""
     function_error: Callable[[], Exception | None] | None = None
     """Returns why a feature's function cannot load. The model then responds, but is not ready."""
+    recommender: Recommender | None = None
+
+    @property
+    def unit_keys(self) -> list[str]:
+        """The keys that assign a request to an arm by default: all except a recommender's item."""
+        return [
+            key.name for key in (self.recommender.shape if self.recommender else self.plan).keys
+        ]
+
+    def for_request(self, k: int) -> tuple[RequestShape, Callable[..., ScoreResult]]:
+        """Returns the shape that checks a request for ``k`` items (or 0), and its ``score``."""
+        if k and self.recommender:
+            return self.recommender.shape, partial(self.recommender.recommend, self, k)
+        return self.plan, self.score
 
     def predict(self, matrix: NDArray[np.float32]) -> NDArray[np.float64]:
         """Scores a feature matrix. Raises CodeFailed for an invalid probability."""

@@ -19,7 +19,7 @@ import orjson
 
 from tondo.features.definitions.subject import Subject
 from tondo.serving.inputs.plan import RequestShape
-from tondo.serving.models.model import RespondingVersion
+from tondo.serving.models.model import Recommendation, RespondingVersion
 from tondo.serving.prediction_logs.records import (
     PredictionEntry,
     build_batch_origin,
@@ -209,7 +209,10 @@ def _group_by_model(records: list[_PackedEntry]) -> list[list[_PackedEntry]]:
 
 
 def _is_sampled(entry: PredictionEntry, threshold: int) -> bool:
-    if not entry.plan.keys:  # otherwise all requests would be logged, or none
+    fields, rows = entry.plan.keys, entry.rows
+    if type(scored := entry.scored) is Recommendation:  # by user, whatever items an arm chose
+        fields, rows = tuple(key for key in fields if key.name != scored.item), rows[:1]
+    if not fields:  # otherwise all requests would be logged, or none
         return zlib.crc32(entry.request_id.encode()) < threshold
-    keys = [[row[key.name] for key in entry.plan.keys] for row in entry.rows]
+    keys = [[row[key.name] for key in fields] for row in rows]
     return zlib.crc32(orjson.dumps(keys)) < threshold

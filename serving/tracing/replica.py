@@ -141,8 +141,14 @@ class ReplicaTracing:
         def load_traced(desired_model: DesiredModel) -> LoadedModel:
             model = load(desired_model)
             name = f"{model.version.family}:{model.version.version}"
+            recommender = model.recommender and replace(
+                model.recommender,
+                query_reader=TracedReader(model.recommender.query_reader, self.traces),
+                pair_reader=TracedReader(model.recommender.pair_reader, self.traces),
+            )
             return replace(
                 model,
+                recommender=recommender,
                 reader=TracedReader(model.reader, self.traces),
                 runtime=TracedRuntime(model.runtime, self.traces, name),
             )

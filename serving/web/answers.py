@@ -9,7 +9,7 @@ from typing import Any
 import orjson
 import pyarrow as pa
 
-from tondo.serving.errors import Unavailable, UnknownModel
+from tondo.serving.errors import BadInput, Unavailable, UnknownModel
 from tondo.serving.inference import scores
 from tondo.serving.inference.request import InferRequest, read_infer_request
 from tondo.serving.inference.scores import (
@@ -26,7 +26,7 @@ from tondo.serving.inputs.arrow import (
     untyped_request,
     write_arrow_stream,
 )
-from tondo.serving.inputs.body import Request, parse_json
+from tondo.serving.inputs.body import K_HINT, Request, parse_json
 from tondo.serving.inputs.call import Call, Reply, ServedOperation
 from tondo.serving.inputs.tensors import STRING_DATATYPE, tensor_to_bytes
 from tondo.serving.models.model import LoadedModel
@@ -74,6 +74,8 @@ def _predict_table(predictor: Predictor, call: Call) -> Reply:
 
 
 def _request_from_table(predictor: Predictor, name: str, table: pa.Table) -> Request:
+    if b"k" in (table.schema.metadata or ()):
+        raise BadInput('an Arrow request does not accept "k"', K_HINT)
     try:
         return table_to_request(predictor.model(name).plan, table)
     except (UnknownModel, Unavailable):

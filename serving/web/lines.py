@@ -20,7 +20,7 @@ from tondo.features.system.deadline import NO_DEADLINE, Deadline
 from tondo.serving.admission import TIMEOUT, Admitted, headers_of
 from tondo.serving.errors import ModelQueueFull, Overloaded
 from tondo.serving.handler import RequestHandler
-from tondo.serving.inputs.body import Request, parse_json, read_request
+from tondo.serving.inputs.body import K_HINT, Request, parse_json, read_request
 from tondo.serving.inputs.call import Call, ServedOperation
 from tondo.serving.predictor import Predictor
 from tondo.serving.web.problem import error_message_and_hint, error_status
@@ -257,6 +257,8 @@ async def _split_lines(chunks: AsyncIterator[bytes]) -> AsyncIterator[list[bytes
 
 def _parse_line(line: bytes) -> Request:
     request = read_request(parse_json(line))
+    if request.k:
+        raise BadInput('an NDJSON stream does not accept "k"', K_HINT)
     if len(request.rows) > 1:
         raise BadInput("each line must contain exactly one row", "Send one row per line.")
     return request

@@ -19,7 +19,7 @@ import orjson
 
 from tondo.features.errors import TondoError
 from tondo.features.system.deadline import NO_DEADLINE, current_deadline, set_deadline
-from tondo.serving.admission.admission import DIRECT_HEADER
+from tondo.serving.admission.admission import DIRECT_HEADER, LONG
 from tondo.serving.capacity.busy import ARRIVAL_KEY, BUSY_LOOP
 from tondo.serving.errors import NotFound, Overloaded
 from tondo.serving.handler import RequestHandler, RequestScope
@@ -168,10 +168,11 @@ class PredictionApp:
             return None
         # Costly requests take turns with the loop's other work. Cheap ones must stay here: the ASGI
         # path doubles their cost, just when a backlog has built up.
-        if BUSY_LOOP.is_stuck and self.admission.is_costly(call.path, len(call.body)):
+        weight = self.admission.weigh(call.arguments.get("model", ""), call.body)
+        if weight > LONG or (BUSY_LOOP.is_stuck and self.admission.is_costly(call.path, weight)):
             return None
         try:
-            return _build_http_response(200, self.handler.handle_inline(call), call.id)
+            return _build_http_response(200, self.handler.handle_inline(call, weight), call.id)
         except NotLoaded:
             return None
         except Exception as error:

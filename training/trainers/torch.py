@@ -10,10 +10,9 @@ import torch
 
 from tondo.training.dataset import TrainingRows
 from tondo.training.package.arrays import Floats, Matrix
-from tondo.training.package.runtimes.mlp import MAX_Z_SCORE
 from tondo.training.package.runtimes.modules import module_class
 from tondo.training.package.runtimes.network import Network
-from tondo.training.package.structure.tensors import Architecture
+from tondo.training.package.structure.tensors import MAX_Z_SCORE, Architecture
 from tondo.training.package.towers import TOWER_NAMES
 from tondo.training.trainers.epochs import Examples
 from tondo.training.trainers.loading import rows_per_chunk

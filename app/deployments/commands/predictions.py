@@ -27,6 +27,9 @@ def predict(
     example: Annotated[
         bool, typer.Option("--example", help="Send a sample row from the training data.")
     ] = False,
+    k: Annotated[
+        int | None, typer.Option("--k", "-k", min=1, help="The number of items to recommend.")
+    ] = None,
     explain: Annotated[
         bool, typer.Option("--explain", help="Show where each feature came from.")
     ] = False,
@@ -43,6 +46,8 @@ def predict(
             request = sample["request"]
         else:
             request = _parse_json(body)
+        if k is not None and isinstance(request, dict):
+            request["k"] = k
         response = client.predict_raw(model, request, explain=explain)
     show_result(response, output, lambda: format_json(response))
 

@@ -31,23 +31,32 @@ def build_example_request(platform: Platform, version: ModelVersion, part: str) 
     The values are null if the row cannot be read.
     """
     schema = {"entities": version.inputs["entities"], "request": version.inputs["request"]}
-    if part:
+    recommends = "item" in version.inputs
+    if part or recommends:
         from tondo.training.package import load_package
 
         digest = version.package(part)
-        plan = load_package(platform.artifacts().path(digest), digest).plan
-        schema = {"entities": plan.key_columns, "request": plan.request_columns}
+        manifest = load_package(platform.artifacts().path(digest), digest).manifest
+        plan, filled = (
+            manifest.full_plan,
+            manifest.candidates.filled_columns if manifest.candidates else (),
+        )
+        for section, columns in (("entities", plan.key_columns), ("request", plan.request_columns)):
+            schema[section] = {n: dtype for n, dtype in columns.items() if n not in filled}
     types = {**schema["request"], **schema["entities"]}
     try:
         spine = find_set(platform.home, version.lineage.training_set).spine
         batch = next(pq.ParquetFile(spine).iter_batches(1))
-        row = {name: _cast_first_value(batch.column(name), dtype) for name, dtype in types.items()}
+        names = types.keys() & batch.schema.names
+        row = {name: _cast_first_value(batch.column(name), types[name]) for name in names}
     except (NotFound, OSError, StopIteration, LookupError):
         row = {}
     request: ExampleRequest = {
         "entities": {name: row.get(name) for name in schema["entities"]},
         "request": {n: row.get(n) for n in schema["request"] if n not in schema["entities"]},
     }
+    if recommends:
+        request["k"] = 10
     payload: ExampleRequest = orjson.loads(orjson.dumps(request, option=orjson.OPT_NON_STR_KEYS))
     return payload
 

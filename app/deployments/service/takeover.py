@@ -2,7 +2,7 @@
 
 Live inputs are recent requests joined with the current online features. Columns that have also
 drifted for the current version are ignored, since the data changed after both versions were
-trained. Columns that depend on the request time are skipped.
+trained. Columns that depend on the request time or on a recommender's item are skipped.
 
 All features are read at the same time, so repeated requests for an entity yield identical values.
 Kish's effective sample size corrects for this: a thousand requests for one customer count as a
@@ -19,7 +19,8 @@ import pyarrow as pa
 
 from tondo.app.data.service.served_log import load_version_package, spine_from_log
 from tondo.app.installation.compose import Platform
-from tondo.app.monitoring.service.served_rows import sample_predictions
+from tondo.app.monitoring.service.recommenders import item_outputs
+from tondo.app.monitoring.service.served_rows import one_row_per_list, sample_predictions
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import DAY
 from tondo.features.language.derivation import time_dependent_features
@@ -56,7 +57,7 @@ def describe_input_drift(platform: Platform, package: Package) -> str:
     Returns "" if none differ, too few requests are logged, or the online store is not responding.
     """
     family = package.manifest.family
-    requests = None if package.parts else _recent_requests(platform.lake(), platform.clock, family)
+    requests = None if package.parts else _recent_requests(platform.lake(), platform.clock, package)
     if requests is None:
         return ""
     online_store = platform.online()
@@ -87,10 +88,11 @@ def describe_input_drift(platform: Platform, package: Package) -> str:
     )
 
 
-def _recent_requests(lake: MaintainedLake, clock: Clock, family: str) -> pa.Table | None:
+def _recent_requests(lake: MaintainedLake, clock: Clock, package: Package) -> pa.Table | None:
     """Returns a sample of the last week's requests, newest first."""
-    now = clock.now()
-    sample = sample_predictions(lake, family, _LOG_COLUMNS, (now - _REQUEST_WINDOW, now + 1))
+    now, family = clock.now(), package.manifest.family
+    window = now - _REQUEST_WINDOW, now + 1
+    sample = sample_predictions(lake, family, _LOG_COLUMNS, window, one_row_per_list(package))
     if sample is None or not sample.total:
         return None
     rows = sample.rows.sort_by([("at", "descending")])
@@ -106,9 +108,9 @@ def _find_drift(
     if rows is None:
         return []
     rows = with_maps_as_lists(plan, package.manifest.columns, rows)
-    text_columns, time_dependent_columns = (
+    text_columns, skipped_columns = (
         string_output_categories(package.manifest.columns),
-        _time_dependent_outputs(plan),
+        _time_dependent_outputs(plan) | item_outputs(package),
     )
     sample_sizes, reference_histograms, live_histograms = (
         _effective_sample_sizes(plan, spine),
@@ -117,7 +119,7 @@ def _find_drift(
     )
     for name, bins in package.baseline().features.items():
         column = name.partition("[")[0]
-        if column in time_dependent_columns:
+        if column in skipped_columns:
             continue
         reference_histograms[name] = reference_histogram(bins)
         values = reference_histograms[name].count(

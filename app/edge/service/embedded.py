@@ -114,6 +114,7 @@ class LocalModel:
         *,
         request: Any = None,
         at: TimestampLike | None = None,
+        k: int | None = None,
         explain: bool = False,
     ) -> PredictionResponse:
         """Returns one prediction per row, with the model version and degradation level.
@@ -123,6 +124,8 @@ class LocalModel:
                 for each key and request field.
             request: The values of the request fields. With a frame, they apply to every row.
             at: The time of the request, if the feature service has ``clock="replay"``.
+            k: The number of items to recommend, for a model with candidates. The result then
+                has ``items``, best first, and their scores.
             explain: Whether to include each feature's value and state.
         """
         try:  # `boundary` would add a tenth to the time
@@ -130,6 +133,9 @@ class LocalModel:
                 from tondo.app.edge.service.frames import is_frame
 
                 if is_frame(entities) or is_frame(request):
+                    if k is not None:
+                        hint = "Call predict once for each user, with a dictionary of keys."
+                        raise Usage("k= cannot be used with a frame", hint)
                     return self._predict_rows(entities, request, at, explain)
             body: dict[str, Any] = {
                 "entities": _to_row("entities", entities),
@@ -137,6 +143,8 @@ class LocalModel:
             }
             if at is not None:
                 body["at"] = format_time_arg(at)
+            if k is not None:
+                body |= _to_row("arguments", {"k": k})
             return self._predict(body, explain)
         except Exception as error:
             raise wrap_error(error) from error.__cause__

@@ -15,6 +15,7 @@ from tondo.app.catalog.specs import MODEL_METRICS, QUALITY_METRIC, MetricSpec
 from tondo.app.errors import BadInput
 from tondo.app.experiments.policy.statistics import Floats, Ints, unit_means
 from tondo.app.experiments.service.exposures import Exposures, unit_keys
+from tondo.app.monitoring.service.recommenders import RETURNED_ITEM_METRICS
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.values.naming import did_you_mean
 from tondo.training.package.answer import Answer
@@ -27,6 +28,8 @@ LOG_METRICS: Mapping[str, Callable[[Exposures], Floats]] = {
 """Metrics read from the prediction log: latency in ms, and whether a response was degraded."""
 
 
+RECOMMENDATION = "recommendation"
+"""Takes the place of the output kind for a model with candidates."""
 LabeledRows = tuple[Answer, Ints, Outcomes]
 """Labeled log rows, as an (output type, row indices, outcomes) tuple."""
 
@@ -54,6 +57,13 @@ class UnitValues:
 
 def resolve_metric_name(metric: MetricSpec, kind: str) -> str:
     """Resolves a model metric's name. Raises BadInput if this output kind does not support it."""
+    if kind == RECOMMENDATION:
+        if metric.name != QUALITY_METRIC:
+            raise BadInput(
+                f"metric {metric.name} cannot compare arms that recommend different items",
+                f"Use {QUALITY_METRIC}, the share of relevant items, or a metric with a table.",
+            )
+        return "precision"
     names = [name for name in MODEL_METRICS if name in METRIC_FUNCTIONS[kind]]
     name = names[0] if names and metric.name == QUALITY_METRIC else metric.name
     if name not in names:
@@ -75,6 +85,7 @@ def model_metric_values(
     arm: int,
     final_at: Ints,
     labeled_rows: Sequence[LabeledRows],
+    recommends: bool = False,
 ) -> UnitValues:
     """Computes a model metric for each unit from its predictions with known outcomes.
 
@@ -84,7 +95,9 @@ def model_metric_values(
     units, values = [np.empty(0, np.int64)], [np.empty(0)]
     for output_spec, indices, outcomes in labeled_rows:
         rows = np.flatnonzero(mask[indices])
-        formula = METRIC_FUNCTIONS[output_spec.kind][resolve_metric_name(metric, output_spec.kind)]
+        kind = RECOMMENDATION if recommends else output_spec.kind
+        formulas = RETURNED_ITEM_METRICS if recommends else METRIC_FUNCTIONS[kind]
+        formula = formulas[resolve_metric_name(metric, kind)]
         rows = rows[np.argsort(exposures.unit[indices[rows]], kind="stable")]
         unit_ids, starts = np.unique(exposures.unit[indices[rows]], return_index=True)
         rows_per_unit = np.split(rows, starts[1:]) if len(unit_ids) else []

@@ -61,8 +61,10 @@ class OutcomeMetrics:
             units = np.flatnonzero(first.is_known & ~is_pending)
             return [UnitValues(units, first.labels.to_numpy()[units], final_at[units])] * len(arms)
         self._check_labels(metric)
-        rows = list(self._labeled_rows(outcomes))
-        values = (model_metric_values(exposures, metric, arm, final_at, rows) for arm in arms)
+        rows, recommends = list(self._labeled_rows(outcomes)), bool(self._model.candidates)
+        values = (
+            model_metric_values(exposures, metric, arm, final_at, rows, recommends) for arm in arms
+        )
         return [arm_values.take(~is_pending[arm_values.unit]) for arm_values in values]
 
     def notes(self) -> list[str]:

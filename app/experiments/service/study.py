@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 
 import numpy as np
@@ -23,7 +24,7 @@ from tondo.app.experiments.service.exposures import (
     paired_shadow_rows,
     unit_types,
 )
-from tondo.app.experiments.service.measures import resolve_metric_name
+from tondo.app.experiments.service.measures import RECOMMENDATION, resolve_metric_name
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.service.outcome_versions import logged_services
 from tondo.app.monitoring.service.outcomes import load_live_model
@@ -47,7 +48,8 @@ class ExperimentStudy:
     """An experiment with its model's feature plan, its history, and the analysis cutoff ``now``.
 
     Timestamps are in UTC µs. ``model`` is loaded only if a metric requires it. ``services``
-    are the feature services under which its versions log their predictions.
+    are the feature services under which its versions log their predictions. ``item`` is the key
+    that a recommender fills in, which is no part of a unit.
     """
 
     name: str
@@ -58,6 +60,7 @@ class ExperimentStudy:
     now: int
     services: tuple[str, ...]
     model: CanvasModel | None = None
+    item: str = ""
 
     @property
     def control(self) -> str:
@@ -72,7 +75,8 @@ class ExperimentStudy:
     @property
     def types(self) -> Mapping[str, str]:
         """The columns that identify a unit, with their types."""
-        return unit_types(self.spec.by, self.plan)
+        types = unit_types(self.spec.by, self.plan)
+        return {name: dtype for name, dtype in types.items() if name != self.item}
 
     def traffic_fractions_at(self, exposure_times: Ints) -> Floats:
         """Returns each arm's traffic fraction at the time of each unit's first exposure."""
@@ -135,6 +139,7 @@ def load_study(platform: Platform, name: str, until: int | None) -> ExperimentSt
     )
     model = load_live_model(platform, deployment.family) if needs_model else None
     kind = EMBEDDING if deployment.part else model.answer_kind if model else ""
+    kind = RECOMMENDATION if model and model.candidates else kind
     metrics = tuple(_fill_defaults(metric, time_columns, kind) for metric in spec.metrics)
     if deployment.part:  # a part's feature plan is stored only in its package
         digest = state.versions[0].digest
@@ -152,7 +157,15 @@ def load_study(platform: Platform, name: str, until: int | None) -> ExperimentSt
         if deployment.part
         else logged_services(platform, deployment.family, plan.name),
         model,
+        _recommended_item(platform, deployment.family, state),
     )
+
+
+def _recommended_item(platform: Platform, family: str, state: ExperimentState) -> str:
+    with platform.gallery() as gallery, suppress(NotFound):
+        for control in state.versions[:1]:
+            return gallery.get(family, control.version).inputs.get("item", "")
+    return ""
 
 
 def _no_predictions_error(name: str) -> NotFound:

@@ -39,6 +39,7 @@ from tondo.app.monitoring.service.indirect_strings import (
 )
 from tondo.app.monitoring.service.input_ledger import InputHistograms
 from tondo.app.monitoring.service.labeled_rows import read_labeled_rows
+from tondo.app.monitoring.service.recommenders import item_outputs
 from tondo.app.monitoring.service.segments import reference_rows, segment_histograms
 from tondo.app.monitoring.service.served_rows import input_histograms, read_served_rows
 from tondo.app.monitoring.service.training_rows import sample_training_rows
@@ -207,6 +208,10 @@ def check_drift(
     string_columns = [
         name for name in indirect_string_columns(package) if _is_monitored(name, spec)
     ]
+    uncovered: list[str] = []
+    if package.manifest.candidates:  # its training rows are a sample that favors relevant items
+        uncovered, string_columns = string_columns + ["segments"] * bool(spec.segment), []
+        spec = spec.model_copy(update={"segment": ""})
     if string_columns:  # these columns are tested separately, so split alpha between the two tests
         spec = spec.model_copy(update={"alpha": spec.alpha / 2})
     read_rows = cache(partial(_read_window, platform, package, version.version, spec, window))
@@ -218,7 +223,8 @@ def check_drift(
         counts, coverage_warning = input_histograms(platform, version.digest, window)
     if counts is not None:
         calendar_features = _skipped_calendar_columns(package, spec, counts.end - counts.start)
-        report = compare_counts(package, counts, spec, calendar_features)
+        uncovered += _uncovered_columns(package, spec, counts)
+        report = compare_counts(package, counts, spec, calendar_features + uncovered)
     if counts is not None and report is not None:
         rows, actual_window = counts.rows, (counts.start, counts.end)
     else:
@@ -238,7 +244,8 @@ def check_drift(
         calendar_features = _skipped_calendar_columns(
             package, spec, int(np.ptp(to_micros_array(table[time_column]))) if rows else 0
         )
-        report = compare_rows(package, table, spec, training_rows, calendar_features)
+        uncovered += _uncovered_columns(package, spec, None)
+        report = compare_rows(package, table, spec, training_rows, calendar_features + uncovered)
     freshness = _check_sources(platform, package, spec, family, window, omissions)
     on_progress("done", 2, 2)
     if string_columns and rows:
@@ -258,6 +265,11 @@ def check_drift(
             omissions.append(f"{_join_names(string_columns)} could not be compared: {error.what}")
     if calendar_features and rows:
         omissions.append(f"the time range is too short to compare {_join_names(calendar_features)}")
+    if uncovered and rows:
+        omissions.append(
+            f"{_join_names(uncovered)} could not be compared: a recommender's candidates are known "
+            "only from the replicas' counts of its plain inputs (rows: served)"
+        )
     if report.score_failure:
         omissions.append(f"scores could not be computed: {report.score_failure}")
     is_segmented_by_key = spec.segment in package.plan.key_columns
@@ -286,7 +298,9 @@ def _check_sources(
 ) -> tuple[Freshness, ...]:
     """Measures the freshness of features and labels. Adds a label's delay to ``omissions``."""
     freshness: tuple[Freshness, ...] = ()
-    sources = [view.view.source for view in locate_plan(platform.lake(), package.plan).views]
+    sources = [
+        view.view.source for view in locate_plan(platform.lake(), package.manifest.full_plan).views
+    ]
     if spec.rows == "labelled" and (delay := label_delay(family.resource if family else None)):
         from tondo.app.monitoring.service.outcomes import load_live_model
 
@@ -299,6 +313,18 @@ def _check_sources(
     if spec.freshness is not None:
         freshness = tuple(check_freshness(platform.lake(), sources, window[1], spec.freshness))
     return freshness
+
+
+def _uncovered_columns(
+    package: Package, spec: MonitorSpec, counts: InputHistograms | None
+) -> list[str]:
+    """Returns a recommender's columns that the counts, or else the rows, do not represent."""
+    if package.manifest.candidates is None:
+        return []
+    names, of_items = _reference_histograms(package, spec), {SCORE_COLUMN, *item_outputs(package)}
+    if counts is not None:
+        return [name for name in names if name not in counts.counts]
+    return [name for name in names if name.partition("[")[0] in of_items]
 
 
 def _skipped_calendar_columns(package: Package, spec: MonitorSpec, period: int) -> list[str]:

@@ -20,6 +20,7 @@ from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.offline.shuffle.row_sample import RowSample, sample_rows
 from tondo.features.offline.shuffle.spill import SPILL_BUCKETS, SpillBuffer
 from tondo.features.offline.training_set import staging_folder
+from tondo.features.values.dtypes import to_arrow
 from tondo.training.canvas import CanvasModel
 
 
@@ -50,21 +51,29 @@ def read_labeled_rows(
 def _read_matured_rows(
     platform: Platform, model: CanvasModel, plan: ServicePlan, window: tuple[int, int]
 ) -> RowSample:
+    from tondo.training.candidates.queries import distinct_queries, query_inputs, query_model
     from tondo.training.rows.labeled_spine import read_labeled_spine, read_times
     from tondo.training.rows.spine import KNOWN_AT
 
     for source in model.spine.sources():
         check_derived_table(platform, source.table)
+    types, filled = {**plan.key_columns, **plan.request_columns}, []
+    if candidates := model.candidates:  # the rows are users, whose items are left null
+        score = candidates.nearest.score if candidates.nearest else ""
+        filled = [name for name in (candidates.item, score) if name in types]
     with staging_folder(platform.home.training_sets) as folder:
-        rows = read_labeled_spine(
-            model,
+        spine = read_labeled_spine(
+            query_model(model) if candidates else model,
             platform.lake(),
-            [plan],
+            [query_inputs(plan, filled) if candidates else plan],
             platform.library().sources(),
             now=platform.clock.now(),
             join=create_join(platform),
             scratch=folder,
-        ).rows
+        )
+    rows = (distinct_queries(model, spine) if candidates else spine).rows
+    for name in filled:
+        rows = rows.append_column(name, pa.nulls(len(rows), to_arrow(types[name])))
     known_at = read_times(rows, KNOWN_AT)
     sample = sample_rows([rows.filter((known_at >= window[0]) & (known_at < window[1]))])
     return RowSample(

@@ -36,6 +36,7 @@ from tondo.app.monitoring.service.quality_sample import (
     sample_strata,
     split_by_stratum,
 )
+from tondo.app.monitoring.service.recommenders import RETURNED_ITEM_METRICS, RETURNED_ITEMS_NOTE
 from tondo.app.times import format_time
 from tondo.features.definitions.library import resolve
 from tondo.features.offline.events import LakeEvents
@@ -98,11 +99,12 @@ def live_quality(
     rows.sort(key=lambda row: (row["version"], row["from"]))
     result: LiveQuality = {
         "family": family,
-        "metric": model.metric,
+        "metric": "precision" if model.candidates else model.metric,
         "within": max_delay,
         "versions": rows,
     }
-    if notes := describe_outcomes(model, outcome_counts):
+    notes = [RETURNED_ITEMS_NOTE] if model.candidates else []
+    if notes := notes + describe_outcomes(model, outcome_counts):
         result["notes"] = notes
     return result
 
@@ -207,11 +209,10 @@ def _measure_versions(
         labeled_indices = pa.array(indices[has_label[indices]])
         metrics, expected_values = dict[str, float | None](), dict[str, float | None]()
         if output_type is not None and len(labeled_indices):
-            metrics = compute_metrics(
-                _to_outcomes(log.take(labeled_indices), labels.take(labeled_indices), output_type),
-                output_type,
-                model.top_k_metrics if output_type.kind == "ranking" else (),
+            rows = _to_outcomes(
+                log.take(labeled_indices), labels.take(labeled_indices), output_type
             )
+            metrics = _compute_metrics(model, rows, output_type)
         if output_type is not None and output_type.kind == "probability" and len(indices):
             scores = log.column(PREDICTION).take(indices).to_numpy()
             if is_calibrated(_calibration_error(platform, model.family, version), scores):
@@ -231,6 +232,12 @@ def _measure_versions(
         if output_type is None:
             row["remark"] = mismatches[version] or _UNMEASURABLE_REMARK
         yield row
+
+
+def _compute_metrics(model: CanvasModel, rows: Outcomes, answer: Answer) -> dict[str, float | None]:
+    if model.candidates:
+        return {name: formula(rows, answer) for name, formula in RETURNED_ITEM_METRICS.items()}
+    return compute_metrics(rows, answer, model.top_k_metrics if answer.kind == "ranking" else ())
 
 
 def _to_outcomes(log: pa.Table, labels: pa.ChunkedArray, output_type: Answer) -> Outcomes:

@@ -79,6 +79,9 @@ class OutcomeRows:
         self._types |= {spine.served: "str"} if spine.served else {}
         windows = spine.window_labels().values()
         self.label_inputs = tuple(dict.fromkeys(n for each in windows for n in each.row_columns))
+        # A recommender's rows are its queries. Their own item, if any, is not the one to label.
+        self._item, self._keys = model.item if model.candidates else "", model.row_keys
+        self.row_inputs = tuple(name for name in self.label_inputs if name != self._item)
         missing = [name for name in self.label_inputs if name not in self._types]
         # With closed="right", rows of another table coincide with events that must not count.
         self.needs_row = bool(missing or spine.column_labels() or spine.served) or (
@@ -108,6 +111,7 @@ class OutcomeRows:
             limit = UNLIMITED if spine.has_delay else within - 1
             return [MatchRule((spine.served,), UNLIMITED, limit, not spine.window_labels())]
         required = {**plan.key_columns, **plan.request_columns}
+        required.pop(self._item, None)
         fields = tuple(n for n, dtype in required.items() if n in self._names and "<" not in dtype)
         # A float, such as a distance, may have been rounded on its way into the table. Rows that
         # have its exact value come first.
@@ -115,7 +119,7 @@ class OutcomeRows:
         if not spine.has_delay:
             column_sets = dict.fromkeys([fields, keys]) if keys else ()
             return [MatchRule(columns, 0, within - 1) for columns in column_sets]
-        base = (() if self.needs_row else spine.entity_columns) or keys
+        base = (() if self.needs_row else self._keys) or keys
         after = tolerance if spine.window_labels() else DEFAULT_WITHIN - 1
         ids = self._source.id_columns if self._source else ()
         rules = [
@@ -148,7 +152,7 @@ class OutcomeRows:
         is_dated = source is not None and not source.has_facts
         times = {source.event_time, source.available_at} if source and is_dated else set()
         expressions = [*spine.column_labels().values(), spine.where]
-        columns = {spine.time, *self.match_columns, *self.label_inputs, *(times & self._names)}
+        columns = {spine.time, *self.match_columns, *self.row_inputs, *(times & self._names)}
         columns |= {name for each in expressions if each is not None for name in each.names()}
         columns |= {spine.label_known_at} - {""}
         filters = [Condition(spine.time, ">=", start), Condition(spine.time, "<=", end)]
@@ -184,7 +188,7 @@ class OutcomeRows:
         spine = self._spine
         columns = {name: spine_column(rows, name, self._types[name]) for name in self.match_columns}
         columns[ROW_TIME] = spine_column(rows, spine.time, "time")
-        columns |= {row_column(name): rows[name] for name in self.label_inputs}
+        columns |= {row_column(name): rows[name] for name in self.row_inputs}
         if spine.label_known_at:
             columns[LABEL_KNOWN_AT] = spine_column(rows, spine.label_known_at, "time")
         is_eligible = pa.array(np.ones(len(rows), dtype=bool))

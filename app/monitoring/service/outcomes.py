@@ -121,7 +121,7 @@ def join_outcomes(
         if table.rules:
             rows = table.read(batches.span, now, folder)
             matches = match_rows(batches.read(), rows, table.rules, folder)
-            batches.replace(_prefer_row(batch, table.label_inputs) for batch in matches)
+            batches.replace(_prefer_row(batch, table.row_inputs) for batch in matches)
         windows = {
             name: _label_windows(platform, label, batches, now, folder, may_use_cluster)
             for name, label in spine.window_labels().items()
@@ -247,7 +247,7 @@ class _BatchOutcomes:
         indices = pa.array(np.arange(len(is_pending)), mask=is_pending | ~self._is_valid)
         values = {name: self._values[name].take(indices) for name in spine.labels()}
         keys = self._table.rules[-1].columns if self._table.rules else ()
-        unit = self._batch.select(spine.entity_columns or (*keys, _LABEL_TIME))
+        unit = self._batch.select(self._model.row_keys or (*keys, _LABEL_TIME))
         return LoggedOutcomes(
             pa.table({"label": label_column(self._model, values)})["label"],
             self._complete_at,

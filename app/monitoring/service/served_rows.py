@@ -30,7 +30,7 @@ def read_served_rows(
     plan, family = package.plan, package.manifest.family
     columns = ["at", "entities", "request", *(output.column for output in plan.outputs)]
     filters = [Condition("service", "==", plan.name), Condition("version", "==", version)]
-    sample = sample_predictions(lake, family, columns, window, filters)
+    sample = sample_predictions(lake, family, columns, window, filters + one_row_per_list(package))
     if sample is None:
         raise NotFound(
             f"{family}:{version} has no logged predictions",
@@ -41,6 +41,11 @@ def read_served_rows(
     for name in spine.column_names:
         rows = rows.append_column(name, spine.column(name))
     return RowSample(rows, sample.total)
+
+
+def one_row_per_list(package: Package) -> list[Condition]:
+    """Returns the log's filter with which a recommender's user counts once, not once per item."""
+    return [Condition("row", "==", 0)] if package.manifest.candidates else []
 
 
 def sample_predictions(

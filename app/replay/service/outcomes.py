@@ -49,7 +49,11 @@ class ReplayOutcomeReader:
             self._notes.append(f"Outcomes are unknown: {error.what}.")
             return
         resolve_within(model, within)
-        if (version := candidate.version) and (
+        if model.candidates:
+            self._notes.append(
+                "Outcomes were not compared, because the served version chose the logged items."
+            )
+        elif (version := candidate.version) and (
             problem := label_mismatch(
                 platform, replace(model, family=version.family), version.version
             )

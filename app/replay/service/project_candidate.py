@@ -130,7 +130,9 @@ class ProjectComparison:
             is_moved or underived or IMPORTED_KEY in version.lineage.parameters
         )
         candidate = None
-        if self._change.train or (is_automatic and reasons):
+        if package.manifest.candidates and not self._change.train:
+            hint = _RECOMMENDER_HINT
+        elif self._change.train or (is_automatic and reasons):
             try:
                 candidate = self._train(version, model_change, reasons, folder, advance)
             except Forbidden as error:
@@ -176,7 +178,7 @@ class ProjectComparison:
     ) -> tuple[ServicePlan, list[str]]:
         """Returns the changed outputs that a version can read, and the changes that it cannot."""
         plan, served = self._plan, {output.column: output for output in package.plan.outputs}
-        changed = changed_outputs(package.plan, plan)
+        changed = changed_outputs(package.manifest.full_plan, plan)
         outputs = [
             o for o in plan.outputs if o.column in served and served[o.column].dtype == o.dtype
         ]
@@ -190,6 +192,14 @@ class ProjectComparison:
             and _sources(select_outputs(plan, [output.column])).isdisjoint(underived)
         ]
         added, reasons = changed - served.keys(), []
+        if candidates := package.manifest.candidates:
+            plans = [candidates.query_plan, candidates.filter_plan]
+            plans += [candidates.index_plan] if candidates.nearest else []
+            inputs = {output.column for each in plans for output in each.outputs}
+            added -= inputs
+            if altered := inputs - ({output.column for output in plan.outputs} - changed):
+                names = _list(select_outputs(candidates.plan, altered))
+                reasons.append(f"The project changes {names}, by which {version.name} finds items")
         if added and version.lineage.parameters.get("without"):  # its package omits those features
             added -= {o.column for o in resolve(self._platform.library(), version.service).outputs}
         if added:
@@ -239,6 +249,8 @@ class ProjectComparison:
             )
         file = model_file(self._platform, self._spec.family, project)
         model = replace(load_project_model(self._platform, file), service=self._service)
+        if model.candidates:
+            raise BadInput("a replay cannot train a model with candidates", _RECOMMENDER_HINT)
         settings = choose_settings(model, version, change)
         candidate = train_candidate(
             self._platform,
@@ -346,6 +358,7 @@ class ProjectComparison:
         )
 
 
+_RECOMMENDER_HINT = "Apply the project and run tondo train, which compares whole lists."
 _NOT_RETRAINED = (
     "The served models read the changed features without being retrained. A deployed version "
     "keeps the definitions that it was trained with; to replay a new one, add --train."

@@ -78,6 +78,11 @@ def run_replay(
         notes.append(
             f"{skipped_rows:,} predictions by fallbacks or missing versions were not compared."
         )
+    if any(part.package.manifest.candidates for part in requests.parts):
+        notes.append(
+            "The log has only the recommended items, so only their scores and order were replayed. "
+            "To compare which items are found, use tondo train or an experiment."
+        )
     reproduction = counts.result(requests.rows)
     checks = [*_candidate_failures(candidate, features)] if candidate else []
     checks += run.failures(requests.rows) if run else ()

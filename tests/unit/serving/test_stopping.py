@@ -26,7 +26,7 @@ def test_every_answer_is_logged(replica: Any, how: str) -> None:
         replica.replica.close()
     assert replica.ask(PREDICT)[0] == 503
     with pytest.raises(Exception, match="shutting down"):
-        replica.app.handler.handle_inline(Call(PREDICT, {}, operation=UNKNOWN_OPERATION))
+        replica.app.handler.handle_inline(Call(PREDICT, {}, operation=UNKNOWN_OPERATION), 0)
     assert replica.log.counts().written == 1
     replica.predictor.predict("late", BODY, "admitted")
     assert (replica.log.counts().written, replica.log.counts().waiting) == (2, 0)

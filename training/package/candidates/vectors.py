@@ -13,8 +13,11 @@ import pyarrow.compute as pc
 from tondo.features.errors import DamagedData
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.candidates.plan import NearestPlan
+from tondo.training.package.candidates.tower import NumpyTower
 from tondo.training.package.columns import as_floats
 from tondo.training.package.package import load_package
+from tondo.training.package.runtimes import FILES
+from tondo.training.package.structure.tensors import read_architecture
 
 
 class Encoder:
@@ -30,9 +33,10 @@ class Encoder:
         self._tower = load_package(towers / side, f"{plan.digest}/{side}") if plan.digest else None
         if self._tower is None:
             return
-        if self._tower.manifest.parity.served != "torch":  # only the ranker's code was authorized
+        path = self._tower.path / FILES["torch"]
+        if self._tower.manifest.framework != "torch" or read_architecture(path).module != "tower":
             raise DamagedData(f"{plan.model} is not a two-tower model", "Train the ranker again.")
-        self._runtime = self._tower.open_runtime()
+        self._runtime = NumpyTower(path)
 
     def encode_row(self, values: Sequence[Any]) -> Matrix:
         """Returns the vector for one row's values of the side's features, in the plan's order."""

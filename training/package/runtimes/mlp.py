@@ -12,9 +12,8 @@ from torch.nn.functional import normalize
 
 from tondo.training.package.columns import CATEGORY_DROPOUT
 from tondo.training.package.runtimes.network import Network
+from tondo.training.package.structure.tensors import MAX_Z_SCORE
 
-MAX_Z_SCORE = 10.0
-"""Inputs are clipped to this many standard deviations from the mean."""
 _MAX_PRECOMPUTED_VALUES = 100_000_000
 """The maximum number of input values to precompute; each takes 8 bytes."""
 _INIT_STD = 0.01

@@ -16,6 +16,9 @@ from safetensors.numpy import load_file, save
 
 from tondo.features.errors import DamagedData
 
+MAX_Z_SCORE = 10.0
+"""Built-in networks clip their inputs to this many standard deviations from the mean."""
+
 
 @dataclass(frozen=True, slots=True)
 class Architecture:

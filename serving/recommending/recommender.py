@@ -1,0 +1,169 @@
+"""Finds a request's candidates, scores them, and keeps the best."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
+from random import randrange
+from typing import Any
+
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.errors import Unavailable
+from tondo.features.language.expressions import Col
+from tondo.features.online import Served
+from tondo.features.online.blocks import ServedBlock
+from tondo.features.system.deadline import current_deadline
+from tondo.serving.inputs.degradation import Degradation, compute_degradation
+from tondo.serving.inputs.plan import RequestShape, request_shape
+from tondo.serving.models.fallback import NoFeatures
+from tondo.serving.models.model import FeatureRowReader, LoadedModel, Recommendation
+from tondo.serving.monitoring.input_counts import InputObserver
+from tondo.serving.recommending.pairs import PairLayout
+from tondo.serving.recommending.shared_reads import REQUEST_CELLS
+from tondo.training.package.arrays import Floats
+from tondo.training.package.candidates.index import ItemIndex
+from tondo.training.package.candidates.plan import CandidatePlan
+from tondo.training.package.candidates.selection import best_first, gather_candidates
+from tondo.training.package.candidates.vectors import Encoder
+from tondo.training.package.output_definitions import OutputDefinitions
+
+_NO_INDEX = Degradation(2, {"nearest": "missing"})
+_NO_CONDITION = Degradation(2, {"where": "missing"})
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Recommender:
+    """What a loaded ranker needs in order to choose its own items.
+
+    Attributes:
+        shape: The keys and fields of a request with ``k``, and the outputs of ``query_reader``.
+        pair_reader: Reads the plan of ``layout``.
+        watch: Receives one random candidate of each request. All of them would repeat the user's
+            features, and a test for drift would take those for independent evidence.
+        index: Returns the current index, or raises Unavailable.
+        size: How many candidates a request can have, besides those that it lists itself.
+        shared_lists: The last value of each list that is the same for everyone. Erasing one of its
+            items makes it unreadable until its view is rebuilt, which must not stop all requests.
+    """
+
+    plan: CandidatePlan
+    shape: RequestShape
+    layout: PairLayout
+    query_reader: FeatureRowReader
+    pair_reader: FeatureRowReader
+    watch: InputObserver
+    encoder: Encoder | None
+    index: Callable[[], ItemIndex] | None
+    size: int = field(init=False)
+    shared_lists: dict[str, Any] = field(init=False)
+
+    def __post_init__(self) -> None:
+        plan, definitions = self.plan, OutputDefinitions(self.plan.plan)
+        size = sum(definitions.max_length(Col(name)) for name in plan.lists)
+        object.__setattr__(self, "size", size + (plan.nearest.count if plan.nearest else 0))
+        names = (name for name in plan.lists if not plan.inputs_of(name))
+        object.__setattr__(self, "shared_lists", dict.fromkeys(names))
+
+    def recommend(
+        self, model: LoadedModel, k: int, rows: Sequence[dict[str, object]], query_time: int
+    ) -> Recommendation:
+        """Returns the best ``k`` items for the request's one row, as of ``query_time`` (UTC µs).
+
+        Raises NoFeatures if a failure leaves no items, and DeadlinePassed.
+        """
+        token = REQUEST_CELLS.set({})
+        try:
+            items, degradation = self._find_items(self.query_reader.read(rows, [query_time]))
+            current_deadline().check()
+            pairs = self._pair_rows(rows[0], items)
+            served = self.pair_reader.read(pairs, [query_time] * len(pairs)) if pairs else ()
+        finally:
+            REQUEST_CELLS.reset(token)
+        if not pairs:
+            return self._no_items(degradation)
+        kept, has_failed = self.layout.check(served)
+        degradation = degradation.merge(compute_degradation(self.layout.outputs, served))
+        if has_failed:
+            degradation = degradation.merge(_NO_CONDITION)
+        if not len(kept):
+            return self._no_items(degradation)
+        current_deadline().check()
+        scores = self._score(model, self.layout.ranker_rows(served, kept))
+        order = best_first(scores)[:k]
+        best = kept[order]
+        best_pairs = [pairs[number] for number in best.tolist()]
+        names = [each.name for each in (*model.plan.keys, *model.plan.fields)]
+        if len(names) < len(pairs[0]):  # the log must not get the request's lists with every row
+            best_pairs = [{name: pair[name] for name in names} for pair in best_pairs]
+        features = self.layout.ranker_rows(served, best)
+        return Recommendation(
+            scores[order].tolist(), features, degradation, item=self.plan.item, pairs=best_pairs
+        )
+
+    def _find_items(self, served: Sequence[Served]) -> tuple[dict[Any, float | None], Degradation]:
+        plan, outputs = self.plan, self.shape.outputs
+        values = served.values()[0] if isinstance(served, ServedBlock) else served[0].values
+        features = dict(zip(outputs, values, strict=True))
+        degradation = compute_degradation(outputs, served)
+        for name, last_items in self.shared_lists.items():
+            if degradation.features.get(name) == "missing":
+                features[name] = last_items
+            self.shared_lists[name] = features[name]
+        if not (plan.nearest and self.encoder and self.index):
+            return gather_candidates(plan, features), degradation
+        try:
+            index = self.index()
+        except Unavailable:
+            return gather_candidates(plan, features), degradation.merge(_NO_INDEX)
+        vector = self.encoder.encode_row([features[name] for name in plan.nearest.query])
+        return gather_candidates(plan, features, index, vector), degradation
+
+    def _pair_rows(
+        self, row: dict[str, object], items: dict[Any, float | None]
+    ) -> list[dict[str, object]]:
+        item, score = self.plan.item, self.plan.nearest.score if self.plan.nearest else ""
+        pairs = []
+        for key, similarity in items.items():
+            pair = row.copy()
+            pair[item] = key
+            if score:
+                pair[score] = similarity
+            pairs.append(pair)
+        return pairs
+
+    def _score(self, model: LoadedModel, served: Sequence[Served]) -> Floats:
+        if isinstance(served, ServedBlock) and model.prepare_many is not None:
+            matrix = model.prepare_many(served)
+        else:
+            matrix = model.prepare([row.values for row in served])
+        scores, row = model.predict(matrix), randrange(len(matrix))
+        self.watch(matrix[row : row + 1].copy(), scores[row : row + 1].copy())
+        return scores
+
+    def _no_items(self, degradation: Degradation) -> Recommendation:
+        problems = degradation.features.items()
+        if failed := [name for name, problem in problems if problem in ("default", "missing")]:
+            raise NoFeatures(
+                f"no items can be recommended, because {', '.join(failed[:3])} could not be read",
+                "Try again. To check the online store and the index, run: tondo status",
+            )
+        return Recommendation([], [], degradation, item=self.plan.item, pairs=[])
+
+
+def query_plan(plan: CandidatePlan) -> ServicePlan:
+    """Returns what to read before any item is known. As in the condition, no default filters."""
+    outputs = tuple(
+        replace(output, default=None) if output.column in plan.filter_arguments else output
+        for output in plan.query_plan.outputs
+    )
+    return replace(plan.query_plan, outputs=outputs)
+
+
+def recommendation_shape(plan: CandidatePlan) -> RequestShape:
+    """Returns the shape of a request with ``k``: the service's, without what Tondo fills in."""
+    shape = request_shape(replace(plan.plan, outputs=plan.query_plan.outputs))
+    keys, fields, shared = (
+        tuple(each for each in group if each.name not in plan.filled_columns)
+        for group in (shape.keys, shape.fields, shape.shared)
+    )
+    return replace(shape, keys=keys, fields=fields, shared=shared, filled=plan.filled_columns)
