@@ -28,6 +28,7 @@ BASELINES = {
     "online-store": "raw LMDB reads; an HTTP server with a constant response",
     "pipelines": "FastAPI with joblib; MLServer",
     "point-in-time": "equivalent SQL in DuckDB; Feast",
+    "recommendations": "exact search; FAISS alone plus XGBoost on ready rows",
     "replay": "a point-in-time join of as many rows; one join and 12 plain XGBoost trainings",
     "scale": "one worker process; a tenth of the rows",
     "serving": "uvicorn with ONNX Runtime; Ray Serve, stock and throughput-optimized",

@@ -33,16 +33,19 @@ def measure_round(
             cases["cached"] = 3 * cases["uncached"]
             if new := size // 10:
                 cases["mixed"] = [request(c, [*old[new:], *islice(items, new)]) for c, old in keys]
-            times = {name: _cpu_us(model.predict_raw, bodies) for name, bodies in cases.items()}
+            times = {
+                name: cpu_us_per_call(model.predict_raw, bodies) for name, bodies in cases.items()
+            }
             ready = [rng.choice(matrix, size) for _ in range(max(count, 30))]
-            baseline = _cpu_us(booster.inplace_predict, ready)
+            baseline = cpu_us_per_call(booster.inplace_predict, ready)
             for name, cpu_us in times.items():
                 figures[f"{name}_{size}_us_per_row"] = cpu_us / size
                 figures[f"{name}_{size}_vs_xgboost"] = cpu_us / baseline
     return figures
 
 
-def _cpu_us(call: Callable[[Any], object], inputs: Sequence[Any]) -> float:
+def cpu_us_per_call(call: Callable[[Any], object], inputs: Sequence[Any]) -> float:
+    """Calls a function with each input, and returns the mean CPU time in µs."""
     gc.collect()
     gc.freeze()  # as a replica does after loading
     start = time.process_time_ns()

@@ -115,7 +115,7 @@ def ask(client: httpx.Client, body: Body, model: str = FAMILY) -> Answer:
         return Answer(request_id, answer.status_code, 0, answer.text[:300])
     data = answer.json()
     assert data["request_id"] == request_id
-    assert 0.0 < data["predictions"][0] < 1.0
+    assert data["items"] if "items" in data else 0.0 < data["predictions"][0] < 1.0
     return Answer(request_id, 200, data["model"]["version"])
 
 
