@@ -33,7 +33,7 @@ Body = bytes | dict[str, Any]
 """A JSON body, as bytes or already parsed."""
 Traffic = dict[str, tuple[int, int, dict[int, int]]]
 """Maps each model to its failure count, degraded response count and latency histogram."""
-_ERASURE_POLL_INTERVAL_S = 0.5
+_ERASURE_POLL_INTERVAL_S, _INDEX_POLL_INTERVAL_S = 0.5, 1.0
 _ESTIMATED_ROW_BYTES = 128
 """The approximate size of a row as JSON."""
 
@@ -46,7 +46,7 @@ class Replica:
 
     The caller that owns the event loop must start the gRPC server. ``door`` is an optional ASGI
     wrapper around ``app``. ``refresh_erasures`` applies pending erasures; its argument is true if
-    it must see the very latest.
+    it must see the very latest. ``refresh_indexes`` loads newer indexes of items.
     """
 
     predictor: Predictor
@@ -60,6 +60,7 @@ class Replica:
     inputs: InputCounts = field(default_factory=InputCounts)
     _stop_metrics: threading.Event = field(default_factory=threading.Event)
     refresh_erasures: Callable[[bool], None] | None = field(default=None, kw_only=True)
+    refresh_indexes: Callable[[], None] | None = field(default=None, kw_only=True)
     stop_functions: Callable[[], None] | None = field(default=None, kw_only=True)
     clear_caches: Callable[[], None] = field(default=lambda: None, kw_only=True)
 
@@ -75,20 +76,26 @@ class Replica:
         self._stop_metrics = self.metrics.start()
         if (refresh := self.refresh_erasures) is not None:
             refresh(False)
-            threading.Thread(
-                target=self._follow_erasures, args=(refresh,), name="tondo:erasures", daemon=True
-            ).start()
+            self._follow("erasures", lambda: refresh(False), _ERASURE_POLL_INTERVAL_S)
+        if self.refresh_indexes is not None:
+            self._follow("indexes", self.refresh_indexes, _INDEX_POLL_INTERVAL_S)
         self.catch_up()
 
-    def _follow_erasures(self, refresh: Callable[[bool], None]) -> None:
+    def _follow(self, name: str, refresh: Callable[[], None], interval_s: float) -> None:
+        arguments = name, refresh, interval_s
+        threading.Thread(
+            target=self._poll, args=arguments, name=f"tondo:{name}", daemon=True
+        ).start()
+
+    def _poll(self, name: str, refresh: Callable[[], None], interval_s: float) -> None:
         is_failing = False
-        while not self._stop_metrics.wait(_ERASURE_POLL_INTERVAL_S):
+        while not self._stop_metrics.wait(interval_s):
             try:
-                refresh(False)
+                refresh()
                 is_failing = False
             except Exception as error:
                 if not is_failing:
-                    _log.error("could not apply the pending erasures", exc_info=error)
+                    _log.error("could not apply the pending %s", name, exc_info=error)
                 is_failing = True
 
     def catch_up(self) -> None:

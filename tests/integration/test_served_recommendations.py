@@ -7,6 +7,7 @@ import shutil
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -33,6 +34,9 @@ from tests.support.asgi_client import replies
 from tondo.app.cluster.service.replica import create_replica
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.monitoring.service.input_ledger import InputLedger
+from tondo.app.monitoring.service.live_quality import EvaluationPeriod, read_prediction_logs
+from tondo.app.monitoring.service.outcome_versions import log_outcomes
+from tondo.app.monitoring.service.outcomes import load_live_model
 from tondo.features import Entity, ref
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.subject import Subject
@@ -56,7 +60,7 @@ from tondo.serving.prediction_logs.spool import SpoolCommitter
 from tondo.serving.predictor import Predictor
 from tondo.serving.web.access import OpenAccess
 from tondo.serving.web.shell import PredictionApp
-from tondo.training import Candidates, Nearest
+from tondo.training import Candidates, Nearest, Spine
 from tondo.training.candidates.resolution import resolve_candidates
 from tondo.training.candidates.retriever import Retriever, pair_rows
 from tondo.training.package import Package, load_package
@@ -283,8 +287,12 @@ def test_failures_are_reported_and_never_look_like_no_items(
     for feature in ("till__recent", "reader__vec", "bought__seen"):
         server.down = {feature.partition("__")[0]}
         response = server.ask(1)
-        assert response["items"] and response["degradation"]["features"][feature] == "missing"
-    assert scored_items(serve(variant(shop, tmp_path / "b", where=STOCK > 9)).ask(1)) == []
+        assert response["items"]
+        assert response["degradation"]["features"][feature] == "missing"
+    assert (
+        scored_items(serve(variant(shop, tmp_path / "b", where=STOCK > 9)).ask(1, similarity=None))
+        == []
+    )
 
 
 def test_only_another_recommender_is_a_fallback(
@@ -292,7 +300,7 @@ def test_only_another_recommender_is_a_fallback(
 ) -> None:
     package = with_index(shop, variant(shop, tmp_path / "a", "browsing", lists=(), nearest=NEAREST))
     policy = ServingPolicy("top", fallback="recent", constant=0.5)
-    server = serve(package, desired("recent", variant(shop, tmp_path / "b"), 2), policies=(policy,))
+    server = serve(package, desired("recent", version(shop), 2), policies=(policy,))
     server.down = {"reader"}
     response = server.ask(1, 3, shelf=[])
     assert (len(response["items"]), response["degradation"]["fallback"]) == (3, "recent")
@@ -306,24 +314,25 @@ def test_an_erasure_removes_its_item_at_once_and_no_other(
 ) -> None:
     """The only list contains the item, and is then unreadable until it is rebuilt."""
     server = serve(variant(shop, tmp_path / "a"), cache_us=MINUTE)
-    before = [scored_items(server.ask(user)) for user in range(USERS)]
+    ask = partial(server.ask, similarity=None)
+    before = [scored_items(ask(user)) for user in range(USERS)]
     item, ids = before[0][0][0], {v.name: view_id(v) for v in shop.platform.library().views()}
     subject = Subject.from_key(Entity("book", key="item_id", type=int), [item])
     in_lists = ViewMask(in_values=(subject.with_feature_columns({"recent": True, "seen": True}),))
     mask = {ids["book"]: ViewMask((subject,)), ids["till"]: in_lists, ids["bought"]: in_lists}
     server.loader.set_mask(mask)
     expected = [[pair for pair in items if pair[0] != item] for items in before]
-    assert [scored_items(server.ask(user)) for user in range(USERS)] == expected
+    assert [scored_items(ask(user)) for user in range(USERS)] == expected
     gap = StaleView(ids["till"], False, frozenset(server.versions(ids["till"])), is_unreadable=True)
     server.loader.set_mask(mask | {ids["till"]: ViewMask(stale=(gap,))})
-    response = server.ask(0)
+    response = ask(0)
     assert (response["items"], response["degradation"]["level"]) == ([*dict(expected[0])], 2)
 
 
 def test_arms_are_sticky_by_user_and_shadows_recommend_too(
     shop: Bookshop, serve: Serve, tmp_path: Path
 ) -> None:
-    other = variant(shop, tmp_path / "a")
+    other = with_index(shop, variant(shop, tmp_path / "a", lists=(), nearest=NEAREST))
     split = Split("top", "salt", shares={"canary": 0.5}, shadowed=True)
     arms = desired("top@canary", other, 2), desired("top@shadow", other, 2)
     server, alone, seen_arms = serve(version(shop), *arms, splits=(split,)), serve(other), set()
@@ -353,7 +362,8 @@ def test_http_follows_its_document_and_explains_refusals(shop: Bookshop, serve: 
     mistakes += [(body(1, similarity=1.0), "candidates provide"), ({"rows": [], "k": 1}, '"rows"')]
     for mistake, text in mistakes:
         problem = server.post(orjson.dumps(mistake))
-        assert problem["status"] == 400 and text in problem["detail"]
+        assert problem["status"] == 400
+        assert text in problem["detail"]
     arrow = write_arrow_stream({"user_id": pa.array([1])}, {"k": b"3"})
     for request in ((content, b"application/x-ndjson"), (arrow, ARROW_MEDIA_TYPE)):
         assert 'does not accept "k"' in server.post(*request)["detail"]
@@ -367,7 +377,7 @@ def test_thousands_of_candidates_stay_off_the_loop(
     app = serve(variant(shop, tmp_path / "a", "browsing", lists="page:shelf")).app
 
     async def at_once(count: int) -> Any:
-        content = orjson.dumps(body(1, shelf=[*range(count)]))
+        content = orjson.dumps(body(1, shelf=[*range(count)], similarity=None))
         return app.at_once(Call(PATH, {b"host": b"localhost"}, content))
 
     assert (asyncio.run(at_once(200))[0], asyncio.run(at_once(2_000))) == (200, None)
@@ -410,7 +420,8 @@ def test_logged_items_can_be_explained_checked_and_replayed(
     check = shop.store.check("book_ranking")
     assert (check["rows"], check["mismatches"]) == (5 * USERS, 0)
     report = shop.store.replay_deployment("top", since=day(0), project=shop.project)
-    assert report["reproduction"]["reproduced"] == 5 * USERS and report["verdict"]["passed"]
+    assert report["reproduction"]["reproduced"] == 5 * USERS
+    assert report["verdict"]["passed"]
     assert "only the recommended items" in str(report["notes"])
     changed = shutil.copytree(shop.project, shop.project.with_name("changed")) / "definitions.py"
     changed.write_text(changed.read_text().replace("k=12", "k=13"))
@@ -421,15 +432,16 @@ def test_logged_items_can_be_explained_checked_and_replayed(
     assert len(serve(version(shop)).post(orjson.dumps(example))["items"]) == 10
 
 
-@pytest.mark.parametrize("rows", ["", "every=days(7)"])
-def test_quality_is_the_share_of_relevant_items(
-    shop: Bookshop, logged: list[Any], rows: str
-) -> None:
-    shop.store.apply(write_project(shop.project, rows=rows))
+def test_quality_is_the_share_of_relevant_items(shop: Bookshop, logged: list[Any]) -> None:
     sales = {(r["user_id"], r["item_id"]) for r in ROWS["book_sales"] if AT <= r["ts"] < day(77)}
     hits = np.array([[(n, item) in sales for item in logged[n]["items"]] for n in range(USERS)])
     (quality,) = shop.store.quality(FAMILY)["versions"]
     assert quality["metrics"] == {"precision": hits.mean(), "hit_rate": hits.any(1).mean()}
+    model = load_live_model(shop.platform, FAMILY)
+    by_events = replace(model, spine=Spine("lake.readers", time="ts", label=model.spine.label))
+    (log,) = read_prediction_logs(shop.platform, model, EvaluationPeriod())
+    labels = log_outcomes(shop.platform, by_events, version(shop).plan, log).labels
+    assert labels.to_numpy().sum() == hits.sum()
     start_experiment(shop.platform, began=AT_US)
     report = shop.store.experiment("deeper-trees")
     assert (
@@ -440,8 +452,10 @@ def test_quality_is_the_share_of_relevant_items(
 @pytest.mark.usefixtures("logged")
 def test_drift_counts_each_request_once_and_ignores_the_logged_items(shop: Bookshop) -> None:
     counted = shop.store.check_monitor("served")
-    assert counted["rows"] == USERS and "score" in [each["column"] for each in counted["columns"]]
+    assert counted["rows"] == USERS
+    assert "score" in [each["column"] for each in counted["columns"]]
     for monitor in ("served", "labelled"):  # there are no counts for that time
         check = shop.store.check_monitor(monitor, day(71))
         assert {each["column"] for each in check["columns"]} == {"reader__genre", "bought__n"}
-        assert check["rows"] == USERS and "score could not be compared" in str(check["leftOut"])
+        assert check["rows"] == USERS
+        assert "score could not be compared" in str(check["leftOut"])

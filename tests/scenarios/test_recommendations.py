@@ -53,7 +53,8 @@ def test_recommendations_survive_new_towers_and_an_erasure(
     first = wait_until(lambda: lists(1), 60, "version 1 recommends")
     best = team.api.predict(FAMILY, {"user_id": 0}, k=3)["items"]
     command = "predict", FAMILY, "--json", '{"entities": {"user_id": 0}}', "--k", "3"
-    assert len(best) == 3 and team.data(*command)["items"] == best
+    assert len(best) == 3
+    assert team.data(*command)["items"] == best
     with Traffic(platform, BODIES, 1, 0.2, model=FAMILY) as traffic:
         train(2)
         second = wait_until(lambda: lists(2), 300, "version 2 recommends")

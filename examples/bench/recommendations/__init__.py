@@ -26,7 +26,7 @@ from tondo.examples.bench.sandbox import Sandbox, create_sandbox
 
 _ITEMS, _ROUNDS, _SECONDS = 1_000_000, 5, 5.0
 _TARGETS = {"recall_vs_exact": "≥ 0.95", "cpu_vs_search_and_xgboost": "≤ 2", "p95_ms": "≤ 10"}
-SETTINGS = {"TONDO_SERVING_REPLICAS": "1", "TONDO_ONLINE_CACHE_S": "300"}
+SETTINGS = {"TONDO_SERVING_REPLICAS": "1", "TONDO_ONLINE_CACHE_S": "3600"}
 
 
 def run(platform: Platform, size: int | None = None) -> Json:

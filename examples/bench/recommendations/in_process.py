@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from contextlib import closing
-from statistics import mean, median
+from statistics import median
 
+import faiss
 import numpy as np
 import orjson
 import xgboost
@@ -22,7 +24,7 @@ from tondo.serving.replica import Replica
 from tondo.serving.web.access import OpenAccess
 from tondo.serving.web.answers import OPERATIONS
 from tondo.training.package import Package
-from tondo.training.package.arrays import Floats, Matrix
+from tondo.training.package.arrays import Floats, Ints, Matrix
 from tondo.training.package.candidates.index import ItemIndex
 from tondo.training.package.runtimes import FILES
 
@@ -38,12 +40,13 @@ def measure_in_process(platform: Platform, package: Package, users: Floats) -> d
             DesiredState((DesiredModel(FAMILY, 1, str(package.path), package.digest),))
         )
         recommender, vectors = replica.predictor.model(FAMILY).recommender, users.astype(np.float32)
-        assert recommender is not None and recommender.index is not None
+        assert recommender is not None
+        assert recommender.index is not None
         index = recommender.index()
-        recall = mean(_recall(index, vector) for vector in vectors)
         booster = xgboost.Booster({"nthread": 1}, model_file=package.path / FILES["xgboost"])
         matrices = [_ready_rows(replica, package, user) for user in range(USERS)]
-        search, rounds = index.bare_search(CANDIDATES), []
+        search, rounds = _bare_search(index), []
+        recalls = _recalls(index, search, vectors)
         for _ in range(_ROUNDS):
             request_us = asyncio.run(_time_requests(replica))
             search_us = cpu_us_per_call(search, [*vectors[:, None]])
@@ -53,13 +56,28 @@ def measure_in_process(platform: Platform, package: Package, users: Floats) -> d
             rounds.append((request_us, search_us, trees_us, request_us / (search_us + trees_us)))
     names = "request_cpu_us", "search_cpu_us", "xgboost_cpu_us", "cpu_vs_search_and_xgboost"
     medians = map(median, zip(*rounds, strict=True))
-    return {"recall_vs_exact": recall, **dict(zip(names, medians, strict=True))}
+    return {**recalls, **dict(zip(names, medians, strict=True))}
 
 
-def _recall(index: ItemIndex, vector: Matrix) -> float:
-    rows = np.argpartition(index.vectors @ vector, -CANDIDATES)[-CANDIDATES:]
-    exact = index.items["item_id"].take(rows).to_pylist()
-    return len(index.search(vector, CANDIDATES, (), ()).keys() & exact) / CANDIDATES
+def _bare_search(index: ItemIndex) -> Callable[[Matrix], Ints]:
+    """Returns one call to FAISS that scans and rescores as many items as a request does."""
+    bare = flat = faiss.IndexFlatIP(index.vectors.shape[1])
+    flat.add(index.vectors)
+    faiss.omp_set_num_threads(1)
+    if (search := index.approximate) is not None:
+        search.faiss_index.nprobe = round(search.clusters.scanned / search.sizes.mean())
+        bare = faiss.IndexRefine(search.faiss_index, flat)
+        bare.k_factor = search.clusters.shortlist / CANDIDATES
+    return lambda vector: bare.search(vector, CANDIDATES)[1]
+
+
+def _recalls(index: ItemIndex, bare: Callable[[Matrix], Ints], vectors: Matrix) -> dict[str, float]:
+    keys, own, others = index.items["item_id"].to_numpy(), [], []
+    for vector in vectors:
+        exact = np.argpartition(index.vectors @ vector, -CANDIDATES)[-CANDIDATES:]
+        own.append(np.isin(keys[exact], [*index.search(vector, CANDIDATES, (), ())]))
+        others.append(np.isin(exact, bare(vector[None])))
+    return {"recall_vs_exact": float(np.mean(own)), "search_recall": float(np.mean(others))}
 
 
 def _ready_rows(replica: Replica, package: Package, user: int) -> Matrix:
