@@ -82,11 +82,11 @@ def write(folder: Path, tables: Tables) -> list[Path]:
 def draft(tmp_path: Path) -> Drafter:
     """Drafts a project that predicts the column ``y`` of some tables."""
 
-    def run(tables: Tables, **options: Any) -> Draft:
+    def run(tables: Tables, predict: str = "y", **options: Any) -> Draft:
         folder = tmp_path / f"p{len(list(tmp_path.glob('p[0-9]*')))}"
         files = write(tmp_path, tables)
         options = {"format": Format(), **options}
-        return Draft(folder, draft_project(folder, folder.name, files, "y", **options))
+        return Draft(folder, draft_project(folder, folder.name, files, predict, **options))
 
     return run
 

@@ -17,6 +17,7 @@ from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.project import draft_project
 from tondo.app.starter.service.draft.read.stage import read_tables
 from tondo.app.starter.service.draft.tables import Table
+from tondo.features.durations import DAY
 from tondo.features.reading.format import Format
 
 __all__ = ["draft", "random"]
@@ -119,6 +120,27 @@ def test_a_few_numbers_may_be_classes_or_a_quantity(
     assert f'answer="{other}"' in model.read_text()
     with pytest.raises(BadInput, match="is not valid for column y"):
         draft(tables, answer="probability")
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize("dtype", [int, float])
+def test_an_id_is_not_predicted_as_a_quantity(draft: Drafter, random: Random, dtype: type) -> None:
+    """A few ids are classes, and many are refused. Counts with similar names stay quantities."""
+
+    def model(name: str, count: int, **options: Any) -> str:
+        ids = random.choice(random.integers(10**11, size=count), ROWS).astype(dtype)
+        tables = {"loans": loans(random, **{name: ids})}
+        folder = draft(tables, predict=name, **options).folder
+        return (folder / f"models/{name}/model.py").read_text()
+
+    assert 'answer="classes"' in model("item_id", 12)
+    for options in ({}, {"answer": "classes"}, {"horizon": 28 * DAY}):
+        with pytest.raises(BadInput) as error:
+            model("item_id", 300, **options)
+        assert "guides/recommendations.md" in error.value.hint
+    assert 'answer="value"' in model("item_id", 300, answer="value")
+    for name in ("sales_num", "amount_paid"):
+        assert 'answer="value"' in model(name, 300)
 
 
 @pytest.mark.sampled

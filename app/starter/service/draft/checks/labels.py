@@ -29,11 +29,8 @@ _MIN_MISSING_FRACTION = 0.02
 def _output_type(context: LabelContext) -> Iterator[Finding]:
     """Says whether a few whole numbers are read as classes or as a quantity."""
     outcome, column = context[0].outcome, context[0].outcome.column
-    if (
-        column.dtype == "int"
-        and not context[1].answer
-        and 2 < column.distinct_count <= min(_MAX_CODES, column.non_null_count / 2)
-    ):
+    are_few = 2 < column.distinct_count <= min(_MAX_CODES, column.non_null_count / 2)
+    if column.dtype == "int" and not context[1].answer and (are_few or outcome.answer == "classes"):
         reading, other = (
             ("classes", "value") if outcome.answer == "classes" else ("a quantity", "classes")
         )

@@ -10,6 +10,7 @@ from tondo.app.starter.service.draft.link.links import Link, Links
 from tondo.app.starter.service.draft.link.tenants import with_tenants
 from tondo.app.starter.service.draft.options.arguments import InitOptions
 from tondo.app.starter.service.draft.profile.event_times import find_event_time, linked_event_time
+from tondo.app.starter.service.draft.profile.ids import is_id_label
 from tondo.app.starter.service.draft.profile.key_names import may_be_id_name
 from tondo.app.starter.service.draft.profile.periods import regular_step
 from tondo.app.starter.service.draft.steps import functions
@@ -43,7 +44,12 @@ def link_tables(
             for n in table.columns
             if ((name, n) in keys or may_be_id_name(n)) and (name, n) != options.target
         ]
-        table = with_integer_keys(table, ids)
+        labels = [
+            n
+            for n, c in table.columns.items()
+            if (name, n) == options.target and options.answer != "value" and is_id_label(c)
+        ]
+        table = with_integer_keys(table, [*ids, *labels])
         by_name[name] = table.with_columns(
             replace(column, is_key=True)
             for column in table.select(ids)

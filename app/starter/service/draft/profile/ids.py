@@ -12,6 +12,7 @@ from tondo.app.starter.service.draft.profile.key_names import (
 )
 from tondo.app.starter.service.draft.tables import DraftColumn, Table
 
+RECOMMENDER_HINT = "To recommend items, see docs/guides/recommendations.md."
 _MAX_ORDINAL_VALUES = 30
 """A column like ``floor_number`` is treated as an id above this many distinct values."""
 _CATEGORY_LIMITS = ((100, 5), (1_000, 20))
@@ -25,6 +26,15 @@ def looks_like_id(column: DraftColumn) -> bool:
     if is_id_name(column.name) or column.dtype == "str":
         return True
     return column.distinct_count > (_MAX_ORDINAL_VALUES if may_be_count_name(column.name) else 2)
+
+
+def is_id_label(column: DraftColumn) -> bool:
+    """Checks whether a label names things. A rank, or one such as ``sales_num``, is a quantity."""
+    return (
+        looks_like_id(column.as_key)
+        and column.distinct_count > 2
+        and not may_be_count_name(column.name)
+    )
 
 
 def is_row_id(column: DraftColumn) -> bool:

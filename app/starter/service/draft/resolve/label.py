@@ -13,6 +13,7 @@ from tondo.app.starter.service.draft.options.event_labels import (
     is_event_label,
     parse_event_options,
 )
+from tondo.app.starter.service.draft.profile.ids import RECOMMENDER_HINT, is_id_label
 from tondo.app.starter.service.draft.tables import ColumnName, Table
 
 _NO_COLUMN_CHOICE = "none: show how to predict later events"
@@ -72,6 +73,9 @@ def resolve_event_options(
         return None
     if not is_event_label(predict):
         advice = f"To predict the column {predict} itself, remove --next. " if is_column else ""
+        matches = (table for table in tables if has_column([table], predict))
+        if any(is_id_label(find_column([table], predict, "--predict")[1]) for table in matches):
+            advice = f"{RECOMMENDER_HINT} "
         offers = offer_labels(tables, key, horizon) or "Otherwise, set --predict to one of these."
         raise BadInput(
             "--next requires --predict event, churn, count or sum:COLUMN", advice + offers

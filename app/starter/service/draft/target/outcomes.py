@@ -10,6 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.profile.ids import RECOMMENDER_HINT, is_category, is_id_label
 from tondo.app.starter.service.draft.tables import DraftColumn, Floats
 
 _MAX_CLASSES, _MAX_GRADES = 100, 10
@@ -53,6 +54,12 @@ def infer_outcome(column: DraftColumn, output_type: str = "") -> Outcome:
             f"column {column.name} contains lists, which cannot be predicted",
             "Set --predict to a column with one value per row.",
         )
+    if output_type != "value" and is_id_label(column):
+        # A few strings are classes under any name.
+        is_sparse = not (output_type or column.dtype == "str" or is_category(column))
+        if is_sparse or column.distinct_count > _MAX_CLASSES:
+            raise _too_many_ids_error(column)
+        output_type = output_type or "classes"
     if output_type != "classes":
         _require_exact_numbers(column)
     outcome = _default_outcome(column)
@@ -65,6 +72,20 @@ def infer_outcome(column: DraftColumn, output_type: str = "") -> Outcome:
             f"Use --answer {' or '.join(allowed_types)}.",
         )
     return Outcome(column, output_type)
+
+
+def _too_many_ids_error(column: DraftColumn) -> BadInput:
+    hints = [RECOMMENDER_HINT]
+    if column.distinct_count <= _MAX_CLASSES:
+        hints.append("To predict each value as a class anyway, add --answer classes.")
+    if column.dtype != "str":
+        hints.append("If it is a quantity, add --answer value.")
+    return BadInput(
+        f"target column {column.name!r} looks like an identifier, and its "
+        f"{column.distinct_count:,} distinct {'strings' if column.dtype == 'str' else 'values'} "
+        "are too many for classes",
+        " ".join(hints),
+    )
 
 
 def _require_exact_numbers(column: DraftColumn) -> None:
@@ -116,7 +137,7 @@ def _default_outcome(column: DraftColumn) -> Outcome:
                 f"At most {_MAX_CLASSES} classes are supported. Choose another column.",
             )
         return Outcome(column, "classes")
-    if column.dtype == "int" and sorted(values) == [*range(min(values), max(values) + 1)]:
+    if column.dtype == "int" and max(values) - min(values) + 1 == len(values):
         is_grade = (
             column.distinct_count <= _MAX_GRADES
             and column.distinct_count**2 < column.non_null_count
