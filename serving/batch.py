@@ -7,8 +7,9 @@ process or on Ray.
 from __future__ import annotations
 
 import functools
+import itertools
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -23,22 +24,40 @@ from tondo.features.offline.shuffle.exchange import ExchangePath, read_partition
 from tondo.features.system.lake_files import resolve_file_system
 from tondo.training.package import Package, Runtime, load_package
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, Answer
+from tondo.training.package.candidates.selection import best_first
+from tondo.training.package.columns import compute_column, output_types
 from tondo.training.package.scoring import score_table
 
 OUTPUT_COLUMNS = (PREDICTION, "model_family", "model_version", "model_digest", "run")
 """The columns added to the input rows. Classifiers also add the most probable class."""
+RANK = "rank"
+"""The column with an item's position among a user's best, from 1."""
+QUERY = "__query"
+"""The column that numbers the users, if the joined rows are their candidates."""
 _log = logging.getLogger("tondo.serving")
 
 
 @dataclass(frozen=True, slots=True)
 class BatchModel:
-    """The model used by a batch run. ``find`` maps a digest to its package directory."""
+    """The model used by a batch run. ``find`` maps a digest to its package directory.
+
+    With ``k``, the rows are candidates, of which each user's best ``k`` are kept.
+    """
 
     family: str
     version: int
     digest: str
     find: Callable[[str], Path]
     run: str
+    k: int | None = None
+
+
+@dataclass(slots=True)
+class BatchCounts:
+    """The number of rows written and, with ``k``, of the users that they belong to."""
+
+    rows: int = 0
+    users: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,8 +81,8 @@ def check_columns(spine: Sequence[str], answer: Answer) -> None:
 
 def predict_file(
     model: BatchModel, joined_path: ExchangePath, out: Path, scratch: ExchangePath, run: StageRunner
-) -> int:
-    """Scores a Parquet file of joined rows and returns the row count.
+) -> BatchCounts:
+    """Scores a Parquet file of joined rows.
 
     Rows are written to ``out`` in input order, with ``OUTPUT_COLUMNS`` replacing the features.
     ``joined_path`` and ``scratch`` are local paths or object storage URLs that all tasks must be
@@ -75,13 +94,19 @@ def predict_file(
         _RowGroupTask(model, str(joined_path), n, f"{scratch}/predicted-{n}.arrow") for n in groups
     ]
     scored_paths = run("predict", _predict_row_group, tasks)
-    return write_tables(out, (read_partition([file], 0) for file in scored_paths))
+    tables, counts = (read_partition([file], 0) for file in scored_paths), BatchCounts()
+    counts.rows = write_tables(out, _rank(tables, model.k, counts) if model.k else tables)
+    return counts
 
 
 def predict_table(model: BatchModel, table: pa.Table) -> pa.Table:
     """Scores a table and replaces its feature columns with prediction columns."""
     package, runtime = _load_model(model.find(model.digest), model.digest)
     name = f"{model.family}:{model.version}"
+    features = output_types(package.plan)
+    if model.k and (candidates := package.manifest.candidates):
+        features = features | output_types(candidates.filter_plan)
+        table = table.filter(compute_column(candidates.condition, features, table))
     scores = score_table(name, package, runtime, table)
     if problem := package.manifest.answer.validation_error(scores):
         raise DamagedData(
@@ -92,7 +117,7 @@ def predict_table(model: BatchModel, table: pa.Table) -> pa.Table:
         count = np.count_nonzero(~is_finite.reshape(len(scores), -1).all(axis=1))
         _log.warning("%s predicted NaN or infinity for %d of %d rows", name, count, len(scores))
     predictions = package.manifest.answer.columns(scores)
-    rows = table.drop_columns([output.column for output in package.plan.outputs])
+    rows = table.drop_columns([*features])
     origin = (model.family, model.version, model.digest, model.run)
     provenance = {
         n: pa.repeat(v, table.num_rows) for n, v in zip(OUTPUT_COLUMNS[1:], origin, strict=True)
@@ -105,8 +130,39 @@ def predict_table(model: BatchModel, table: pa.Table) -> pa.Table:
 def _predict_row_group(task: _RowGroupTask) -> str:
     with _open_parquet(task.joined) as file:
         rows = file.read_row_group(task.group)
-    write_parts(task.out, [predict_table(task.model, rows)])
+    rows, k = predict_table(task.model, rows), task.model.k
+    write_parts(task.out, [_keep_best(rows, k).drop_columns(RANK) if k else rows])
     return task.out
+
+
+def _keep_best(rows: pa.Table, k: int) -> pa.Table:
+    """Returns each user's best rows with their ``RANK``. A user's rows must be adjacent."""
+    scores = rows[PREDICTION].to_numpy()
+    starts = np.flatnonzero(np.diff(rows[QUERY].to_numpy())) + 1
+    spans = itertools.pairwise([0, *starts.tolist(), len(rows)])
+    best = [start + best_first(scores[start:end])[:k] for start, end in spans]
+    ranks = pa.array(np.concatenate([np.arange(1, len(each) + 1) for each in best]))
+    return rows.take(np.concatenate(best)).add_column(
+        rows.column_names.index(PREDICTION), RANK, ranks
+    )
+
+
+def _rank(tables: Iterable[pa.Table], k: int, counts: BatchCounts) -> Iterator[pa.Table]:
+    for rows in _whole_users(tables):
+        counts.users += len(rows[QUERY].unique())
+        yield _keep_best(rows, k).drop_columns(QUERY)
+
+
+def _whole_users(tables: Iterable[pa.Table]) -> Iterator[pa.Table]:
+    """Holds back each table's last user, whose candidates may continue in the next row group."""
+    pending: list[pa.Table] = []
+    for table in tables:
+        rows = pa.concat_tables([*pending, table])
+        users = rows[QUERY].to_numpy()
+        if end := np.count_nonzero(users != users[-1:]):
+            yield rows.slice(0, end)
+        pending = [rows.slice(end)]
+    yield from pending
 
 
 def _open_parquet(location: ExchangePath) -> pq.ParquetFile:

@@ -154,6 +154,7 @@ class ModelMethods(OperationClient):
         at: TimestampLike | None = None,
         time: str = "event_time",
         part: str = "",
+        k: int | None = None,
         **written: Unpack[Written],
     ) -> pa.Table:
         """Runs batch prediction, using the feature values as of each row's ``time``.
@@ -161,14 +162,19 @@ class ModelMethods(OperationClient):
         For a two-tower model, set ``part`` to "query" or "item" to get that tower's embeddings.
         Without ``rows``, a model with ``Spine(every=…)`` scores all entities that are active
         ``at`` a time, which defaults to now, or to the end of older data.
+
+        With ``k``, a model with ``candidates`` takes users, and returns a row for each of their
+        best ``k`` items, with its ``rank`` from 1. Without ``rows``, ``k`` defaults to 10.
         """
         from tondo.app.client.arrow_tables import with_added_columns
 
         with self._scratch_directory() as folder:
             write = partial(
-                self.write_predictions, reference, at=at, time=time, part=part, **written
+                self.write_predictions, reference, at=at, time=time, part=part, k=k, **written
             )
-            return with_added_columns(rows, folder / "predicted.arrow", write)
+            return with_added_columns(
+                rows, folder / "predicted.arrow", write, may_drop_rows=k is not None
+            )
 
     def write_predictions(
         self, reference: VersionLike, rows: Any, out: str | Path, *, run: str = "", **options: Any
@@ -180,8 +186,10 @@ class ModelMethods(OperationClient):
         reference = format_version_arg(reference)
         files, at = {} if rows is None else {"rows": rows}, options.pop("at", None)
         params: dict[str, Any] = {"reference": reference, "files": files}
+        if options.get("k") is None:  # older servers reject this field, and at
+            options.pop("k", None)
         params["request"] = {"run": run, **nest_format_options(options)}
-        if at:  # older servers reject the field
+        if at:
             params["request"]["at"] = format_time_arg(at)
         return as_result(
             self._run_long_operation(

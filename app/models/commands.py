@@ -524,11 +524,20 @@ def predict(
             metavar="query|item", help="Output this tower's embeddings instead of predictions."
         ),
     ] = "",
+    k: Annotated[
+        int | None,
+        typer.Option(
+            "--k",
+            min=1,
+            help="For a model with candidates, write this many items for each user. Without "
+            "--spine, defaults to 10.",
+        ),
+    ] = None,
     output: OutputOption = Output.table,
     written: Any = None,
 ) -> None:
     """Run batch prediction with point-in-time features."""
-    options = {"time": time, "part": part, "run": run_id, "at": at}
+    options = {"time": time, "part": part, "run": run_id, "at": at, "k": k}
     result = current_client().write_predictions(reference, spine, out, **options, **written)
     version = f"{result['family']}:{result['version']}"
     target = result["out"] if out.startswith("lake.") else out  # a table's name may have a prefix

@@ -108,6 +108,9 @@ class Prediction(BaseModel):
     part: Literal["", "query", "item"] = ""
     run: Annotated[str, Field(description="The ID of this prediction run.")] = ""
     type: OutputType = "parquet"
+    k: Annotated[
+        int | None, Field(ge=1, description="How many items a recommender returns for each row.")
+    ] = None
 
 
 class Compression(BaseModel):
@@ -296,6 +299,7 @@ def predict_rows(
         request.written.format,
         request.part,
         who.project,
+        request.k,
     )
     name_data(platform, version.name, f"rows={result['rows']}")
     return result

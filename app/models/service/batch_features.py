@@ -2,24 +2,69 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.catalog.kept_views import frozen_reason, frozen_view_finding
+from tondo.app.data.service.expired_rows import expired_join_warnings
 from tondo.app.installation.compose import Platform
 from tondo.features.algebra.view import to_micros_array
+from tondo.features.batch.bad_value_remarks import bad_value_remarks
 from tondo.features.batch.join import spine_column
 from tondo.features.definitions.grid import Grid
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.derived.side_tables import locate_plan
 from tondo.features.findings import Finding
+from tondo.features.offline.checks.empty_features import empty_feature_remarks
+from tondo.features.offline.checks.stored_review import stored_data_remarks
+from tondo.features.offline.checks.text_constants import join_constant_remarks
 from tondo.features.offline.join import Join, JoinReport
+from tondo.features.offline.joining.external_events import external_ranges
 from tondo.features.offline.outputs import write_tables
 from tondo.training.gallery import ModelVersion
 
 _OWN_TIME = "__own_time"
+
+
+@dataclass(frozen=True, slots=True)
+class BatchJoin:
+    """Runs all joins of a batch on the same snapshots, and collects their warnings."""
+
+    platform: Platform
+    join: Join
+    time_column: str
+    snapshots: Mapping[str, int]
+    findings: list[Finding] = field(default_factory=list)
+    _checked_plans: set[str] = field(default_factory=set)
+
+    def __call__(self, plan: ServicePlan, rows: Path, out: Path) -> Path:
+        """Writes the rows with the plan's features to ``out``, and returns that path."""
+        plan = locate_plan(self.platform.lake(), plan)
+        join = partial(self.join, snapshots=self.snapshots)
+        report = join_for_model(join, plan, rows, out, self.time_column)
+        findings = bad_value_remarks(plan, report.bad_values, report.rows)
+        if plan.fingerprint not in self._checked_plans:  # items may be joined for many times
+            self._checked_plans.add(plan.fingerprint)
+            findings += self._check_data(plan, rows, out)
+        reported = {(each.code, each.subject) for each in self.findings}
+        self.findings.extend(each for each in findings if (each.code, each.subject) not in reported)
+        return out
+
+    def _check_data(self, plan: ServicePlan, rows: Path, out: Path) -> Iterator[Finding]:
+        lake, snapshots = self.platform.lake(), self.snapshots
+        views, ranges = (
+            (each.view for each in plan.views),
+            external_ranges([plan], rows, self.time_column),
+        )
+        yield from empty_feature_remarks(plan, out)
+        yield from expired_join_warnings(self.platform, plan, rows, self.time_column, snapshots)
+        yield from join_constant_remarks(plan, out, lake, snapshots, ranges)
+        yield from stored_data_remarks(views, lake, snapshots, ranges=ranges)
 
 
 def join_for_model(
@@ -30,9 +75,9 @@ def join_for_model(
     if grid is None or not pq.read_metadata(rows).num_rows:
         return join(plan, rows, out, time_column=time_column)
     rounded, joined = out.with_name("rounded.parquet"), out.with_name("joined-on-grid.parquet")
-    write_tables(rounded, (_round_times(each, time_column, grid) for each in _read(rows)))
+    write_tables(rounded, (_round_times(each, time_column, grid) for each in read_row_groups(rows)))
     report = join(plan, rounded, joined, time_column=time_column)
-    tables = (_with_times(each, time_column, each[_OWN_TIME]) for each in _read(joined))
+    tables = (_with_times(each, time_column, each[_OWN_TIME]) for each in read_row_groups(joined))
     write_tables(out, (each.drop_columns(_OWN_TIME) for each in tables))
     return report
 
@@ -50,7 +95,8 @@ def frozen_view_warnings(
             yield frozen_view_finding(version, view, reason)
 
 
-def _read(path: Path) -> Iterator[pa.Table]:
+def read_row_groups(path: Path) -> Iterator[pa.Table]:
+    """Reads a Parquet file, one row group at a time."""
     with pq.ParquetFile(path) as file:
         yield from map(file.read_row_group, range(file.num_row_groups))
 

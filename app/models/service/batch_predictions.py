@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -17,7 +19,6 @@ from tondo.app.data.service.derived_state import (
     derived_sources_of_table,
     derived_table_warnings,
 )
-from tondo.app.data.service.expired_rows import expired_join_warnings
 from tondo.app.data.service.hybrid_sources import check_table_is_whole
 from tondo.app.data.service.large_work import create_join, select_runner
 from tondo.app.data.service.load_lock import project_ingest_lock
@@ -33,17 +34,19 @@ from tondo.app.installation.table_owners import (
     resolve_batch_table,
 )
 from tondo.app.models.results import BatchPredictionResult
-from tondo.app.models.service.batch_features import frozen_view_warnings, join_for_model
+from tondo.app.models.service.batch_candidates import (
+    join_candidates,
+    missing_user_warnings,
+    user_plan,
+)
+from tondo.app.models.service.batch_features import BatchJoin, frozen_view_warnings
 from tondo.app.quotas.service.storage import StorageQuota
-from tondo.features.batch.bad_value_remarks import bad_value_remarks
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.side_tables import locate_plan
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
-from tondo.features.offline.checks.empty_features import empty_feature_remarks
-from tondo.features.offline.checks.stored_review import stored_data_remarks
-from tondo.features.offline.checks.text_constants import join_constant_remarks
-from tondo.features.offline.joining.external_events import external_ranges
+from tondo.features.offline.checks.empty_features import read_result_batches
+from tondo.features.offline.join import pin_snapshots, resolve_snapshots
 from tondo.features.offline.lake import Lake, TableSpec
 from tondo.features.offline.outputs import (
     check_output,
@@ -56,14 +59,16 @@ from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.format import Format
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.storage import open_storage
-from tondo.serving.batch import OUTPUT_COLUMNS, BatchModel, check_columns, predict_file
+from tondo.serving.batch import OUTPUT_COLUMNS, BatchCounts, BatchModel, check_columns, predict_file
+from tondo.training.definition.metric_names import DEFAULT_TOP_K
 from tondo.training.gallery import ModelVersion, check_not_pruned
-from tondo.training.package import load_package
+from tondo.training.package import Package, load_package
 from tondo.training.package.answer import PREDICTION
 
 if TYPE_CHECKING:
     from tondo.app.models.service.active_entities import ActiveEntities
 
+_LAKE_FILE_ROWS = 1_000_000
 _RUN_ID_PATTERN = re.compile(r"[\w.-]+")
 
 
@@ -78,12 +83,14 @@ def predict_rows(
     format: Format | None = None,
     part: str = "",
     project: str = "",
+    k: int | None = None,
 ) -> BatchPredictionResult:
     """Joins point-in-time features to the input rows, scores them, and writes the predictions.
 
     ``spine`` and ``out`` are files or lake tables, and ``format`` describes the input file.
     ``part`` selects one tower's embeddings. An output table belongs to ``project``, which defaults
-    to the model's project. Its name is prefixed if another project already uses it.
+    to the model's project. Its name is prefixed if another project already uses it. With ``k``,
+    the input rows are users, and the output has a row for each of their best ``k`` items.
 
     Raises BadInput or NotFound for invalid input. Raises Conflict, without writing anything, if the
     table is reserved, already contains this run's predictions, or would exceed the quota.
@@ -94,7 +101,7 @@ def predict_rows(
         spine = _resolve_table_name(platform, project, spine)
         spine = resolve_batch_table(platform, reading_project, spine) or spine
     write_predictions = partial(
-        _write_predictions, platform, version, spine, time_column, run, advance
+        _write_predictions, platform, version, spine, time_column, run, advance, k
     )
     if not is_lake_table(out):
         return write_predictions(format, part, out, project)
@@ -137,6 +144,7 @@ def _write_predictions(
     time_column: str,
     run_id: str,
     on_progress: ProgressCallback,
+    k: int | None,
     file_format: Format | None,
     part: str,
     destination: str,
@@ -149,8 +157,17 @@ def _write_predictions(
     digest = version.package(part)
     artifact_path = platform.artifacts().path
     package = load_package(artifact_path(digest), digest)
-    plan, output_spec = locate_plan(platform.lake(), package.plan), package.manifest.answer
-    model = BatchModel(version.family, version.version, digest, artifact_path, run_id)
+    if k is None and package.manifest.candidates and not isinstance(spine, str):
+        k = DEFAULT_TOP_K
+    candidates = package.manifest.candidates if k else None
+    if k and candidates is None:
+        raise BadInput(
+            f"{version.name} has no candidates, so it cannot choose the best {k} items",
+            "Remove --k, or train a ranking model with candidates=Candidates(…).",
+        )
+    trained_plan = package.manifest.full_plan if k else package.plan
+    plan, output_spec = locate_plan(platform.lake(), trained_plan), package.manifest.answer
+    model = BatchModel(version.family, version.version, digest, artifact_path, run_id, k)
     is_table, lake = is_lake_table(destination), platform.lake()
     path = platform.home.reports / "predictions.parquet" if is_table else Path(destination)
     if is_table:
@@ -159,8 +176,8 @@ def _write_predictions(
             raise Conflict(message, "Pass a different ID with --run.")
         path.parent.mkdir(parents=True, exist_ok=True)
     check_output(path, pa.schema([(PREDICTION, output_spec.arrow)]))
-    with sibling_scratch_dir(path) as folder:
-        rows, joined_path = folder / "rows.parquet", folder / "joined.parquet"
+    with sibling_scratch_dir(path) as folder, ExitStack() as stack:
+        rows = folder / "rows.parquet"
         remarks, origin = ConversionWarnings(), RowLineage(family=version.family)
         sources = [each.view.source for each in plan.views]
         if not isinstance(spine, str):
@@ -177,41 +194,55 @@ def _write_predictions(
             write_tables(rows, [lake.scan(spine)])
         else:
             rows = Path(spine)
-        rows = cast_spine_file(
-            plan, rows, time_column, file_format, folder / "typed.parquet", remarks
-        )
-        join_report = join_for_model(
-            create_join(platform, on_progress), plan, rows, joined_path, time_column
-        )
-        check_columns(pq.read_schema(joined_path).names, output_spec)
-        ranges = external_ranges([plan], rows, time_column)
+        input_plan = user_plan(candidates) if candidates else plan
+        with _suggesting_k(package, k):
+            rows = cast_spine_file(
+                input_plan, rows, time_column, file_format, folder / "typed.parquet", remarks
+            )
+            snapshots = resolve_snapshots(plan, lake)
+            stack.enter_context(pin_snapshots(lake, snapshots))
+            join = BatchJoin(platform, create_join(platform, on_progress), time_column, snapshots)
+            joined_path = inputs_path = join(input_plan, rows, folder / "joined.parquet")
+        check_columns(pq.read_schema(inputs_path).names, output_spec)
+        if candidates:
+            joined_path = folder / "joined-pairs.parquet"
+            join_candidates(package, join, inputs_path, joined_path, on_progress)
         value_remarks = [
             *(() if isinstance(spine, str) else spine.remarks),
-            *frozen_view_warnings(platform, version, package.plan),
-            *bad_value_remarks(plan, join_report.bad_values, join_report.rows),
-            *empty_feature_remarks(plan, joined_path),
-            *expired_join_warnings(platform, plan, rows, time_column, join_report.snapshots),
-            *derived_table_warnings(platform, sources, join_report.snapshots),
-            *join_constant_remarks(plan, joined_path, lake, join_report.snapshots, ranges),
-            *stored_data_remarks(
-                (each.view for each in plan.views), lake, join_report.snapshots, ranges=ranges
-            ),
+            *frozen_view_warnings(platform, version, trained_plan),
+            *join.findings,
+            *derived_table_warnings(platform, sources, snapshots),
         ]
         predictions_path = folder / "predicted.parquet" if is_table else path
-        count = _predict(platform, model, joined_path, predictions_path, on_progress)
+        counts = _predict(platform, model, joined_path, predictions_path, on_progress)
+        if candidates:
+            value_remarks += missing_user_warnings(inputs_path, counts.users)
         if is_table:
             _append_to_table(platform, predictions_path, destination, origin, project, run_id)
     result: BatchPredictionResult = {
         "out": destination,
-        "rows": count,
+        "rows": counts.rows,
         "family": model.family,
         "version": model.version,
         "digest": model.digest,
         "run": run_id,
-        "snapshots": dict(join_report.snapshots),
+        "snapshots": snapshots,
         "remarks": [],
     }
     return with_findings(result, [*remarks.messages(), *value_remarks])
+
+
+@contextmanager
+def _suggesting_k(package: Package, k: int | None) -> Iterator[None]:
+    """Replaces the hint if a recommender is given users, but no ``k``."""
+    try:
+        yield
+    except BadInput as error:
+        candidates = None if k else package.manifest.candidates
+        if candidates and error.what.endswith(f"has no column {candidates.item!r}"):
+            hint = "To get each user's best items, add --k 10, or k=10 in Python."
+            raise BadInput(error.what, hint) from None
+        raise
 
 
 def _append_to_table(
@@ -222,21 +253,30 @@ def _append_to_table(
     project: str,
     run_id: str,
 ) -> None:
-    lake, predictions = platform.lake(), pq.read_table(predictions_path)
+    lake, schema = platform.lake(), pq.read_schema(predictions_path)
     with platform.catalog() as catalog:
-        _check_source_timestamps(catalog, destination, predictions)
+        _check_source_timestamps(catalog, destination, predictions_path)
     markers = {
         TABLE_PROJECT_KEY: project,
         **_build_lineage_entries(lake, origin, destination),
     }
     with project_ingest_lock(quota := StorageQuota.for_project(platform, project)):
-        quota.check_tables([predictions])
-        lake.create(TableSpec(destination, predictions.schema.remove_metadata()))
-        lake.append(destination, predictions, digest=run_id, summary=markers)
+        quota.check_tables(_read_for_lake(predictions_path))
+        lake.create(TableSpec(destination, schema.remove_metadata()))
+        lake.append(destination, _read_for_lake(predictions_path), digest=run_id, summary=markers)
 
 
-def _check_source_timestamps(catalog: Catalog, table: str, predictions: pa.Table) -> None:
+def _read_for_lake(path: Path) -> Iterator[pa.Table]:
+    """Reads predictions in parts that fit in memory, each of which becomes a data file."""
+    with pq.ParquetFile(path, pre_buffer=False) as file:
+        if not file.metadata.num_rows:
+            yield file.read()
+        yield from map(pa.table, file.iter_batches(_LAKE_FILE_ROWS))
+
+
+def _check_source_timestamps(catalog: Catalog, table: str, path: Path) -> None:
     """Raises BadInput if the table backs a source and any row is missing a required timestamp."""
+    schema, total = pq.read_schema(path), pq.read_metadata(path).num_rows
     resources = catalog.resources("Source")
     sources = (
         resource.definition
@@ -245,14 +285,15 @@ def _check_source_timestamps(catalog: Catalog, table: str, predictions: pa.Table
     )
     for source in (resource for resource in sources if isinstance(resource, Source)):
         for name in (source.event_time, source.available_at):
-            column = predictions[name] if name in predictions.column_names else None
-            missing_count = len(predictions)
-            if column is not None and pa.types.is_timestamp(column.type):
-                missing_count = column.null_count
+            missing_count = total
+            if name in schema.names and pa.types.is_timestamp(schema.field(name).type):
+                missing_count = sum(
+                    rows[name].null_count for rows in read_result_batches(path, [name])
+                )
             if missing_count:
                 raise BadInput(
                     f"{table} backs source {source.name}, which requires a timestamp in "
-                    f"{name!r}; {missing_count:,} of {len(predictions):,} rows are missing it",
+                    f"{name!r}; {missing_count:,} of {total:,} rows are missing it",
                     "Choose another table with --out, or write to a file and load it with "
                     f"tondo features ingest {source.name} FILE, which validates the rows.",
                 )
@@ -282,7 +323,7 @@ def _predict(
     joined_path: Path,
     out: Path,
     on_progress: ProgressCallback,
-) -> int:
+) -> BatchCounts:
     """Scores the joined rows into ``out``, staging them in shared storage for remote nodes."""
     rows = pq.read_metadata(joined_path).num_rows
     runner, exchange_location = select_runner(platform, "predictions", rows, on_progress)

@@ -68,6 +68,12 @@ def test_a_batch_gives_what_online_answers(
 
 
 @pytest.mark.parametrize("version", [CLASSES], indirect=True)
+def test_k_needs_a_model_with_candidates(platform: Platform, version: ModelVersion) -> None:
+    with pytest.raises(BadInput, match="has no candidates"):
+        predict_rows(platform, version, "a.csv", "b.csv", "at", "run-1", lambda *_: None, k=3)
+
+
+@pytest.mark.parametrize("version", [CLASSES], indirect=True)
 def test_a_batch_reads_and_writes_the_lake_once(platform: Platform, version: ModelVersion) -> None:
     """Rows of a table become rows of another; a run that is repeated adds nothing."""
     lake = platform.lake()
