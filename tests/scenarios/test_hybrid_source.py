@@ -10,6 +10,12 @@ from tondo.features.durations import DAY
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(900)]
 PROJECT = "apiVersion: tondo/v1\nkind: Project\nmetadata: {name: tolls}\n"
+SCHEDULE = """
+apiVersion: tondo/v1
+kind: Schedule
+metadata: {name: tolls}
+spec: {view: tolls_paid, new_data: true, cool_down: 1s}
+"""
 DEFINITIONS = """
 from tondo import features as f
 
@@ -40,6 +46,7 @@ def test_the_table_replaces_the_streamed_events_before_its_boundary(platform, tm
         return value
 
     platform.tondo("apply", str(project), "--yes")
+    resources = ["FeatureService/toll_totals", "FeatureView/tolls_paid", "Source/tolls"]
     try:
         wrong, late = event(START, x=10), event(START, x=100)
         wait_until(lambda: send(wrong), 180, "events are accepted")
@@ -50,6 +57,13 @@ def test_the_table_replaces_the_streamed_events_before_its_boundary(platform, tm
         assert platform.data("features", "materialize", "tolls_paid")["updatedKeys"] == 1
         assert send(late, event(START, x=5), event(START + DAY, x=1_000))
         assert_eventually(lambda: total() == 1_121, 60, "only the new day's event is added")
+
+        (project / "schedule.yaml").write_text(SCHEDULE)
+        platform.tondo("apply", str(project), "--yes")
+        resources.insert(0, "Schedule/tolls")
+        for day, expected in ((1, 2_121), (2, 4_121)):  # the first may be the schedule's first run
+            table.append(rows([event(START + day * DAY, x=2_000)], START + (day + 1) * DAY))
+            wait_until(lambda n=expected: total() == n, 300, "the schedule notices the commit")
     finally:  # other scenarios count the platform's workers
-        for name in ("FeatureService/toll_totals", "FeatureView/tolls_paid", "Source/tolls"):
+        for name in resources:
             platform.tondo("delete", name, "--yes")

@@ -23,8 +23,10 @@ from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.errors import BadInput, Conflict, Unavailable
 from tondo.features.findings.results import read_findings
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.online.loading.incremental import tail_recipe
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
+from tondo.features.online.store import TailSummary
 from tondo.features.online.view_ids import view_id
 from tondo.features.outside.table import open_external
 from tondo.features.values.keys import key_bytes
@@ -67,6 +69,16 @@ class Shop:
         self.snapshot = outcome.version.snapshot
         self.bookmark = self.events.bookmark(self.snapshot)
         return outcome.full_load_reason or outcome.updated_keys
+
+
+def test_a_version_from_a_release_without_bookmarks_is_loaded_in_full_once(tmp_path):
+    shop = Shop("parquet", tmp_path)
+    (version,) = shop.store.versions(view_id(shop.view))
+    shop.store.publish(version, TailSummary(9, 0, tail_recipe(shop.view)))
+    shop.table.append(events(9))
+    assert shop.refresh() == "the current version was written by an earlier release"
+    shop.table.append(events(10))
+    assert shop.refresh() == 1
 
 
 def destroy_data_files(folder):
