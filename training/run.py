@@ -407,6 +407,8 @@ def _notes(
     notes = refit_notes(model, dataset, refit) if refit else []
     if inputs.champion and inputs.champion.is_refit and not comparison.problem:
         notes.append("The champion was refitted on all rows, so its held-out model was compared.")
+    if inputs.recommender and (nearest := inputs.recommender.plan.nearest) and nearest.model:
+        notes.append(f"The nearest items come from {nearest.model}.")
     return [*notes, *popularity_notes(model, dataset)]
 
 

@@ -38,12 +38,13 @@ def summarize_run(run: RunDetails) -> Summary:
         title += ", promoted to champion" if result["promoted"] else ""
         scores["by popularity"] = result.get("popularity")
         scores |= {name: {result["metric"]: value} for name, value in result["baselines"].items()}
+    metrics = [name for name in run["metrics"] if not name.endswith("_by_popularity")]
     rows = [
-        [name, *(format_cell(values.get(metric)) for metric in run["metrics"])]
+        [name, *(format_cell(values.get(metric)) for metric in metrics)]
         for name, values in scores.items()
         if values
     ]
-    return Summary(title, [*lines, timing], Table(["On test rows", *run["metrics"]], rows))
+    return Summary(title, [*lines, timing], Table(["On test rows", *metrics], rows))
 
 
 def _details(run: RunDetails, result: TrainingResult) -> Iterator[str]:
