@@ -30,6 +30,7 @@ from tondo.serving.handler import RequestHandler
 from tondo.serving.inputs.policy import TIERS
 from tondo.serving.models.cache import ModelCache, ModelMemoryMetrics
 from tondo.serving.models.desired import DesiredModel
+from tondo.serving.models.indexes import NodeIndexes
 from tondo.serving.models.loader import ReplicaLoader, shared_package_path
 from tondo.serving.models.slots import ModelSlots
 from tondo.serving.monitoring.input_counts import InputCounts
@@ -129,6 +130,11 @@ def create_replica(
         app.handler.runs_functions = True
         return FunctionHost(cache.reserve, exporter)
 
+    def clear_caches() -> None:
+        loader.clear_caches()
+        indexes.refresh()  # so that a follower confirms an erasure only after the old file is gone
+
+    indexes = NodeIndexes(stores.store, home.indexes)
     loader = ReplicaLoader(
         stores.store,
         stores.reads,
@@ -145,6 +151,7 @@ def create_replica(
         gpu_model=str(pool) if has_gpu else "",
         locate=stores.locate,
         is_outdated=stores.is_outdated,
+        indexes=indexes,
     )
     traces = _create_traces(platform)
     load_model = traces.models(loader.model) if traces else loader.model
@@ -197,7 +204,8 @@ def create_replica(
         rpc=None if pool else _create_rpc_server(settings, app.handler),
         door=entry_app,
         stop_functions=loader.stop_functions,
-        clear_caches=loader.clear_caches,
+        clear_caches=clear_caches,
+        refresh_indexes=indexes.refresh,
         refresh_erasures=ReplicaErasures(
             home, loader.set_mask, prediction_log, loader.outage
         ).refresh,
