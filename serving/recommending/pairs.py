@@ -54,9 +54,9 @@ class PairLayout:
     def ranker_rows(self, served: Sequence[Served], numbers: Ints) -> Sequence[Served]:
         """Returns these rows as the ranker's own reader would have."""
         rows, width, roles = numbers.tolist(), self._width, self._roles
-        if not isinstance(served, ServedBlock):
+        if type(served) is not ServedBlock:
             return [self._ranker_row(served[row]) for row in rows]
-        data, objects = _bytes(served)[numbers, :width].tobytes(), served.objects
+        data, objects = _bytes(served).take(numbers, 0)[:, :width].tobytes(), served.objects
         if objects:  # those of other rows must not reach the log
             data, objects = native.block_part(data, objects)
         positions = [*map(served.positions.__getitem__, rows)]
@@ -75,11 +75,11 @@ class PairLayout:
 
 def _bytes(block: ServedBlock) -> np.ndarray:
     """Returns a block's data by row and output."""
-    return np.frombuffer(block.data, np.uint8).reshape(len(block), block.width, -1)
+    return np.ndarray((len(block), block.width, PACKED_VALUE.itemsize), np.uint8, block.data)
 
 
 def _column(served: Sequence[Served], index: int, dtype: str) -> MaskedColumn:
-    if not isinstance(served, ServedBlock):
+    if type(served) is not ServedBlock:
         values = pa.array([row.values[index] for row in served], storage_type(dtype))
         errors = np.array([row.states[index] == "error" for row in served])
         return replace(from_array(values, dtype), errors=errors)
@@ -88,6 +88,6 @@ def _column(served: Sequence[Served], index: int, dtype: str) -> MaskedColumn:
     types = served.data[start::stride].translate(_TYPE_OF_TAG)
     if dtype in _PACKED_TYPES and types.count(_PACKED_TYPES[dtype]) == count:
         numbers = np.ndarray(count, NUMPY_DTYPES[dtype], served.data, start + 1, (stride,))
-        return MaskedColumn(numbers.copy(), np.zeros(count, bool), np.zeros(count, bool))
+        return MaskedColumn(numbers.copy(), none := np.zeros(count, bool), none)
     values = native.block_values(_bytes(served)[:, index].tobytes(), served.objects)
     return from_array(pa.array(values, storage_type(dtype)), dtype)

@@ -102,7 +102,7 @@ class Recommender:
 
     def _find_items(self, served: Sequence[Served]) -> tuple[dict[Any, float | None], Degradation]:
         plan, outputs = self.plan, self.shape.outputs
-        values = served.values()[0] if isinstance(served, ServedBlock) else served[0].values
+        values = served.values()[0] if type(served) is ServedBlock else served[0].values
         features = dict(zip(outputs, values, strict=True))
         degradation = compute_degradation(outputs, served)
         for name, last_items in self.shared_lists.items():
@@ -132,7 +132,7 @@ class Recommender:
         return pairs
 
     def _score(self, model: LoadedModel, served: Sequence[Served]) -> Floats:
-        if isinstance(served, ServedBlock) and model.prepare_many is not None:
+        if type(served) is ServedBlock and model.prepare_many is not None:
             matrix = model.prepare_many(served)
         else:
             matrix = model.prepare([row.values for row in served])

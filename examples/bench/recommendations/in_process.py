@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import closing
 from statistics import median
+from typing import Any
 
 import faiss
 import numpy as np
@@ -61,12 +62,12 @@ def measure_in_process(platform: Platform, package: Package, users: Floats) -> d
 
 def _bare_search(index: ItemIndex) -> Callable[[Matrix], Ints]:
     """Returns one call to FAISS that scans and rescores as many items as a request does."""
-    bare = flat = faiss.IndexFlatIP(index.vectors.shape[1])
-    flat.add(index.vectors)
+    bare: Any = faiss.IndexFlatIP(index.vectors.shape[1])
+    bare.add(index.vectors)
     faiss.omp_set_num_threads(1)
     if (search := index.approximate) is not None:
         search.faiss_index.nprobe = round(search.clusters.scanned / search.sizes.mean())
-        bare = faiss.IndexRefine(search.faiss_index, flat)
+        bare = faiss.IndexRefine(search.faiss_index, bare)
         bare.k_factor = search.clusters.shortlist / CANDIDATES
     return lambda vector: bare.search(vector, CANDIDATES)[1]
 
