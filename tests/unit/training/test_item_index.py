@@ -92,6 +92,12 @@ def test_a_large_index_survives_its_file():
         decode_index(PLAIN, content[:-100])
 
 
+@pytest.mark.thorough
+def test_a_large_index_of_equal_vectors_finds_enough():
+    index = index_of(PLAIN, np.ones((MAX_EXACT_ITEMS + 1, 4)))
+    assert [*index.search(np.ones(4), 200, [], ()).values()] == [4] * 200
+
+
 SHAPES = {
     "no structure": lambda x, random: x,
     "far from zero": lambda x, random: x / np.arange(1, 17) + 5,

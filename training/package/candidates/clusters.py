@@ -15,11 +15,13 @@ from numpy.typing import NDArray
 
 from tondo.features.errors import BadInput
 from tondo.features.system.extras import module_install_hint
-from tondo.training.package.arrays import Ints, Matrix
+from tondo.training.package.arrays import Floats, Ints, Matrix
 
 LEVELS = 16
 _CLUSTER_RECALL, _RECALL = 0.98, 0.97
 """What calibration demands of the choice of clusters, and of the whole search."""
+_MAX_RISK, _MIN_SCANNED = 0.1, 10
+"""However easy calibration was: the risk, and the items scanned for each one to find."""
 _QUERIES = 64
 _SAMPLES_PER_CLUSTER = 64
 _BATCH_ROWS = 16_384
@@ -31,20 +33,24 @@ class Clusters:
 
     Attributes:
         centers: Each cluster's center, relative to the mean of the vectors.
-        levels: For each dimension, the distances from a center that a code can stand for.
+        covariance: That of the vectors' offsets from their centers.
+        spreads: The size of each cluster's offsets, relative to that.
+        levels: For each dimension, the offsets that a code can stand for.
         members: Each item's cluster.
         codes: Each item's levels, two in a byte.
-        scanned: How many items' codes are scanned.
-        shortlist: How many of them are then compared exactly.
+        shortlist: How many items are compared exactly.
+        risk: The estimated share of the nearest items in the clusters that are not scanned.
     """
 
     centers: Matrix
+    covariance: Matrix
+    spreads: Matrix
     levels: Matrix
     members: NDArray[np.uint16]
     codes: NDArray[np.uint8]
-    count: int
-    scanned: int
-    shortlist: int
+    count: int = 1
+    shortlist: int = 1
+    risk: float = 0
 
 
 class Subset(NamedTuple):
@@ -79,22 +85,50 @@ class ClusterSearch:
         sizes = np.bincount(self.clusters.members.compress(mask), minlength=len(self.sizes))
         return Subset(np.packbits(mask, bitorder="little"), sizes)
 
+    def rank_clusters(self, vector: Matrix, count: int, sizes: Ints) -> tuple[Ints, Floats]:
+        """Returns the clusters, best first, and the risk of stopping before each.
+
+        The estimate takes a cluster's scores to be normally distributed. So the effort adapts to
+        the query, and to a filter that leaves ``sizes`` items, perhaps none of them near.
+        """
+        clusters = self.clusters
+        means = np.einsum("ij,j->i", clusters.centers, vector).astype(np.float64)
+        deviation = np.sqrt(abs(vector @ clusters.covariance @ vector), dtype=np.float64)
+        deviations = clusters.spreads * deviation + 1e-30
+
+        def count_above(score: float) -> Floats:
+            z = np.minimum((score - means) / deviations, 15)
+            counts: Floats = sizes / (1 + np.exp(z * (1.6 + 0.07 * z * z)))  # nearly a normal tail
+            return counts
+
+        order = np.argsort(-means)
+        low = means[order[: sizes[order].cumsum().searchsorted(2 * count) + 1][-1]]
+        high = (means + 4 * deviations)[sizes > 0].max()
+        for _ in range(4):  # bisects for the lowest score of the nearest items
+            middle = (low + high) / 2
+            low, high = (middle, high) if count_above(middle).sum() > count else (low, middle)
+        order = np.argsort((low - means) / deviations)
+        order = order[sizes[order] > 0]
+        remaining = count_above(low)[order[::-1]].cumsum()[::-1]
+        return order, remaining / remaining[0]
+
+    def choose_clusters(self, vector: Matrix, count: int, sizes: Ints) -> Ints:
+        """Returns the clusters to scan."""
+        order, risks = self.rank_clusters(vector, count, sizes)
+        least = int(sizes[order].cumsum().searchsorted(_MIN_SCANNED * count)) + 1
+        return order[: max(least, int((risks >= self.clusters.risk).sum()))]
+
     def shortlist(self, vector: Matrix, count: int, subset: Subset | None = None) -> Ints:
         """Returns sorted rows that include most of the ``count`` nearest to a non-zero vector."""
         faiss, clusters = self._faiss, self.clusters
         vector, depth = vector / np.abs(vector).max(), max(1, count / clusters.count)
-        sizes, scores = subset.sizes if subset else self.sizes, clusters.centers @ vector
-        order = np.argsort(-scores)
-        order = order[sizes[order] > 0]
+        order = self.choose_clusters(vector, count, subset.sizes if subset else self.sizes)
         length = math.ceil(clusters.shortlist * depth)
-        # Only items that pass count as effort, since a filter may exclude all the near clusters.
-        scanned = max(length, clusters.scanned * math.sqrt(depth))
-        order = order[: sizes[order].cumsum().searchsorted(scanned) + 1]
         options = faiss.SearchParametersIVF()
         options.nprobe = len(order)
         options.sel = _selector = subset and faiss.IDSelectorBitmap(subset.bits)  # kept alive
         rows = np.empty(length, np.int64)
-        arrays = order, scores[order], np.empty(length, np.float32), rows
+        arrays = order, clusters.centers[order] @ vector, np.empty(length, np.float32), rows
         self.faiss_index.search_preassigned_c(
             1, faiss.swig_ptr(vector), length, *map(faiss.swig_ptr, arrays), False, options
         )
@@ -113,11 +147,12 @@ def build_search(vectors: Matrix, count: int) -> ClusterSearch | None:
     like_items = vectors[random.choice(np.flatnonzero(is_nonzero), _QUERIES)]
     queries = np.vstack([like_items, random.standard_normal(like_items.shape, np.float32)])
     _, nearest = faiss.knn(queries, vectors, count, faiss.METRIC_INNER_PRODUCT)
-    order = np.argsort(-queries @ clusters.centers.T)
-    items_before = np.empty_like(order)
-    np.put_along_axis(items_before, order, search.sizes[order].cumsum(1) - search.sizes[order], 1)
-    efforts = np.take_along_axis(items_before, clusters.members[nearest], 1).reshape(2, -1)
-    scanned = int(np.quantile(efforts, _CLUSTER_RECALL, axis=1).max()) + 1
+    risks = np.zeros((len(queries), len(search.sizes)))
+    for query, by_cluster in zip(queries, risks, strict=True):
+        order, estimates = search.rank_clusters(query, count, search.sizes)
+        by_cluster[order] = estimates
+    lost_at = np.take_along_axis(risks, clusters.members[nearest], 1).reshape(2, -1)
+    risk = min(_MAX_RISK, float(np.quantile(lost_at, 1 - _CLUSTER_RECALL, axis=1).min()))
 
     def recall(query: Matrix, rows: Ints) -> float:
         """Compares scores, because items with equal vectors are equally good."""
@@ -127,10 +162,10 @@ def build_search(vectors: Matrix, count: int) -> ClusterSearch | None:
 
     length = 2 * count
     while length * 8 <= len(vectors):
-        search.clusters = replace(clusters, count=count, scanned=scanned, shortlist=length)
+        search.clusters = replace(clusters, count=count, shortlist=length, risk=risk)
         if np.reshape([*map(recall, queries, nearest)], (2, -1)).mean(1).min() >= _RECALL:
             return search
-        length += length // 2
+        length += length // 4 + 1
     return None
 
 
@@ -153,17 +188,28 @@ def _compress(faiss: Any, vectors: Matrix, random: np.random.Generator) -> Clust
     quantizer = faiss.ProductQuantizer(width, width, 4)
     quantizer.train(sample - centers[kmeans.assign(sample)[1]])
     levels = np.sort(faiss.vector_to_array(quantizer.centroids).reshape(width, LEVELS))
-    members, codes = [], []
+    members, codes, squares, covariance = [], [], np.zeros(count), np.zeros((width, width))
     for batch in batches:
         members.append(kmeans.assign(batch - mean)[1].astype(np.uint16))
         offsets = batch - mean - centers[members[-1]]
+        squares += np.bincount(members[-1], np.square(offsets).sum(1), count)
+        covariance += offsets.T @ offsets / total
         # With one dimension per code, this is several times faster than the quantizer's own search.
         steps = np.zeros(offsets.shape, np.uint8)
         for boundary in (levels[:, 1:] + levels[:, :-1]).T.copy() / 2:
             steps += offsets > boundary
         steps = np.pad(steps, ((0, 0), (0, width % 2)))
         codes.append(steps[:, ::2] | steps[:, 1::2] << 4)
-    return Clusters(centers, levels, np.concatenate(members), np.vstack(codes), total, total, total)
+    sizes = np.bincount(np.concatenate(members), minlength=count)
+    spreads = np.sqrt(squares / (sizes * covariance.trace() + 1e-100))
+    return Clusters(
+        centers=centers,
+        covariance=covariance.astype(np.float32),
+        spreads=spreads.astype(np.float32),
+        levels=levels,
+        members=np.concatenate(members),
+        codes=np.vstack(codes),
+    )
 
 
 def _import_faiss(items: int) -> Any:

@@ -45,6 +45,7 @@ class ItemIndex:
     ) -> None:
         self.items, self.vectors, self.approximate = items.combine_chunks(), vectors, approximate
         self._keys = self.items[plan.item]
+        self._numbers = self._keys.to_numpy() if plan.item_dtype == "int" else None
         squares = np.einsum("ij,ij->i", vectors, vectors, dtype=np.float64)
         self._max_norm = float(squares.max(initial=0)) ** 0.5
         has_filter = plan.filter_arguments and len(items)
@@ -72,8 +73,13 @@ class ItemIndex:
         with np.errstate(over="ignore"):
             scores = exact_scores(self.vectors.take(rows, 0), vector)
         order = np.argsort(-scores, kind="stable")[:depth]
-        pairs = zip(self._keys.take(rows[order]).to_pylist(), scores[order].tolist(), strict=True)
+        pairs = zip(self._take_keys(rows[order]), scores[order].tolist(), strict=True)
         return dict([pair for pair in pairs if pair[0] not in exclude][:count])
+
+    def _take_keys(self, rows: Ints) -> list[Any]:
+        if self._numbers is None:
+            return [*self._keys.take(rows).to_pylist()]
+        return [*self._numbers[rows].tolist()]  # Arrow takes much longer
 
     def _preselect(self, vector: Matrix, count: int, rows: Ints | Subset | None) -> Ints:
         """Narrows the rows (None for all) to those that may be among the nearest, in order."""

@@ -13,6 +13,8 @@ from tondo.training.package.candidates.clusters import LEVELS, Clusters, Cluster
 from tondo.training.package.candidates.index import ItemIndex
 from tondo.training.package.candidates.plan import CandidatePlan
 
+_ARRAYS = ("centers", "covariance", "spreads", "levels")
+
 
 def encode_index(index: ItemIndex) -> pa.Buffer:
     """Returns the file's content."""
@@ -21,11 +23,8 @@ def encode_index(index: ItemIndex) -> pa.Buffer:
         clusters = index.approximate.clusters
         rows = rows.append_column("__cluster", pa.array(clusters.members))
         rows = rows.append_column("__code", _to_lists(clusters.codes))
-        metadata = {
-            "centers": clusters.centers.tobytes(),
-            "levels": clusters.levels.tobytes(),
-            "effort": orjson.dumps([clusters.count, clusters.scanned, clusters.shortlist]),
-        }
+        metadata = {name: getattr(clusters, name).tobytes() for name in _ARRAYS}
+        metadata["effort"] = orjson.dumps([clusters.count, clusters.shortlist, clusters.risk])
     sink = pa.BufferOutputStream()
     with pa.ipc.new_file(sink, rows.schema.with_metadata(metadata)) as writer:
         writer.write_table(rows)
@@ -37,18 +36,8 @@ def decode_index(plan: CandidatePlan, content: pa.Buffer) -> ItemIndex:
     try:
         rows = pa.ipc.open_file(content).read_all().combine_chunks()
         rows.validate(full=True)
-        vectors, search = _to_matrix(rows["__vector"], np.float32), None
-        if metadata := rows.schema.metadata:
-            # FAISS trusts these shapes, and an exported file may come from anyone.
-            total, width = vectors.shape
-            centers = np.frombuffer(metadata[b"centers"], np.float32).reshape(-1, width)
-            levels = np.frombuffer(metadata[b"levels"], np.float32).reshape(width, LEVELS)
-            members = np.asarray(rows["__cluster"], np.uint16)
-            codes = _to_matrix(rows["__code"], np.uint8).reshape(total, (width + 1) // 2)
-            effort = orjson.loads(metadata[b"effort"])
-            if members.max() >= len(centers) or not all(0 < each <= total for each in effort):
-                raise ValueError("a number is out of range")
-            search = ClusterSearch(Clusters(centers, levels, members, codes, *effort))
+        vectors = _to_matrix(rows["__vector"], np.float32)
+        search = ClusterSearch(_read_clusters(rows)) if rows.schema.metadata else None
         return ItemIndex(plan, rows.select([plan.item, *plan.filter_columns]), vectors, search)
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise damaged_index_error(plan) from error
@@ -57,6 +46,27 @@ def decode_index(plan: CandidatePlan, content: pa.Buffer) -> ItemIndex:
 def damaged_index_error(plan: CandidatePlan) -> DamagedData:
     """Returns the error for an index that cannot be read."""
     return DamagedData(f"the index of {plan.item} is damaged", f"{plan.index_hint} --full")
+
+
+def _read_clusters(rows: pa.Table) -> Clusters:
+    """Checks all shapes, because FAISS trusts them and an exported file may come from anyone."""
+    metadata, width = rows.schema.metadata, rows["__vector"].type.list_size
+    arrays = {name: np.frombuffer(metadata[name.encode()], np.float32) for name in _ARRAYS}
+    count, shortlist, risk = orjson.loads(metadata[b"effort"])
+    members = np.asarray(rows["__cluster"], np.uint16)
+    if members.max() >= len(arrays["spreads"]) or not 0 < count <= shortlist <= len(rows):
+        raise ValueError("a number is out of range")
+    return Clusters(
+        centers=arrays["centers"].reshape(len(arrays["spreads"]), width),
+        covariance=arrays["covariance"].reshape(width, width),
+        spreads=arrays["spreads"],
+        levels=arrays["levels"].reshape(width, LEVELS),
+        members=members,
+        codes=_to_matrix(rows["__code"], np.uint8).reshape(len(rows), (width + 1) // 2),
+        count=count,
+        shortlist=shortlist,
+        risk=risk,
+    )
 
 
 def _to_lists(matrix: Any) -> pa.Array:
