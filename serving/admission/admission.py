@@ -318,7 +318,9 @@ class Admission:
 
     def weigh(self, model: str, body: bytes) -> int:
         """Returns the length that a body would have with a row for each candidate of its ``k``."""
-        if body.find(b'"k"') < 0 or (count := self._predictor.candidate_count(model)) is None:
+        if len(body) > LONG or body.find(b'"k"') < 0:
+            return len(body)
+        if (count := self._predictor.candidate_count(model)) is None:
             return len(body)
         count += body.count(b",")  # for the items that it lists itself
         return max(len(body), min(count * _CANDIDATE_BYTES, MAX_BODY))

@@ -45,6 +45,8 @@ class Field:
     kinds: frozenset[type]
     convert: ValueConverter | None
     is_optional: bool = False
+    alternative: str = ""
+    """What else a request without the field can do."""
 
     def program(self) -> tuple[object, ...]:
         """Describes the field to csrc/requests.h."""
@@ -204,6 +206,7 @@ def _missing_field_error(spec: Field, row: Mapping[str, object], label: str) -> 
     names = list(row) if len(row) <= _MAX_CANDIDATES else []
     matches = get_close_matches(spec.name, names, n=1, cutoff=0.6)
     suggestion = f" The request has {matches[0]!r} instead." if matches else ""
+    suggestion = f" {spec.alternative}" if spec.alternative else suggestion
     return BadInput(f"{label} {spec.name!r} is missing", _type_hint(spec) + suggestion)
 
 

@@ -38,7 +38,12 @@ from tondo.serving.monitoring.input_counts import (
 )
 from tondo.serving.predictor import OnlineFeatures
 from tondo.serving.recommending.pairs import PairLayout
-from tondo.serving.recommending.recommender import Recommender, query_plan, recommendation_shape
+from tondo.serving.recommending.recommender import (
+    Recommender,
+    pair_shape,
+    query_plan,
+    recommendation_shape,
+)
 from tondo.serving.recommending.shared_reads import SharedReads
 from tondo.training.package import Package, load_package
 from tondo.training.package.candidates.plan import CandidatePlan
@@ -207,6 +212,7 @@ class ReplicaLoader:
             encoder=Encoder(plan.nearest, "query", package.towers) if plan.nearest else None,
             index=index.get if index else None,
         )
+        model = replace(model, plan=pair_shape(model.plan, plan.item))
         # Pairs that a client chose are unlike the candidates that the drift baseline describes.
         return replace(model, recommender=recommender, watch=no_op_monitor)
 

@@ -159,6 +159,13 @@ def query_plan(plan: CandidatePlan) -> ServicePlan:
     return replace(plan.query_plan, outputs=outputs)
 
 
+def pair_shape(shape: RequestShape, item: str) -> RequestShape:
+    """Returns the ranker's shape, whose error for a missing item also suggests ``k``."""
+    hint = 'To get the best items instead, add "k": 10.'
+    keys = (replace(key, alternative=hint) if key.name == item else key for key in shape.keys)
+    return replace(shape, keys=tuple(keys))
+
+
 def recommendation_shape(plan: CandidatePlan) -> RequestShape:
     """Returns the shape of a request with ``k``: the service's, without what Tondo fills in."""
     shape = request_shape(replace(plan.plan, outputs=plan.query_plan.outputs))

@@ -364,6 +364,7 @@ def test_http_follows_its_document_and_explains_refusals(shop: Bookshop, serve: 
         problem = server.post(orjson.dumps(mistake))
         assert problem["status"] == 400
         assert text in problem["detail"]
+    assert 'add "k"' in server.post(b'{"entities": {"user_id": 1}}')["hint"]
     arrow = write_arrow_stream({"user_id": pa.array([1])}, {"k": b"3"})
     for request in ((content, b"application/x-ndjson"), (arrow, ARROW_MEDIA_TYPE)):
         assert 'does not accept "k"' in server.post(*request)["detail"]

@@ -76,7 +76,7 @@ class ExperimentStudy:
     def types(self) -> Mapping[str, str]:
         """The columns that identify a unit, with their types."""
         types = unit_types(self.spec.by, self.plan)
-        return {name: dtype for name, dtype in types.items() if name != self.item}
+        return {name: dtype for name, dtype in types.items() if name != self.item} or types
 
     def traffic_fractions_at(self, exposure_times: Ints) -> Floats:
         """Returns each arm's traffic fraction at the time of each unit's first exposure."""
