@@ -101,8 +101,8 @@ class Evidence:
     def record_score_pairs(
         self, first: tuple[str, Sequence[Any]], second: tuple[str, Sequence[Any]]
     ) -> None:
-        """Records two arms' predictions for the same rows or ranks, where both are finite."""
-        pairs = [p for p in zip(first[1], second[1], strict=False) if all(map(_is_number, p))]
+        """Records two arms' predictions for the same rows, where both are finite numbers."""
+        pairs = [p for p in zip(first[1], second[1], strict=True) if all(map(_is_number, p))]
         for index, (arm, _) in enumerate((first, second)):
             self._scores[arm].extend(pair[index] for pair in pairs)
 

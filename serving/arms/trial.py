@@ -176,7 +176,7 @@ class ActiveSplit:
             if baseline:  # else the current version has failed too
                 self._evidence.fail(SHADOW, error)
             return
-        if baseline:
+        if baseline and "items" not in response:  # recommenders have scored different rows
             self._evidence.record_score_pairs(
                 (SHADOW, response["predictions"]), (CURRENT_ARM, baseline)
             )

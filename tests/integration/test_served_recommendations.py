@@ -343,12 +343,9 @@ def test_arms_are_sticky_by_user_and_shadows_recommend_too(
         seen_arms.add(arm := response["model"]["arm"])
         assert (response["items"] == alone.ask(user)["items"]) == (arm == "canary")
     assert seen_arms == {"champion", "canary"}
-    server = serve(version(shop), *arms, splits=(replace(split, shares={}),))
-    server.ask(0)
     evidence = server.predictor.evidence
-    assert_eventually(
-        lambda: evidence("top")["arms"]["champion"]["scores"], 30, "scores are paired"
-    )
+    assert_eventually(lambda: "shadow" in evidence("top")["arms"], 30, "the shadow has answered")
+    assert evidence("top")["arms"]["shadow"]["failed"] == 0
 
 
 def test_http_follows_its_document_and_explains_refusals(shop: Bookshop, serve: Serve) -> None:

@@ -46,7 +46,7 @@ def measure_in_process(platform: Platform, package: Package, users: Floats) -> d
         index = recommender.index()
         booster = xgboost.Booster({"nthread": 1}, model_file=package.path / FILES["xgboost"])
         matrices = [_ready_rows(replica, package, user) for user in range(USERS)]
-        search, rounds = _bare_search(index), []
+        search, rounds = _bare_search(index, vectors), []
         recalls = _recalls(index, search, vectors)
         for _ in range(_ROUNDS):
             request_us = asyncio.run(_time_requests(replica))
@@ -60,13 +60,14 @@ def measure_in_process(platform: Platform, package: Package, users: Floats) -> d
     return {**recalls, **dict(zip(names, medians, strict=True))}
 
 
-def _bare_search(index: ItemIndex) -> Callable[[Matrix], Ints]:
+def _bare_search(index: ItemIndex, vectors: Matrix) -> Callable[[Matrix], Ints]:
     """Returns one call to FAISS that scans and rescores as many items as a request does."""
     bare: Any = faiss.IndexFlatIP(index.vectors.shape[1])
     bare.add(index.vectors)
     faiss.omp_set_num_threads(1)
     if (search := index.approximate) is not None:
-        search.faiss_index.nprobe = round(search.clusters.scanned / search.sizes.mean())
+        counts = [len(search.choose_clusters(each, CANDIDATES, search.sizes)) for each in vectors]
+        search.faiss_index.nprobe = round(sum(counts) / len(counts))
         bare = faiss.IndexRefine(search.faiss_index, bare)
         bare.k_factor = search.clusters.shortlist / CANDIDATES
     return lambda vector: bare.search(vector, CANDIDATES)[1]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Collection, Sequence
 from functools import lru_cache
 from typing import Any
@@ -72,9 +73,13 @@ class ItemIndex:
         rows = self._preselect(vector, depth, self._filter(arguments) if self._filter else None)
         with np.errstate(over="ignore"):
             scores = exact_scores(self.vectors.take(rows, 0), vector)
-        order = np.argsort(-scores, kind="stable")[:depth]
-        pairs = zip(self._take_keys(rows[order]), scores[order].tolist(), strict=True)
-        return dict([pair for pair in pairs if pair[0] not in exclude][:count])
+        order = (-scores).argsort(kind="stable")[:depth]
+        nearest = dict(zip(self._take_keys(rows[order]), scores[order].tolist(), strict=True))
+        for key in exclude:
+            nearest.pop(key, None)
+        while len(nearest) > count:
+            nearest.popitem()
+        return nearest
 
     def _take_keys(self, rows: Ints) -> list[Any]:
         if self._numbers is None:
@@ -83,9 +88,11 @@ class ItemIndex:
 
     def _preselect(self, vector: Matrix, count: int, rows: Ints | Subset | None) -> Ints:
         """Narrows the rows (None for all) to those that may be among the nearest, in order."""
-        norm = float(np.linalg.norm(vector.astype(np.float64)))
+        norm = math.hypot(*vector.tolist())
         if self.approximate and norm and not isinstance(rows, np.ndarray):
             shortlist = self.approximate.shortlist(vector, count, rows)
+            if count <= len(shortlist) <= 4 * count:  # another pass would cost more than it saves
+                return shortlist
             rows = shortlist if len(shortlist) >= count else rows
         if isinstance(rows, Subset):
             rows = np.flatnonzero(np.unpackbits(rows.bits, bitorder="little"))
