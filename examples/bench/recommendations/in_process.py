@@ -21,7 +21,7 @@ from tondo.examples.bench.recommendations.shop import CANDIDATES, FAMILY, USERS
 from tondo.serving.inputs.call import Call
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.monitoring.metrics import NullExporter
-from tondo.serving.replica import Replica
+from tondo.serving.replica import Replica, tune_interpreter
 from tondo.serving.web.access import OpenAccess
 from tondo.serving.web.answers import OPERATIONS
 from tondo.training.package import Package
@@ -48,6 +48,7 @@ def measure_in_process(platform: Platform, package: Package, users: Floats) -> d
         matrices = [_ready_rows(replica, package, user) for user in range(USERS)]
         search, rounds = _bare_search(index, vectors), []
         recalls = _recalls(index, search, vectors)
+        tune_interpreter()  # as in every replica
         for _ in range(_ROUNDS):
             request_us = asyncio.run(_time_requests(replica))
             search_us = cpu_us_per_call(search, [*vectors[:, None]])
