@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from contextlib import closing
+from contextlib import ExitStack, closing
+from dataclasses import replace
+from types import SimpleNamespace
 
 import numpy as np
 import pyarrow as pa
@@ -10,12 +12,15 @@ import pytest
 
 from tests.support.app import bookshop
 from tests.support.app.bookshop import BY_TOWERS, FAMILY, Bookshop, day, tables
+from tests.support.app.edge_shop import SteppedFollower, control_api
 from tondo.app.catalog.deployment_status import VersionCandidate
 from tondo.app.data.service.indexes import index_definition, stored_indexes
 from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.edge.service.model_file import ModelFile
 from tondo.app.erasure.service.job import erase, parse_subject
 from tondo.app.errors import BadInput, DamagedData
+from tondo.features.testing import ManualClock
+from tondo.serving.models.desired import DesiredModel, DesiredState, save_state
 from tondo.serving.models.indexes import NodeIndexes
 from tondo.training.package.candidates.stored import usable_header
 
@@ -159,3 +164,30 @@ def test_an_erasure_leaves_neither_key_nor_vector_in_any_index(shop, tmp_path):
     assert len(used.get().search(np.ones(4), 5, [], ())) == 5
     node.refresh()
     assert keys(used.get()) == [key for key in before if key != NEW_KEY]
+
+
+def test_a_follower_recommends_before_and_after_an_erasure(shop, tmp_path):
+    key, digest = NEW_KEY + 4, version(shop, 1).digest
+    add_book(shop, key, tables()["readers"][0]["vec"])
+    index = stored(shop)
+    vector = index.vectors[keys(index).index(key)].tobytes()
+    model = DesiredModel("top", 1, str(shop.platform.artifacts().path(digest)), digest)
+    state = DesiredState((model,), projects={"models/top": "books"})
+    save_state(shop.platform.home.serving_state, state)
+    options = {"key": shop.store.create_key("edge", only=["follow/top"]), "deployments": ["top"]}
+    platform = replace(shop.platform, clock=ManualClock(shop.platform.clock.now()))
+    with control_api(platform) as (url, _), ExitStack() as stack:
+        origin = SimpleNamespace(platform=platform, clock=platform.clock)
+        follower = SteppedFollower(origin, url, tmp_path / "edge", stack, **options)
+        follower.replica.predictor.may_wait = True
+
+        def recommend():
+            follower.step()
+            body = {"entities": {"user_id": 0}, "at": day(86).isoformat(), "k": 100}
+            return follower.replica.predictor.predict("top", body, "r")["items"]
+
+        assert key in (before := recommend())
+        assert files_with(follower.home.indexes, vector)
+        assert erase_book(shop, key)["complete"]
+        assert {*before} - {*recommend()} == {key}
+        assert not files_with(follower.home.root, vector)

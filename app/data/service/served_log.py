@@ -69,7 +69,7 @@ def load_version_plan(
 
 
 def load_version_plans(
-    store: ArtifactStore, gallery: Gallery, version: FamilyVersion
+    store: ArtifactStore, gallery: Gallery, version: FamilyVersion, *, with_candidates: bool = False
 ) -> list[ServicePlan]:
     """Loads the feature plans of a version and its submodels, or [] if the package is missing."""
     package = load_version_package(store, gallery, version)
@@ -78,7 +78,8 @@ def load_version_plans(
     submodels = (
         load_package(package.path / name, f"{package.digest}/{name}") for name in package.parts
     )
-    return [package.plan, *(submodel.plan for submodel in submodels)]
+    plan = package.manifest.full_plan if with_candidates else package.plan
+    return [plan, *(submodel.plan for submodel in submodels)]
 
 
 def load_version_package(
@@ -135,11 +136,13 @@ def find_request_rows(lake: Lake, request_id: str, *where: Condition) -> Iterato
             yield rows
 
 
-def count_log_rows(lake: MaintainedLake, plan: ServicePlan) -> int:
-    """Counts the rows in the prediction logs that contain a service's features."""
-    outputs = {output.column for output in plan.outputs}
+def count_log_rows(lake: MaintainedLake, *plans: ServicePlan) -> int:
+    """Counts the rows in the prediction logs that contain the features of one of the plans."""
+    outputs = [{output.column for output in plan.outputs} for plan in plans]
     tables = [
-        table for table in _log_tables(lake) if outputs <= set(lake.describe(table).schema.names)
+        table
+        for table in _log_tables(lake)
+        if any(map({*lake.describe(table).schema.names}.issuperset, outputs))
     ]
     return sum(span.rows for table in tables for span in lake.spans(table, "at"))
 

@@ -379,7 +379,10 @@ class ErasureScope:
 
     def _load_plans(self, family: str, version: int) -> list[ServicePlan]:
         with suppress(DamagedData), self.platform.gallery() as registry:
-            return load_version_plans(self.platform.artifacts(), registry, (family, version))
+            # The log has the user's key even if only the candidates read it.
+            return load_version_plans(
+                self.platform.artifacts(), registry, (family, version), with_candidates=True
+            )
         return []
 
 

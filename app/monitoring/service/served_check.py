@@ -89,7 +89,8 @@ def check_consistency(
         unchecked=report.unchecked,
     )
     advance("done", 3, 3)
-    result = _to_result(service, report, served_log.count_log_rows(lake, plan))
+    logged = served_log.count_log_rows(lake, plan, *(each for each, _ in row_groups))
+    result = _to_result(service, report, logged)
     if omitted_rows := sum(rows.omitted_rows for _, rows in row_groups):
         result["sampled_from"] = report.rows + omitted_rows
     if report.left_out:

@@ -2,8 +2,10 @@
 
 import random
 
+import numpy as np
 import pytest
 
+from tests.support.training.item_indexes import candidate_plan, index_of
 from tondo.features.errors import BadInput, Unavailable
 from tondo.features.online.copying.changes import HEADS, LAYER, Epochs, view_changes
 from tondo.features.online.copying.selection import Selection
@@ -11,6 +13,8 @@ from tondo.features.online.copying.store import FeatureCopy
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import Head, Version
 from tondo.features.values.keys import key_bytes
+from tondo.serving.models.indexes import NodeIndexes
+from tondo.training.package.candidates.stored import drop_index, publish_index, usable_header
 
 VIEW = "copied@1"
 KEYS = [key_bytes([f"c{number // 3}", number % 3]) for number in range(120)]
@@ -80,6 +84,18 @@ def sent_keys(frames, kind):
 
 
 class CopyContract:
+    def test_an_item_index_is_replaced_copied_and_dropped(self, store, tmp_path):
+        plan, copy = candidate_plan(), FeatureCopy(tmp_path / "copy.db")
+        for count, purge in ((9_000, False), (3_000, True), (10, False)):
+            vectors = np.random.default_rng(count).random((count, 16), np.float32)
+            publish_index(store, plan, index_of(plan, vectors), 100, purge=purge)
+            (version,) = store.versions(plan.index_id)
+            copy.apply(view_changes(store, version))
+            for reads in (store, copy):
+                assert np.array_equal(NodeIndexes(reads).open(plan).get().vectors, vectors)
+        drop_index(store, plan.index_id)
+        assert usable_header(store, plan.index_id) is None
+
     @pytest.mark.parametrize("uses_log", [True, False])
     def test_a_copy_equals_the_store_after_any_history(self, store, tmp_path, uses_log):
         history, copy = History(store, seed=uses_log), FeatureCopy(tmp_path / "copy.db")
