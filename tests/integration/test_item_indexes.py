@@ -26,6 +26,10 @@ from tondo.training.package.candidates.stored import usable_header
 
 pytestmark = pytest.mark.thorough
 NEW_KEY = 0x1234_5678_9ABC
+DEPLOYMENT = """
+{apiVersion: tondo/v1, kind: Deployment, metadata: {name: top},
+ spec: {family: books.top, model: top}}
+"""
 
 
 @pytest.fixture(scope="module")
@@ -171,6 +175,8 @@ def test_a_follower_recommends_before_and_after_an_erasure(shop, tmp_path):
     add_book(shop, key, tables()["readers"][0]["vec"])
     index = stored(shop)
     vector = index.vectors[keys(index).index(key)].tobytes()
+    (shop.project / "deployment.yaml").write_text(DEPLOYMENT)
+    shop.store.apply(shop.project)
     model = DesiredModel("top", 1, str(shop.platform.artifacts().path(digest)), digest)
     state = DesiredState((model,), projects={"models/top": "books"})
     save_state(shop.platform.home.serving_state, state)

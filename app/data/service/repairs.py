@@ -32,7 +32,7 @@ class Repair(NamedTuple):
         problem: What is wrong, or "" if a model merely needs a new grid copy or index.
         until: The cutoff that the user last chose, if any.
         is_automatic: False if only a person can tell whether the values may be replaced.
-        index: The id of the index that is missing.
+        index_id: The id of the index that is missing.
     """
 
     view: FeatureView
@@ -40,7 +40,7 @@ class Repair(NamedTuple):
     until: int | None = None
     grid: Grid | None = None
     is_automatic: bool = True
-    index: str = ""
+    index_id: str = ""
 
 
 def find_repairs(platform: Platform) -> list[Repair]:
@@ -59,7 +59,7 @@ def find_repairs(platform: Platform) -> list[Repair]:
         for name, index in indexes_in_use(platform).items():
             store = platform.online()
             if not usable_header(store, name) and index_cut(store, index.plan) is not None:
-                repairs.append(Repair(index.plan.catalog_view, "", index=name))
+                repairs.append(Repair(index.plan.catalog_view, "", index_id=name))
     return repairs
 
 

@@ -55,11 +55,11 @@ def _repair(
     (view,) = locate_views(
         lake, [platform.library().view(view.name) if view.source.is_open else view]
     )
-    need = "an index of its items" if repair.index else "it as of the latest time of its grid"
+    need = "an index of its items" if repair.index_id else "it as of the latest time of its grid"
     reason = repair.problem or f"a model needs {need}"
     with audit_attempt(platform, "FeatureView", view.name, "materialize", reason):
         if repair.grid is None:
-            if not repair.index:
+            if not repair.index_id:
                 load_view(platform, view, repair.until, on_progress, full=True)
             refresh_indexes(platform, [view], on_progress)
         else:
