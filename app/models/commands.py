@@ -528,6 +528,7 @@ def predict(
         int | None,
         typer.Option(
             "--k",
+            "-k",
             min=1,
             help="For a model with candidates, write this many items for each user. Without "
             "--spine, defaults to 10.",
