@@ -538,8 +538,8 @@ def predict(
     written: Any = None,
 ) -> None:
     """Run batch prediction with point-in-time features."""
-    options = {"time": time, "part": part, "run": run_id, "at": at, "k": k}
-    result = current_client().write_predictions(reference, spine, out, **options, **written)
+    options = {"time": time, "part": part, "run": run_id, "at": at}
+    result = current_client().write_predictions(reference, spine, out, k=k, **options, **written)
     version = f"{result['family']}:{result['version']}"
     target = result["out"] if out.startswith("lake.") else out  # a table's name may have a prefix
     text = f"{result['rows']:,} rows scored by {version}, saved to {target} (run {result['run']})"

@@ -19,7 +19,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from implicit.cpu.als import AlternatingLeastSquares
 from scipy.sparse import csr_matrix
-from threadpoolctl import threadpool_limits
+from threadpoolctl import threadpool_limits  # type: ignore[import-untyped]
 
 import tondo
 from tondo.features.durations import DAY

@@ -19,10 +19,10 @@ MODEL = CanvasModel(
         "product_id",
         catalog="product:sold_84d",
         nearest=Nearest("grocer.taste", count=50, score="similarity"),
-        lists=["household:recent", "trends:popular"],
+        lists=("household:recent", "trends:popular"),
     ),
     split=RollingSplit(train=days(56), validate=days(14), test=days(28)),
-    without=["household__id", "product__id", "product__category"],  # the towers' inputs
+    without=("household__id", "product__id", "product__category"),  # the towers' inputs
     parameters={"max_depth": 4, "eta": 0.1},
     rounds=100,
 )
