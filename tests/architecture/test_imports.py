@@ -88,6 +88,7 @@ ONLY_HERE_MAY = {
     "training/language/": {"peft", "safetensors", "torch", "transformers"},
     "training/package/candidates/clusters": {"faiss"},
     "training/package/candidates/index": {"msgpack"},
+    "training/package/candidates/tower": {"safetensors"},
     "training/package/columns": {"tokenizers"},
     "training/trainers/pretrained": {"huggingface_hub"},
     "training/package/runtimes/": {
@@ -164,6 +165,7 @@ ONLY_HERE_MAY = {
     "examples/bench/fine_tuning": {"peft", "transformers"},
     "examples/bench/growth/refresh": {"deltalake", "pyiceberg"},
     "examples/bench/pipelines": {"joblib", "sklearn"},
+    "examples/bench/recommendations/in_process": {"faiss"},
     "examples/bench/retraining": {"mlflow", "xgboost"},
     "examples/bench/store_misses": {"redis"},
     "examples/bench/synthetic_topic": {"fastavro"},
