@@ -24,7 +24,7 @@ from tondo.features.offline.shuffle.exchange import ExchangePath, read_partition
 from tondo.features.system.lake_files import resolve_file_system
 from tondo.training.package import Package, Runtime, load_package
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, Answer
-from tondo.training.package.candidates.selection import best_first
+from tondo.training.package.candidates.selection import QUERY, best_first
 from tondo.training.package.columns import compute_column, output_types
 from tondo.training.package.scoring import score_table
 
@@ -32,8 +32,6 @@ OUTPUT_COLUMNS = (PREDICTION, "model_family", "model_version", "model_digest", "
 """The columns added to the input rows. Classifiers also add the most probable class."""
 RANK = "rank"
 """The column with an item's position among a user's best, from 1."""
-QUERY = "__query"
-"""The column that numbers the users, if the joined rows are their candidates."""
 _log = logging.getLogger("tondo.serving")
 
 

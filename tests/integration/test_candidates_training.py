@@ -12,10 +12,12 @@ import pandas as pd
 import pytest
 
 from tests.support.app.bookshop import BY_TOWERS, FAMILY, TOWERS, Bookshop, day, tables
-from tondo.app.errors import BadInput, DefinitionError
+from tondo.app.errors import BadInput, DamagedData, DefinitionError
 from tondo.app.models.service.rebuild import rebuild
 from tondo.features import count, days, ref
 from tondo.training import Candidates, CanvasModel, Label, Nearest, RollingSplit, Spine
+from tondo.training.package.manifest import parse_manifest
+from tondo.training.package.package import read_json
 
 pytestmark = [
     pytest.mark.thorough,
@@ -181,6 +183,14 @@ def test_candidates_that_do_not_fit_the_service_are_refused(shop, run, definitio
 def test_a_filter_that_leaves_nothing_is_explained(shop):
     with pytest.raises(BadInput, match="relevant items of the train period is a candidate"):
         shop.train(where='ref("book:stock") > 9')
+
+
+def test_a_ranker_cannot_read_more_than_the_service_that_is_authorized(shop, run):
+    digest = shop.store.model(f"{FAMILY}:{run['version']}")["digest"]
+    data = read_json(shop.platform.artifacts().path(digest) / "manifest.json")
+    data["plan"], data["candidates"]["plan"] = data["candidates"]["plan"], data["plan"]
+    with pytest.raises(DamagedData, match="lacks features that the ranker reads"):
+        parse_manifest(data)
 
 
 def model_of(shop, family, service, group="", **options):

@@ -37,14 +37,17 @@ def query_model(model: CanvasModel) -> CanvasModel:
     return replace(model, spine=spine, candidates=None, item="", segments=extras)
 
 
-def query_inputs(service: ServicePlan, filled_columns: Collection[str]) -> ServicePlan:
-    """Returns a plan without features, which needs what a request for the best items must have."""
+def query_inputs(
+    service: ServicePlan, filled_columns: Collection[str], plan: ServicePlan | None = None
+) -> ServicePlan:
+    """Returns ``plan``, or an empty one, with the inputs of a request for the best items."""
     keys, fields = (
         FrozenMap({name: dtype for name, dtype in columns.items() if name not in filled_columns})
         for columns in (service.key_columns, service.request_columns)
     )
     ids = FrozenMap(service.optional_columns)
-    return ServicePlan(service.name, (), (), (), unread=keys, unread_fields=fields, unread_ids=ids)
+    plan = plan or ServicePlan(service.name, (), (), ())
+    return replace(plan, unread=keys, unread_fields=fields, unread_ids=ids)
 
 
 def distinct_queries(model: CanvasModel, spine: LabeledSpine) -> LabeledSpine:

@@ -15,8 +15,9 @@ from tondo.features.labels.engine import label_rows
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.join import Join
 from tondo.features.offline.lake import Condition, Lake
-from tondo.training.candidates.retriever import QUERY, pair_rows
+from tondo.training.candidates.retriever import pair_rows
 from tondo.training.canvas import CanvasModel
+from tondo.training.package.candidates.selection import QUERY
 from tondo.training.rows.groups import find_rows
 from tondo.training.rows.labeled_spine import read_times
 from tondo.training.rows.spine import LABEL, labels_to_float

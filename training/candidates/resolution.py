@@ -33,7 +33,7 @@ def resolve_candidates(candidates: Candidates, service: ServicePlan) -> Candidat
         item=item,
         exists=_existence(service, candidates.catalog, item),
         lists=tuple(_column(service, name, list_type) for name in candidates.lists),
-        nearest=candidates.nearest and _nearest(service, candidates.nearest),
+        nearest=_nearest(service, candidates.nearest) if candidates.nearest else None,
         where=None if candidates.where is None else _condition(service, candidates.where),
         exclude=tuple(_column(service, name, list_type) for name in candidates.exclude),
     )

@@ -23,14 +23,12 @@ from tondo.features.values.dtypes import to_arrow
 from tondo.training.package.arrays import Ints
 from tondo.training.package.candidates.index import ItemIndex, build_index
 from tondo.training.package.candidates.plan import CandidatePlan
-from tondo.training.package.candidates.selection import gather_candidates
+from tondo.training.package.candidates.selection import QUERY, gather_candidates
 from tondo.training.package.candidates.vectors import Encoder
 from tondo.training.package.columns import compute_column, output_types
 from tondo.training.package.towers import narrow_plan
 from tondo.training.rows.groups import group_ids
 
-QUERY = "__query"
-"""The column with the row number of a candidate's query."""
 MAX_INDEXED_ROWS = 500_000_000
 """The limit on items × distinct times, each of which needs a vector."""
 _JOIN_ROWS = 1_000_000

@@ -11,11 +11,11 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.training.candidates.recommender import RANK
-from tondo.training.candidates.retriever import QUERY, Retriever, pair_rows
+from tondo.training.candidates.retriever import Retriever, pair_rows
 from tondo.training.candidates.training_pairs import LabeledQueries
 from tondo.training.package import Package
 from tondo.training.package.arrays import Floats, Ints
-from tondo.training.package.candidates.selection import MAX_CANDIDATES
+from tondo.training.package.candidates.selection import MAX_CANDIDATES, QUERY
 from tondo.training.package.scoring import score_table
 from tondo.training.package.towers import narrow_plan
 from tondo.training.rows.groups import find_rows, list_ranks

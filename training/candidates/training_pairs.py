@@ -13,9 +13,10 @@ from tondo.features.durations import DAY
 from tondo.features.errors import BadInput
 from tondo.features.language.expressions import Col
 from tondo.features.offline.joining.splits import is_in_split
-from tondo.training.candidates.retriever import QUERY, Retriever, pair_rows
+from tondo.training.candidates.retriever import Retriever, pair_rows
 from tondo.training.canvas import CanvasModel
 from tondo.training.package.arrays import Ints
+from tondo.training.package.candidates.selection import QUERY
 from tondo.training.package.output_definitions import OutputDefinitions
 from tondo.training.rows.frame_files import Mask
 from tondo.training.rows.groups import RETRIEVED, find_rows, list_ranks

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import KW_ONLY, dataclass
 
 from tondo.features.definitions.labels import Label
@@ -76,10 +77,10 @@ class Candidates:
     item: str
     _: KW_ONLY
     catalog: str
-    lists: tuple[str, ...] = ()
+    lists: Sequence[str] = ()
     nearest: Nearest | None = None
     where: Expr | None = None
-    exclude: tuple[str, ...] = ()
+    exclude: Sequence[str] = ()
     negatives: int | None = 50
 
     def __post_init__(self) -> None:

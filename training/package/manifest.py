@@ -9,6 +9,7 @@ from typing import Any
 
 import orjson
 
+from tondo.features.definitions.fingerprint import plan_covers
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import from_data, to_canonical_json, to_data
 from tondo.features.errors import DamagedData
@@ -162,12 +163,21 @@ def parse_manifest(data: Mapping[str, Any]) -> Manifest:
         plan, parity = parse_stored_plan(data["plan"]), Parity(**data["parity"])
         answer = parse_answer(data)
         if "candidates" in data:
-            attributes["candidates"] = parse_candidates(data["candidates"])
+            attributes["candidates"] = _checked_candidates(data["candidates"], plan)
     except (KeyError, TypeError, ValueError) as error:
         raise DamagedData(f"the package manifest is incomplete: {error}") from error
     attributes["tzdata"] = data.get("tzdata", TZDATA_VERSION)
     warn_on_tzdata_mismatch(attributes["family"], attributes["tzdata"])
     return Manifest(plan=plan, columns=columns, answer=answer, parity=parity, **attributes)
+
+
+def _checked_candidates(data: Any, ranker: ServicePlan) -> CandidatePlan:
+    """Permissions are checked for the candidates' service, so nothing may reach beyond it."""
+    candidates = parse_candidates(data)
+    reject_functions("the condition of the candidates", candidates.condition)
+    if not plan_covers(candidates.plan, ranker):
+        raise ValueError("the candidates' service lacks features that the ranker reads")
+    return candidates
 
 
 def _parse_column(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -18,25 +17,21 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.findings import Finding
 from tondo.features.offline.outputs import write_tables
 from tondo.features.system.progress import ProgressCallback
-from tondo.features.values.frozen import FrozenMap
-from tondo.serving.batch import QUERY, RANK
+from tondo.serving.batch import RANK
+from tondo.training.candidates.queries import query_inputs
 from tondo.training.candidates.retriever import Retriever
 from tondo.training.package import Package
 from tondo.training.package.arrays import Ints
 from tondo.training.package.candidates.index import ItemIndex
 from tondo.training.package.candidates.plan import CandidatePlan
+from tondo.training.package.candidates.selection import QUERY
 from tondo.training.package.columns import output_types
 from tondo.training.package.towers import narrow_plan
 
 
 def user_plan(candidates: CandidatePlan) -> ServicePlan:
     """Returns ``query_plan``, which here also requires the inputs that only the ranker reads."""
-    plan = candidates.plan
-    keys, fields, ids = (
-        FrozenMap({n: dtype for n, dtype in types.items() if n not in candidates.filled_columns})
-        for types in (plan.key_columns, plan.request_columns, plan.optional_columns)
-    )
-    return replace(candidates.query_plan, unread=keys, unread_fields=fields, unread_ids=ids)
+    return query_inputs(candidates.plan, candidates.filled_columns, candidates.query_plan)
 
 
 def join_candidates(

@@ -13,6 +13,8 @@ from tondo.training.package.candidates.index import ItemIndex
 from tondo.training.package.candidates.plan import CandidatePlan
 
 MAX_CANDIDATES = 10_000
+QUERY = "__query"
+"""In a table of candidates, the column with the row number of their query."""
 
 
 def gather_candidates(
