@@ -146,7 +146,8 @@ def test_a_narrow_filter_finds_its_items_and_loses_to_the_champions_own_lists(sh
 def test_requests_bring_their_own_items_and_search_the_index_of_their_day(shop):
     result = shop.train(rows="", service="browsing", lists='"page:shelf"')
     shelves = {(each["user_id"], each["ts"]): each["shelf"] for each in SALES}
-    assert len(queries := queries_of(shop, result, "test")) > 100
+    queries = queries_of(shop, result, "test")
+    assert len(queries) > 100
     for query, rows in queries.items():
         assert [*rows.item_id[rows["__retrieved"]]] == candidates(*query, listed=shelves[query])
         assert {*rows.item_id[rows["__label"] > 0]} == relevant(*query)
