@@ -95,7 +95,7 @@ def test_a_chain_is_derived_in_order_and_readers_learn_when_it_is_behind(
         ("baskets", 24, "passed"),
         ("sales", 24, "passed"),
     ]
-    assert "behind" not in str(shop.store.materialize("selling"))
+    assert "behind" not in str({**shop.store.materialize("selling")})
     assert shop.online() == revenue(shop.lines)
     assert "derive baskets sales" in str(shop.load(range(6, 7))["remarks"])
     assert "lake.sales is behind" in str(shop.store.materialize("selling")["remarks"])
@@ -112,7 +112,7 @@ def test_a_chain_is_derived_in_order_and_readers_learn_when_it_is_behind(
     assert "tondo features materialize selling" in run.err
     assert all(text in run.err for text in ("computing sales, ", "committing sales, ", "elapsed"))
     lake_service.maintain(later, later.library(), None, False, lambda *_: None)
-    assert "behind" not in str(shop.store.materialize("selling"))
+    assert "behind" not in str({**shop.store.materialize("selling")})
     assert shop.online() == revenue(shop.lines)
     assert shop.store.derive("sales")["mode"] == "unchanged"
     full = shop.store.derive("sales", full=True)

@@ -189,9 +189,9 @@ def test_runs_and_scheduled_loads_keep_no_traceback(
     client.apply(project)
     client.ingest("payments", payments())
     (view,) = open_platform().library().views()
-    assert "PRIVATE" in str(client.materialize(view.name))
+    assert "PRIVATE" in str({**client.materialize(view.name)})
     run = client.train("shop.fraud", project=project, local=True)
     monkeypatch.setattr(entry_point, "is_background", True)
     for result in (run, client.materialize(view.name, full=True)):
         assert "a failure of the function convert" in str(result["remarks"])
-        assert "PRIVATE" not in str(result)
+        assert "PRIVATE" not in str({**result})

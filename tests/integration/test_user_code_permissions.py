@@ -130,7 +130,7 @@ def test_derived_tables_are_code(connect: Connect, project: Path, derived: str) 
     edit(project, "(10)", "(11)")
     with pytest.raises(AppError, match="Source/copy has new or changed code"):
         developer.apply(project)
-    assert "(11)" in str(owner.diff(project))
+    assert "(11)" in str({**owner.diff(project)})
 
 
 def test_code_of_another_project_is_not_approved(connect: Connect, project: Path) -> None:

@@ -123,7 +123,7 @@ class Machine:
 
     def train(self):
         self.derive()
-        assert "could not be compared" not in str(self.shop.train())
+        assert "could not be compared" not in str({**self.shop.train()})
         self.state.champion = len(self.state.versions)
         self.state.versions.append((self.state.queries[-1], self.state.aggregation))
         rows = self.shop.training_rows()

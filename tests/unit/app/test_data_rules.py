@@ -105,7 +105,7 @@ def test_a_derived_label_without_a_declared_delay_is_complete(tmp_path):
 
 def test_training_says_first_that_it_ignores_an_edit(tmp_path):
     shop = LineageShop(tmp_path)
-    assert "unapplied-features" not in str(shop.train())
+    assert "unapplied-features" not in str({**shop.train()})
     shop.edit(("sum(col", "max(col"), ("3 DAY", "4 DAY"), apply=False)
     first = shop.train()["findings"][0]
     assert first["code"] == "unapplied-features"
@@ -291,4 +291,4 @@ def test_the_gaps_between_splits_are_no_lost_rows(tmp_path):
     shop = LineageShop(tmp_path, spine=spine)
     shop.train()
     shop.load(30, 27)
-    assert "that the champion used" not in str(shop.train())
+    assert "that the champion used" not in str({**shop.train()})

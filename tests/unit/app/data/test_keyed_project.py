@@ -80,9 +80,8 @@ def test_reads_joins_and_loads_use_the_computed_keys(store, tondo, tmp_path):
         assert result.code == 0, result.err
 
     homes = {"c": "Rome", "d": "ROME", "e": None}
-    report = str(
-        store.ingest("users", [{"user": u, "home": h, "age": 1} for u, h in homes.items()])
-    )
+    users = [{"user": u, "home": h, "age": 1} for u, h in homes.items()]
+    report = str(store.ingest("users", users)["remarks"])
     assert "resident ignores 1 row whose key city is null" in report
     assert "resident ignores 1 row with the same city" in report
     store.ingest("orders", [{"buyer": "c", "town": "oslO", "t": DAY_2}])
