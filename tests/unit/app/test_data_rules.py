@@ -279,7 +279,7 @@ def test_dropping_an_input_column_that_a_model_ignores_keeps_it_current(tmp_path
     schema = 'int, "note": str}, optional=["note"]'
     shop = LineageShop(tmp_path, ("int}", schema), ("AS x FROM orders", old))
     shop.train()
-    assert "frozen" not in str(shop.edit((schema, "int}"), (old, new)))
+    assert "frozen" not in str({**shop.edit((schema, "int}"), (old, new))})
     shop.load(30, 28)
     shop.derive()
     shop.store.materialize("v")
