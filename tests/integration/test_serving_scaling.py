@@ -23,6 +23,7 @@ from tondo.examples.bench.synthetic_replicas import write_installation
 from tondo.features.durations import SECOND
 from tondo.serving.capacity.dedicated_replicas import ReplicaLimits
 from tondo.serving.models.desired import load_state
+from tondo.training.package import load_package, tree_digest
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(400)]
 MODEL = "tier-1"
@@ -54,11 +55,15 @@ class Clients:
         for thread in self._threads:
             thread.join()
 
-    def post(self, timeout_s: int) -> httpx.Response:
+    def post(self, timeout_s: int, query: str = "") -> httpx.Response:
         """Sends one request."""
         headers = self._headers | {"X-Request-Timeout-Seconds": str(timeout_s)}
         return httpx.post(
-            self._url, content=self._body, headers=headers, timeout=timeout_s + 30, trust_env=False
+            self._url + query,
+            content=self._body,
+            headers=headers,
+            timeout=timeout_s + 30,
+            trust_env=False,
         )
 
     def _run(self) -> None:
@@ -168,13 +173,14 @@ def test_a_gpu_model_waits_for_its_own_replica(clients: Clients, tmp_path: Path)
         wait_until(lambda: not on_ray.dedicated_app_statuses(), 60, "no dedicated replicas")
 
     wait_until_removed()
-    expected = clients.post(20).json()["predictions"]
+    assert clients.post(20).is_success
+    package = load_package(tmp_path / "package", tree_digest(tmp_path / "package"))
     _require_gpus(tmp_path)
     for _ in range(2):
         refusal = clients.post(1)
         assert (refusal.status_code, "needs a GPU" in refusal.text) == (504, True)
         with ThreadPoolExecutor() as pool:
-            response = pool.submit(clients.post, 90)
+            response = pool.submit(clients.post, 90, "?explain=1")
             wait_until(
                 lambda: on_ray.collect_idle_times([SHARED_GROUP]) == {MODEL: 0}, 30, "it waits"
             )
@@ -186,7 +192,11 @@ def test_a_gpu_model_waits_for_its_own_replica(clients: Clients, tmp_path: Path)
                 needs=ReplicaResources(gpus=0.25, cpus=0.1),
                 limits=ReplicaLimits(0, 1),
             )
-        assert response.result().json()["predictions"] == pytest.approx(expected)
+        # An earlier response would be no reference, because the features' windows move.
+        answer = response.result().json()
+        rows = [[each["value"] for each in row.values()] for row in answer["provenance"]]
+        expected = package.open_runtime().predict(package.prepare(rows))
+        assert answer["predictions"] == pytest.approx(expected)
         status = on_ray.dedicated_app_statuses()[MODEL]
         assert (status.running, status.starting) == (1, 0)
         on_ray.remove_dedicated_replicas(MODEL)
