@@ -46,7 +46,7 @@ class Field:
     convert: ValueConverter | None
     is_optional: bool = False
     alternative: str = ""
-    """What else a request without the field can do."""
+    """An extra hint for requests that lack this field."""
 
     def program(self) -> tuple[object, ...]:
         """Describes the field to csrc/requests.h."""

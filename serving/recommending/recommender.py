@@ -33,7 +33,7 @@ _NO_CONDITION = Degradation(2, {"where": "missing"})
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Recommender:
-    """What a loaded ranker needs in order to choose its own items.
+    """Finds and ranks the candidates of a loaded model.
 
     Attributes:
         shape: The keys and fields of a request with ``k``, and the outputs of ``query_reader``.

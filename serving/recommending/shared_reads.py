@@ -10,7 +10,7 @@ from tondo.features.errors import Unavailable
 from tondo.features.online.store import EntityCells, EntityKey, OnlineReads, Version
 
 REQUEST_CELLS = ContextVar[dict[object, dict[EntityKey, EntityCells | None]]]("tondo_cells")
-"""What the current request has read, by generation. Set it to an empty dictionary first."""
+"""The cells read by the current request, by generation. Each request must reset it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""What a training run needs to know about a model's candidates, besides its rows."""
+"""A training run's candidate plan, and the ranks that its baselines give to relevant items."""
 
 from __future__ import annotations
 

@@ -34,9 +34,9 @@ def champion_ranks(queries: LabeledQueries, retriever: Retriever, package: Packa
 
 
 def popular_ranks(queries: LabeledQueries, retriever: Retriever, length: int) -> pa.Table:
-    """The same for lists of the items that were most often relevant in the training queries.
+    """Returns the ``RANK`` of relevant test pairs in lists ordered by popularity in training.
 
-    They obey the model's catalog, filter and exclusions, and have up to ``length`` items.
+    The lists obey the model's catalog, filter and exclusions, and have up to ``length`` items.
     """
     item, relevant, numbers = queries.model.item, queries.relevant, _test_queries(queries)
     is_learned = queries.is_in("train") | (

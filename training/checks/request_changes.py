@@ -16,7 +16,7 @@ def request_remarks(old: ServicePlan, new: ServicePlan) -> Iterator[Finding]:
 
 
 def list_request_remarks(old: CandidatePlan, new: CandidatePlan | None) -> Iterator[Finding]:
-    """Does the same for requests for the best items."""
+    """Warns if a request with ``k`` for ``old`` is invalid for ``new``."""
     if new is None:
         return _remarks(["has no candidates"])
     return request_remarks(*(query_inputs(each.plan, each.filled_columns) for each in (old, new)))

@@ -49,7 +49,7 @@ class ExperimentStudy:
 
     Timestamps are in UTC µs. ``model`` is loaded only if a metric requires it. ``services``
     are the feature services under which its versions log their predictions. ``item`` is the key
-    that a recommender fills in, which is no part of a unit.
+    that a recommender fills in; it does not identify a unit.
     """
 
     name: str

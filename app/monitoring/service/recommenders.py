@@ -1,4 +1,4 @@
-"""What can be measured of a model with candidates, whose log has only the returned items."""
+"""Live metrics for recommenders, whose log has only the returned items."""
 
 from __future__ import annotations
 

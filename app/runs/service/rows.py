@@ -135,7 +135,7 @@ class RowSource:
         return self.read_labeled_rows(self._required_plans(plans, champion), as_of)
 
     def read_labeled_rows(self, plans: Sequence[ServicePlan], as_of: int | None) -> LabeledSpine:
-        """Does the same, with exactly the input columns of these plans."""
+        """Returns the mature, labeled rows, with the input columns of these plans."""
         self._check_tables()
         self.report(Progress("compute labels"))
         max_bytes = self.platform.settings.training.cache_bytes

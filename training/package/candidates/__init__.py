@@ -1,1 +1,1 @@
-"""What a recommender needs to find its candidates, in serving and offline alike."""
+"""Candidate retrieval, shared by serving and offline jobs."""
