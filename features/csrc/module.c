@@ -8,6 +8,7 @@
 #include "caching.h"
 #include "cells.h"
 #include "gathering.h"
+#include "nearest.h"
 #include "reader.h"
 #include "requests.h"
 #include "states.h"
@@ -350,6 +351,8 @@ static PyMethodDef functions[] = {
     {"block_values", block_values, METH_VARARGS, "A block's values as one list."},
     {"block_part", block_part, METH_VARARGS, "Some of a block's data, with its own objects."},
     {"block_matrix", block_matrix, METH_VARARGS, "Writes some of a block's outputs to a matrix."},
+    {"choose_clusters", choose_clusters, METH_VARARGS, "The clusters that a search scans."},
+    {"best_rows", best_rows, METH_VARARGS, "The rows nearest to a vector, and their scores."},
     {"request_rows", request_rows, METH_VARARGS, "A valid request's rows, or None."},
     {"fill", fill, METH_VARARGS, "Writes rows of numbers, bools and None to a float32 matrix."},
     {NULL, NULL, 0, NULL},

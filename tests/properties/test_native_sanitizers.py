@@ -9,7 +9,12 @@ from pathlib import Path
 import pytest
 
 HERE = Path(__file__).parent
-TESTS = "test_native_blocks.py", "test_native_reader.py", "test_compiled.py"
+TESTS = (
+    "test_native_blocks.py",
+    "test_native_nearest.py",
+    "test_native_reader.py",
+    "test_compiled.py",
+)
 RUN = """
 import importlib.util, sys, pytest
 spec = importlib.util.spec_from_file_location("tondo.features.native", sys.argv[1])

@@ -67,7 +67,9 @@ def _bare_search(index: ItemIndex, vectors: Matrix) -> Callable[[Matrix], Ints]:
     bare.add(index.vectors)
     faiss.omp_set_num_threads(1)
     if (search := index.approximate) is not None:
-        counts = [len(search.choose_clusters(each, CANDIDATES, search.sizes)) for each in vectors]
+        counts = [
+            len(search.clusters.choose(each, CANDIDATES, search.sizes)[0]) for each in vectors
+        ]
         search.faiss_index.nprobe = round(sum(counts) / len(counts))
         bare = faiss.IndexRefine(search.faiss_index, bare)
         bare.k_factor = search.clusters.shortlist / CANDIDATES

@@ -13,15 +13,18 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from tondo.features.compiled import native
 from tondo.features.errors import BadInput
 from tondo.features.system.extras import module_install_hint
 from tondo.training.package.arrays import Floats, Ints, Matrix
+from tondo.training.package.candidates.similarity import exact_scores
 
 LEVELS = 16
 _CLUSTER_RECALL, _RECALL = 0.98, 0.97
 """What calibration demands of the choice of clusters, and of the whole search."""
 _MAX_RISK, _MIN_SCANNED = 0.1, 10
 """However easy calibration was: the risk, and the items scanned for each one to find."""
+_BISECTIONS, _MAX_DEVIATIONS = 4, 6
 _QUERIES = 64
 _SAMPLES_PER_CLUSTER = 64
 _BATCH_ROWS = 16_384
@@ -51,6 +54,44 @@ class Clusters:
     count: int = 1
     shortlist: int = 1
     risk: float = 0
+
+    def rank(self, vector: Matrix, count: int, sizes: Ints) -> tuple[Ints, Floats]:
+        """Returns the clusters, best first, and the risk of stopping before each.
+
+        The estimate takes a cluster's scores to be normally distributed. So the effort adapts to
+        the query, and to a filter that leaves ``sizes`` items, perhaps none of them near.
+        """
+        means = exact_scores(self.centers, vector).astype(np.float64)
+        variance = exact_scores(self.covariance, vector) @ vector.astype(np.float64)
+        deviations = self.spreads.astype(np.float64) * np.sqrt(abs(variance)) + 1e-30
+
+        def count_above(score: float) -> Floats:
+            z = np.minimum((score - means) / deviations, _MAX_DEVIATIONS)
+            counts = sizes / (1 + np.exp(z * (1.6 + 0.07 * z * z)))  # nearly a normal tail
+            return np.where(z < _MAX_DEVIATIONS, counts, 0)
+
+        order = np.argsort(-means)
+        low = means[order[: sizes[order].cumsum().searchsorted(2 * count) + 1][-1]]
+        high = (means + 4 * deviations)[sizes > 0].max()
+        for _ in range(_BISECTIONS):  # finds the lowest score of the nearest items
+            middle = (low + high) / 2
+            low, high = (middle, high) if count_above(middle).sum() > count else (low, middle)
+        order = np.argsort((low - means) / deviations, kind="stable")
+        order = order[sizes[order] > 0]
+        remaining = count_above(low)[order[::-1]].cumsum()[::-1]
+        return order, remaining / remaining[0]
+
+    def choose(self, vector: Matrix, count: int, sizes: Ints) -> tuple[Ints, Matrix]:
+        """Returns the clusters to scan, and the scores of their centers."""
+        min_items = _MIN_SCANNED * count
+        if native is not None:
+            arrays = self.centers, self.covariance, self.spreads, sizes, vector
+            numbers, scores = native.choose_clusters(*arrays, count, min_items, self.risk)
+            return np.frombuffer(numbers, np.int64), np.frombuffer(scores, np.float32)
+        order, risks = self.rank(vector, count, sizes)
+        least = int(sizes[order].cumsum().searchsorted(min_items)) + 1
+        order = order[: max(least, int((risks >= self.risk).sum()))]
+        return order, exact_scores(self.centers[order], vector)
 
 
 class Subset(NamedTuple):
@@ -85,54 +126,21 @@ class ClusterSearch:
         sizes = np.bincount(self.clusters.members.compress(mask), minlength=len(self.sizes))
         return Subset(np.packbits(mask, bitorder="little"), sizes)
 
-    def rank_clusters(self, vector: Matrix, count: int, sizes: Ints) -> tuple[Ints, Floats]:
-        """Returns the clusters, best first, and the risk of stopping before each.
-
-        The estimate takes a cluster's scores to be normally distributed. So the effort adapts to
-        the query, and to a filter that leaves ``sizes`` items, perhaps none of them near.
-        """
-        clusters = self.clusters
-        means = np.einsum("ij,j->i", clusters.centers, vector).astype(np.float64)
-        deviation = np.sqrt(abs(vector @ clusters.covariance @ vector), dtype=np.float64)
-        deviations = clusters.spreads * deviation + 1e-30
-
-        def count_above(score: float) -> Floats:
-            z = np.minimum((score - means) / deviations, 15)
-            counts: Floats = sizes / (1 + np.exp(z * (1.6 + 0.07 * z * z)))  # nearly a normal tail
-            return counts
-
-        order = np.argsort(-means)
-        low = means[order[: sizes[order].cumsum().searchsorted(2 * count) + 1][-1]]
-        high = (means + 4 * deviations)[sizes > 0].max()
-        for _ in range(4):  # bisects for the lowest score of the nearest items
-            middle = (low + high) / 2
-            low, high = (middle, high) if count_above(middle).sum() > count else (low, middle)
-        order = np.argsort((low - means) / deviations)
-        order = order[sizes[order] > 0]
-        remaining = count_above(low)[order[::-1]].cumsum()[::-1]
-        return order, remaining / remaining[0]
-
-    def choose_clusters(self, vector: Matrix, count: int, sizes: Ints) -> Ints:
-        """Returns the clusters to scan."""
-        order, risks = self.rank_clusters(vector, count, sizes)
-        least = int(sizes[order].cumsum().searchsorted(_MIN_SCANNED * count)) + 1
-        return order[: max(least, int((risks >= self.clusters.risk).sum()))]
-
     def shortlist(self, vector: Matrix, count: int, subset: Subset | None = None) -> Ints:
-        """Returns sorted rows that include most of the ``count`` nearest to a non-zero vector."""
+        """Returns rows that include most of the ``count`` nearest to a non-zero vector."""
         faiss, clusters = self._faiss, self.clusters
-        vector, depth = vector / np.abs(vector).max(), max(1, count / clusters.count)
-        order = self.choose_clusters(vector, count, subset.sizes if subset else self.sizes)
+        vector, depth = vector / max(map(abs, vector.tolist())), max(1, count / clusters.count)
+        order, scores = clusters.choose(vector, count, subset.sizes if subset else self.sizes)
         length = math.ceil(clusters.shortlist * depth)
         options = faiss.SearchParametersIVF()
         options.nprobe = len(order)
         options.sel = _selector = subset and faiss.IDSelectorBitmap(subset.bits)  # kept alive
         rows = np.empty(length, np.int64)
-        arrays = order, clusters.centers[order] @ vector, np.empty(length, np.float32), rows
+        arrays = order, scores, np.empty(length, np.float32), rows
         self.faiss_index.search_preassigned_c(
             1, faiss.swig_ptr(vector), length, *map(faiss.swig_ptr, arrays), False, options
         )
-        return np.sort(rows[rows >= 0])
+        return rows if rows[-1] >= 0 else rows[rows >= 0]  # FAISS pads the end with -1
 
 
 def build_search(vectors: Matrix, count: int) -> ClusterSearch | None:
@@ -149,7 +157,7 @@ def build_search(vectors: Matrix, count: int) -> ClusterSearch | None:
     _, nearest = faiss.knn(queries, vectors, count, faiss.METRIC_INNER_PRODUCT)
     risks = np.zeros((len(queries), len(search.sizes)))
     for query, by_cluster in zip(queries, risks, strict=True):
-        order, estimates = search.rank_clusters(query, count, search.sizes)
+        order, estimates = clusters.rank(query, count, search.sizes)
         by_cluster[order] = estimates
     lost_at = np.take_along_axis(risks, clusters.members[nearest], 1).reshape(2, -1)
     risk = min(_MAX_RISK, float(np.quantile(lost_at, 1 - _CLUSTER_RECALL, axis=1).min()))
@@ -167,12 +175,6 @@ def build_search(vectors: Matrix, count: int) -> ClusterSearch | None:
             return search
         length += length // 4 + 1
     return None
-
-
-def exact_scores(vectors: Matrix, vector: Matrix) -> Matrix:
-    """Returns inner products that depend on neither the machine nor the other rows."""
-    scores: Matrix = (vectors * vector.astype(np.float64)).sum(1).astype(np.float32)
-    return scores
 
 
 def _compress(faiss: Any, vectors: Matrix, random: np.random.Generator) -> Clusters:

@@ -15,13 +15,9 @@ import pyarrow.compute as pc
 from tondo.features.errors import BadInput
 from tondo.features.values.dtypes import to_arrow
 from tondo.training.package.arrays import Ints, Matrix
-from tondo.training.package.candidates.clusters import (
-    ClusterSearch,
-    Subset,
-    build_search,
-    exact_scores,
-)
+from tondo.training.package.candidates.clusters import ClusterSearch, Subset, build_search
 from tondo.training.package.candidates.plan import CandidatePlan
+from tondo.training.package.candidates.similarity import best_rows
 from tondo.training.package.candidates.vectors import Encoder
 from tondo.training.package.columns import compute_column, output_types
 
@@ -44,7 +40,8 @@ class ItemIndex:
         vectors: Matrix,
         approximate: ClusterSearch | None = None,
     ) -> None:
-        self.items, self.vectors, self.approximate = items.combine_chunks(), vectors, approximate
+        self.items, self.approximate = items.combine_chunks(), approximate
+        self.vectors = np.ascontiguousarray(vectors, np.float32)
         self._keys = self.items[plan.item]
         self._numbers = self._keys.to_numpy() if plan.item_dtype == "int" else None
         squares = np.einsum("ij,ij->i", vectors, vectors, dtype=np.float64)
@@ -60,7 +57,7 @@ class ItemIndex:
         ``arguments`` are the values of the plan's ``filter_arguments``, with times in UTC µs.
         Raises BadInput if the vector's length differs from the items'.
         """
-        vector = np.asarray(vector, np.float32)
+        vector = np.ascontiguousarray(vector, np.float32)
         if not len(self.vectors) or not np.isfinite(vector).all():
             return {}
         if vector.shape != self.vectors.shape[1:]:
@@ -71,10 +68,8 @@ class ItemIndex:
             )
         depth = count + len(exclude)
         rows = self._preselect(vector, depth, self._filter(arguments) if self._filter else None)
-        with np.errstate(over="ignore"):
-            scores = exact_scores(self.vectors.take(rows, 0), vector)
-        order = (-scores).argsort(kind="stable")[:depth]
-        nearest = dict(zip(self._take_keys(rows[order]), scores[order].tolist(), strict=True))
+        rows, scores = best_rows(self.vectors, rows, vector, depth)
+        nearest = dict(zip(self._take_keys(rows), scores, strict=True))
         for key in exclude:
             nearest.pop(key, None)
         while len(nearest) > count:
@@ -87,13 +82,12 @@ class ItemIndex:
         return [*self._numbers[rows].tolist()]  # Arrow takes much longer
 
     def _preselect(self, vector: Matrix, count: int, rows: Ints | Subset | None) -> Ints:
-        """Narrows the rows (None for all) to those that may be among the nearest, in order."""
+        """Narrows the rows (None for all) to those that may be among the nearest."""
         norm = math.hypot(*vector.tolist())
         if self.approximate and norm and not isinstance(rows, np.ndarray):
             shortlist = self.approximate.shortlist(vector, count, rows)
-            if count <= len(shortlist) <= 4 * count:  # another pass would cost more than it saves
+            if len(shortlist) >= count:
                 return shortlist
-            rows = shortlist if len(shortlist) >= count else rows
         if isinstance(rows, Subset):
             rows = np.flatnonzero(np.unpackbits(rows.bits, bitorder="little"))
         total, max_score = len(self.vectors if rows is None else rows), norm * self._max_norm
