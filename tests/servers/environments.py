@@ -1,9 +1,12 @@
-"""Python environments for tools whose dependencies must stay apart from Tondo's."""
+"""Environments for tools whose dependencies must stay apart from Tondo's."""
 
 from __future__ import annotations
 
 import fcntl
+import os
+import shutil
 import subprocess
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from tests.servers.maven import ROOT
@@ -22,3 +25,22 @@ def install_environment(tool: str, folder: Path, packages: str) -> Path:
                 missing(tool, f"it could not be installed: {install.stderr[-1_000:]}")
             (folder / "env" / "complete").touch()
     return folder / "env"
+
+
+def install_from_conda(
+    name: str, packages: Sequence[str], finish: Callable[[Path], object] = lambda folder: None
+) -> Path:
+    """Returns a server's folder. The first call fills its ``env``, and then calls ``finish``."""
+    folder = Path(os.environ.get("TONDO_SERVERS_DIR", ROOT / ".servers")) / name
+    folder.mkdir(parents=True, exist_ok=True)
+    with (folder / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (folder / "complete").exists():
+            if shutil.which("micromamba") is None:
+                missing(name, "install micromamba, which fetches it")
+            shutil.rmtree(folder / "env", ignore_errors=True)
+            create = ["micromamba", "create", "-qy", "-p", folder / "env", "-c", "conda-forge"]
+            subprocess.run([*create, *packages], check=True, timeout=900)
+            finish(folder)
+            (folder / "complete").touch()
+    return folder

@@ -5,7 +5,6 @@ There is no kubelet, so pods are created but never run.
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import secrets
@@ -20,8 +19,8 @@ from typing import Any
 import httpx
 
 from tests.servers.certificates import certificates
+from tests.servers.environments import install_from_conda
 from tests.servers.process import ServerProcess, missing
-from tests.support.paths import ROOT
 from tests.support.ports import free_port
 
 _PACKAGES = ("kubernetes-server=1.34", "kubernetes-client=1.34", "etcd", "kubernetes-helm=4.2")
@@ -31,22 +30,12 @@ _TIMEOUT_S = 240
 
 def installed() -> Path:
     """The folder with the programs, which are fetched and built if they are not there yet."""
-    folder = Path(os.environ.get("TONDO_SERVERS_DIR", ROOT / ".servers")) / "kubernetes"
-    folder.mkdir(parents=True, exist_ok=True)
-    with (folder / "lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not (folder / "complete").exists():
-            if not (shutil.which("micromamba") and shutil.which("go")):
-                missing("Kubernetes", "install micromamba and Go 1.24, which fetch it")
-            shutil.rmtree(folder / "env", ignore_errors=True)
-            create = ["micromamba", "create", "-qy", "-p", folder / "env", "-c", "conda-forge"]
-            subprocess.run([*create, *_PACKAGES], check=True, timeout=900)
-            _build_operator(folder)
-            (folder / "complete").touch()
-    return folder
+    return install_from_conda("kubernetes", _PACKAGES, _build_operator)
 
 
 def _build_operator(folder: Path) -> None:
+    if shutil.which("go") is None:
+        missing("KubeRay", "install Go 1.24, which builds it")
     environment = os.environ | {"CGO_ENABLED": "0", "GOBIN": str(folder / "env/bin")}
     quickly = ["-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w"]
     subprocess.run(["go", "install", *quickly, _KUBERAY], env=environment, check=True, timeout=1800)

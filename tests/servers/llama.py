@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-import fcntl
 import json
-import os
-import shutil
-import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 import httpx
 
-from tests.conftest import ROOT
-from tests.servers.process import ServerProcess, missing
+from tests.servers.environments import install_from_conda
+from tests.servers.process import ServerProcess
 from tests.support.ports import free_port
 
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
@@ -52,19 +48,9 @@ def model_file(name: str) -> Path:
 
 def installed() -> Path:
     """The folder with the server and the model, which are fetched if they are not there yet."""
-    folder = Path(os.environ.get("TONDO_SERVERS_DIR", ROOT / ".servers")) / "llama"
-    folder.mkdir(parents=True, exist_ok=True)
-    with (folder / "lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not (folder / "complete").exists():
-            if shutil.which("micromamba") is None:
-                missing("llama.cpp", "install micromamba, which fetches it")
-            shutil.rmtree(folder / "env", ignore_errors=True)
-            create = ["micromamba", "create", "-qy", "-p", folder / "env", "-c", "conda-forge"]
-            subprocess.run([*create, _PACKAGE], check=True, timeout=900)
-            _write_gguf(folder / "model.gguf")
-            (folder / "complete").touch()
-    return folder
+    return install_from_conda(
+        "llama", [_PACKAGE], lambda folder: _write_gguf(folder / "model.gguf")
+    )
 
 
 @contextmanager
