@@ -75,6 +75,7 @@ control:
   interval_s: 2.0               # time between control loop steps
   validation_timeout_s: 120.0   # timeout for validating a new model version
   staging_timeout_s: 60.0       # timeout for all replicas to load a new version
+  keep_logs_s: 604800           # how long Ray's logs of ended processes are kept; 0: forever
 
 alerts:
   webhook_url: ""               # receives every alert as JSON

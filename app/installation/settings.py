@@ -285,6 +285,7 @@ class ControlSettings(_SettingsGroup):
     interval_s: Seconds
     validation_timeout_s: Seconds
     staging_timeout_s: Seconds
+    keep_logs_s: Annotated[int, Field(ge=0)]
 
 
 class AlertSettings(_SettingsGroup):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import platform as machine
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import chain
 from operator import itemgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, TypedDict
@@ -13,6 +14,7 @@ import orjson
 
 from tondo.app.diagnostics.results.status import LogEntry
 from tondo.app.installation.cluster import Cluster, connect
+from tondo.app.installation.log_files import local_log_folder
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.app.times import format_time
 from tondo.features.durations import SECOND
@@ -157,10 +159,13 @@ def _prediction_entries(
 def read_log_lines(folder: Path, text: str, since: float) -> Iterator[LogLine]:
     """Yields a folder's JSON log lines that contain ``text``, starting at Unix time ``since``."""
     encoded_text = orjson.dumps(text)[1:-1]
-    for path in folder.glob(_LOG_FILE_PATTERN):
-        if path.stat().st_mtime < since:
-            continue
-        with path.open("rb") as file:
+    read_names = set[str]()
+    # Ray moves the files of ended processes into "old", perhaps at this moment.
+    for path in chain(folder.glob(_LOG_FILE_PATTERN), folder.glob(f"old/{_LOG_FILE_PATTERN}")):
+        with suppress(FileNotFoundError), path.open("rb") as file:
+            if path.name in read_names or path.stat().st_mtime < since:
+                continue
+            read_names.add(path.name)
             lines = (
                 _parse_line(line) for line in file if line.startswith(b"{") and encoded_text in line
             )
@@ -192,10 +197,7 @@ def logged(cluster: Cluster, text: str, since: float) -> tuple[list[NodeLogLine]
 
 def _read_local_lines(text: str, since: float) -> list[NodeLogLine]:
     """Returns the matching log lines on the current node."""
-    import ray
-
-    context = ray.get_runtime_context()
-    folder = Path(context.get_temp_dir()) / context.get_session_name() / "logs"
+    folder = local_log_folder()
     return [{**line, "node": machine.node()} for line in read_log_lines(folder, text, since)]
 
 

@@ -218,6 +218,8 @@ def _listed(cluster: Cluster) -> list[Any]:
 
 def _error_from_log(job_id: str, state: str, log: str) -> AppError:
     """Extracts a failed job's error from its log, falling back to the last line."""
+    # Ray appends to the log of earlier jobs with this id, even if they were deleted.
+    log = log[max(0, log.rfind(f"Running entrypoint for job {job_id}:")) :]
     lines = [line for line in log.strip().splitlines() if line.strip()]
     message, hint = (
         next((line.removeprefix(prefix) for line in reversed(lines) if line.startswith(prefix)), "")

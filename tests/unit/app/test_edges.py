@@ -85,6 +85,8 @@ def test_failed_job_reports_the_error_from_its_log() -> None:
     told = _error_from_log("j", "FAILED", "x\nError: no rows\nHint: ingest first\n\n")
     assert (told.what, told.hint) == ("no rows", "ingest first")
     assert "last words" in _error_from_log("j", "STOPPED", "first\nlast words\n").what
+    twice = "Running entrypoint for job j: x\nError: old\nRunning entrypoint for job j: x\nKilled"
+    assert _error_from_log("j", "FAILED", twice).what == "job j failed: Killed"
     assert "its log is empty" in _error_from_log("j", "FAILED", "").what
 
 

@@ -70,6 +70,7 @@ from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.outcomes import JobOutcome, get_job_outcome
 from tondo.app.installation.jobs.ray_jobs import CHORE_KINDS, delete_job, submit, unfinished_jobs
 from tondo.app.installation.jobs.work import OperationStore
+from tondo.app.installation.log_files import remove_old_logs
 from tondo.app.installation.other_nodes import (
     HomePublisher,
     nodes_without_home,
@@ -189,7 +190,7 @@ def _build_chores(
     outage_detector: OutageDetector,
     ledger: SloLedger,
 ) -> PeriodicTasks:
-    clock = platform.clock
+    clock, keep_logs_s = platform.clock, platform.settings.control.keep_logs_s
     maintenance_interval = platform.settings.lake.maintain_s * SECOND
     ray_jobs, needs_snapshot = RayJobs(platform), partial(_needs_snapshot, platform)
     jobs = BackgroundJobs(platform, catalog, ray_jobs, needs_snapshot)
@@ -250,6 +251,7 @@ def _build_chores(
             ),
             "KeepInputs": (5 * MINUTE, partial(collect_input_histograms, platform)),
             "RemoveOldWork": (HOUR, OperationStore(platform.home.work).remove_expired),
+            "RemoveOldLogs": (keep_logs_s * SECOND // 4, partial(remove_old_logs, keep_logs_s)),
             "NoteOutages": (3 * SECOND, partial(alerting.record_outages, outage_detector)),
             "HostModels": (1, host_language_models(platform, catalog, registry)),  # every step
             "NoteAlerts": (_CHORE_INTERVAL, alerting),

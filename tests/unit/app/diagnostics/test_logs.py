@@ -13,6 +13,7 @@ from tests.support.training.learnable_flights import flights_frame
 from tests.support.training.learnt import learnt
 from tondo.app.diagnostics.service.logs import earlier_run_warnings, read_log_lines
 from tondo.app.installation.compose import open_platform
+from tondo.app.installation.log_files import remove_logs_before
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.durations import HOUR, SECOND
 from tondo.training.trainers.xgboost import LocalTrainer
@@ -40,6 +41,28 @@ def test_only_lines_of_the_platform_are_found(tmp_path: Path) -> None:
     os.utime(old, (9, 9))
     assert list(read_log_lines(tmp_path, 'a"1', 10)) == wanted
     assert len(list(read_log_lines(tmp_path, "", 10))) == 3
+
+
+def test_the_lines_of_a_crashed_process_are_found_after_ray_moved_its_file(tmp_path):
+    (file := tmp_path / "worker-1.err").write_text(json.dumps(line(20)))
+    (tmp_path / "old").mkdir()
+    lines = read_log_lines(tmp_path, "", 10)
+    assert next(lines) == line(20)
+    file.rename(tmp_path / "old" / file.name)
+    assert [*lines] == []
+    assert [*read_log_lines(tmp_path, "", 10)] == [line(20)]
+
+
+def test_only_old_logs_of_ended_processes_are_deleted(tmp_path):
+    patterns = "old/worker-ab-01000000-{}.err.1", "python-core-driver-ab_{}.log"
+    ended, alive = ([each.format(pid) for each in patterns] for pid in (2**23, os.getpid()))
+    kept = [*alive, "raylet.out", f"job-driver-train-{2**23}.log", f"worker-ab-01-{2**23}.out"]
+    (tmp_path / "old").mkdir()
+    for name in (*ended, *kept):
+        (tmp_path / name).touch()
+        os.utime(tmp_path / name, (11, 11) if name == kept[-1] else (9, 9))
+    remove_logs_before(tmp_path, 10)
+    assert [name for name in (*ended, *kept) if (tmp_path / name).exists()] == kept
 
 
 def test_lines_from_before_a_start_are_reported_as_missing() -> None:
