@@ -205,7 +205,7 @@ class CanvasModel:
         parameters: The framework's hyperparameters.
         rounds: The maximum number of boosting rounds, epochs of a neural network, or steps of a
             language model.
-        metric: The primary metric. The default depends on ``answer``.
+        metric: The primary metric. The default depends on ``answer`` and ``candidates``.
         gates: The requirements for replacing the champion.
         baselines: Other feature services to train the same model on, for comparison.
         resources: The resources of the trainer's workers.
@@ -322,9 +322,11 @@ class CanvasModel:
         self._check_output_type()
         self._check_refit_settings()
         self._check_offset()
-        if not self.metric:
-            object.__setattr__(self, "metric", self.kind.metrics[0])
         self._check_ranking_settings()
+        if not self.metric:
+            # More candidates raise the NDCG, even if nobody sees them.
+            recall = f"recall_{min(self._cutoffs, default=DEFAULT_TOP_K)}"
+            object.__setattr__(self, "metric", recall if self.candidates else self.kind.metrics[0])
         segment_expressions(self.segments)
         metrics = dict.fromkeys([*self.kind.metrics, *self.top_k_metrics])
         if self.metric not in metrics:

@@ -137,7 +137,7 @@ def test_a_narrow_filter_finds_its_items_and_loses_to_the_champions_own_lists(sh
 
     for query, rows in queries_of(shop, narrow, "test").items():
         assert {*rows.item_id[rows["__retrieved"]]} == {*allowed(*query, passes)}
-    assert narrow["champion"]["ndcg"] == pytest.approx(run["value"])
+    assert narrow["champion"]["recall_5"] == pytest.approx(run["value"])
     assert not narrow["promotable"]
     compared = shop.store.compare_runs(run, narrow)
     assert [each["value"] for each in compared] == pytest.approx([run["value"], narrow["value"]])
