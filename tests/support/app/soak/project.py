@@ -40,7 +40,7 @@ buying = f.FeatureView("buying", entity=customer, source=orders, features={
 saving = f.FeatureView("saving", entity=customer, source=vouchers, features=FEATURES)
 refunded = f.FeatureView("refunded", entity=customer, source=refunds, features=FEATURES)
 basket = f.RequestView("basket", request={"cents": int}, features={"euros": euros(f.col("cents"))})
-risk = f.FeatureService("risk", [buying[["usual"]], saving[["last"]], refunded[["last"]], basket])
+risk = f.FeatureService("risk", ["buying:usual", "saving:last", "refunded:last", basket])
 totals = f.FeatureService("totals", [buying, saving, refunded])
 """
 _MODEL = """
