@@ -23,7 +23,7 @@ from tondo.features.system.clock import Clock
 from tondo.features.system.extras import install_hint
 from tondo.training.artifacts import ArtifactStore
 from tondo.training.caching.keys import digest_with_environment, frame_digest
-from tondo.training.candidates.recommender import Recommender
+from tondo.training.candidates.run_candidates import RunCandidates
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.checks.candidate import CANDIDATE_CHECKS, Candidate
 from tondo.training.dataset import Dataset, TrainingFrame, row_slices
@@ -134,7 +134,7 @@ class RunInputs:
     """The features that segments read from outside the model's service."""
     labeled_rows: pa.Table | None = None
     """All rows of the spine with the time at which they became known, for the naive rules."""
-    recommender: Recommender | None = None
+    recommender: RunCandidates | None = None
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -357,7 +357,7 @@ def _evaluate_baselines(
 
 
 def _measure(
-    stepper: Stepper, joined_segments: Mapping[str, Ints], recommender: Recommender | None
+    stepper: Stepper, joined_segments: Mapping[str, Ints], recommender: RunCandidates | None
 ) -> tuple[Evaluation, PageMeasurements, Mapping[str, float | None]]:
     """Returns the evaluation with all segments, its page's numbers, and the popularity baseline."""
     model = stepper.context.model

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from tondo.actors.detached import detached_actor, node_affinity
+from tondo.features.errors import Conflict
 from tondo.features.system.clock import SystemClock
 from tondo.features.system.idle_work import IdleWorker
 from tondo.serving.prediction_logs.spool import PredictionTable, SpoolCommitter
@@ -61,6 +62,8 @@ class PredictionWriter:
         while not self._stop_event.wait(self._interval_s):
             try:
                 self._commit()
+            except Conflict as error:  # an erasure has the table for a while
+                _log.info("predictions stay in the spool: %s", error.what)
             except Exception as error:
                 # The records stay in the spool for the next commit.
                 self._failure_count += 1

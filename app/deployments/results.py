@@ -77,11 +77,12 @@ class PredictionExplanation(TypedDict):
 
     ``base`` and the contributions sum to ``total``. All three are measured in ``unit``, or in the
     score's unit if ``unit`` is empty. ``error`` is the largest standard error of the sampled
-    contributions, or 0 if they are exact.
+    contributions, or 0 if they are exact. ``item`` is the key of a recommended item.
     """
 
     request: str
     model: str
+    item: dict[str, Any]
     at: str
     answer: str
     part: str

@@ -230,7 +230,7 @@ def _format_plan(plan: ErasurePlan) -> str:
 def _format_materialize_warning(views: list[str]) -> str:
     return (
         f"In {', '.join(views)}, other entities' features may contain the key. "
-        "Those entities are served as errors until the erasure has rebuilt their view."
+        "Until their view is rebuilt, those features are missing and predictions are degraded."
     )
 
 

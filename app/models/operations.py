@@ -284,7 +284,7 @@ def predict_rows(
     if request.rows and request.at:
         raise BadInput(
             "--at does not apply to input rows, which have their own timestamps",
-            "Remove --at, or remove --spine to score all active entities.",
+            f"Remove --at, and put the time in the rows' column {request.time!r}.",
         )
     version = _resolve_version(platform, reference)
     at = parse_time(request.at) if request.at else None

@@ -16,7 +16,8 @@ _TABLE_NAME_PATTERN = re.compile(r"[A-Za-z0-9_]+(\.[A-Za-z0-9_]+)*")
 
 def did_you_mean(name: str, candidates: Iterable[str], kind: str) -> str:
     """Returns a hint with close matches for a name, or up to 12 candidates if none match."""
-    names = sorted(set(candidates))
+    # Tondo's own columns start with two underscores.
+    names = sorted({each for each in candidates if each[:2] != "__" or name[:1] == "_"})
     matches = difflib.get_close_matches(name, names, n=3)
     if matches:
         return f"Did you mean {', '.join(matches)}?"

@@ -413,6 +413,7 @@ def test_logged_items_can_be_explained_checked_and_replayed(
 ) -> None:
     explanation = shop.store.explain("r1/3")
     assert explanation["score"] == logged[1]["predictions"][3]
+    assert [*explanation["item"].values()] == [logged[1]["items"][3]]
     values = {name: each["value"] for name, each in logged[1]["provenance"][3].items()}
     assert {each["value"] for each in explanation["contributions"]} <= {*values.values()}
     check = shop.store.check("book_ranking")

@@ -10,8 +10,8 @@ from contextlib import closing
 import numpy as np
 import pyarrow as pa
 
-from tondo.training.candidates.recommender import RANK
 from tondo.training.candidates.retriever import Retriever, pair_rows
+from tondo.training.candidates.run_candidates import RANK
 from tondo.training.candidates.training_pairs import LabeledQueries
 from tondo.training.package import Package
 from tondo.training.package.arrays import Floats, Ints

@@ -16,6 +16,11 @@ def parse_top_k(metric: str) -> tuple[str, int] | None:
     return (match[1], int(match[2])) if match else None
 
 
+def is_ranking_metric(metric: str) -> bool:
+    """Whether a ranking model can have this primary metric."""
+    return metric == "ndcg" or parse_top_k(metric) is not None
+
+
 class NamesWithTopK(frozenset[str]):
     """A set of metric names for which ``in`` also accepts precision and recall at any k."""
 

@@ -80,7 +80,7 @@ def _check_regular_rows(
                 f"{model.family}: {reader} needs the column {name!r}, but rows at regular times "
                 f"have only {', '.join((*keys, spine.time))}",
                 f"Use a feature such as last({name!r}) instead, or remove every= to train on the "
-                "table's rows.",
+                "rows of a table with that column, such as past requests.",
             )
 
 

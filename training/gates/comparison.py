@@ -16,7 +16,7 @@ from tondo.features.offline.joining.view_inputs import shared_views, without_vie
 from tondo.features.values.naming import did_you_mean
 from tondo.features.values.number_text import format_score
 from tondo.training import steps
-from tondo.training.candidates.recommender import rival_outcomes
+from tondo.training.candidates.run_candidates import rival_outcomes
 from tondo.training.canvas import CanvasModel
 from tondo.training.checks.target_remarks import CHAMPION_TOLERANCE, weak_target_remarks
 from tondo.training.dataset import Dataset, Split, TrainingFrame, label_values

@@ -74,7 +74,7 @@ def check_against_constant(
         return ConstantCheck()  # the gates give the reason
     constant = best_constant(model, dataset)
     baseline_score = constant.metric(metric) or 0.0
-    baseline_name = "random guessing" if isinstance(constant, RandomBaseline) else CONSTANT_NAME
+    baseline_name = _baseline_name(dataset, constant)
     if compute_lead(metric, candidate, constant) <= _RELATIVE_TOLERANCE * abs(baseline_score):
         return ConstantCheck(
             f"{metric} {format_score(value)} is no better than {baseline_name} "
@@ -104,6 +104,14 @@ def check_against_constant(
         doubt=f"{metric} {format_score(value)} is not significantly better than {baseline_name} "
         f"({format_score(baseline_score)})"
     )
+
+
+def _baseline_name(dataset: Dataset, constant: Predictions) -> str:
+    if dataset.answer.kind == "retrieval":
+        return "the most popular items of the training or the validation period"
+    if retrieved_mask(dataset.test.table) is not None:
+        return "a random order of its candidates"
+    return "random guessing" if isinstance(constant, RandomBaseline) else CONSTANT_NAME
 
 
 def best_constant(model: CanvasModel, dataset: Dataset) -> Predictions:

@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 
 from tondo.features.findings import Finding
 from tondo.features.values.number_text import format_score
-from tondo.training.candidates.recommender import Recommender, rival_outcomes
+from tondo.training.candidates.run_candidates import RunCandidates, rival_outcomes
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset
 from tondo.training.definition.metric_names import RANKED_KINDS
@@ -51,7 +51,7 @@ def item_popularity(items: pa.ChunkedArray, labels: Floats, candidates: pa.Chunk
 
 
 def popularity_metrics(
-    model: CanvasModel, dataset: Dataset, recommender: Recommender | None = None
+    model: CanvasModel, dataset: Dataset, recommender: RunCandidates | None = None
 ) -> dict[str, float | None]:
     """Returns the popularity baseline's test metrics, or {} if the model has no such baseline."""
     if recommender and recommender.popular_ranks is not None:

@@ -75,6 +75,7 @@ def _format_explanation(explanation: PredictionExplanation) -> str:
     """Formats the score and one line per feature, most important first."""
     name = f"{explanation['answer']} {explanation['part']}".strip()
     unit = f" ({explanation['unit']} {explanation['total']:+.4f})" if explanation["unit"] else ""
+    item = "".join(f" for {key} {value!r}" for key, value in explanation.get("item", {}).items())
     rows = [[f"{explanation['base']:+.4f}", "base", ""]]
     rows += [
         [f"{row['contribution']:+.4f}", row["feature"], _format_value(row["value"])]
@@ -83,7 +84,7 @@ def _format_explanation(explanation: PredictionExplanation) -> str:
     error = f"Estimated by sampling, with a standard error of up to {explanation['error']:.2g}."
     return "\n".join(
         [
-            f"{explanation['model']} at {format_short_time(explanation['at'])}: "
+            f"{explanation['model']}{item} at {format_short_time(explanation['at'])}: "
             f"{name} {explanation['score']:.4f}{unit}",
             "",
             *align_columns([["ADDS", "FEATURE", "VALUE"], *rows]),

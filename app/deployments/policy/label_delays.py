@@ -12,10 +12,14 @@ from tondo.app.errors import DefinitionError
 from tondo.features.durations import duration
 from tondo.features.findings import Finding
 from tondo.serving.arms.split import SHADOW
+from tondo.training.definition.metric_names import is_ranking_metric
 
 
-def describe_short_stages(stages: Sequence[Stage], delay: int) -> str:
+def describe_short_stages(stages: Sequence[Stage], family: Resource | None) -> str:
     """Names the stages that end before any of their outcomes is complete, or returns ""."""
+    if family and is_ranking_metric(family.spec.get("metric", "")):
+        return ""  # a longer stage would not compare its outcomes either
+    delay = label_delay(family)
     names = dict.fromkeys(
         f"{'the shadow stage' if stage.arm == SHADOW else 'a canary step'} "
         f"({duration(stage.length)})"
@@ -39,7 +43,7 @@ def short_stage_warnings(
         family = resource.spec["family"]
         if resource.address in changed_addresses or f"ModelFamily/{family}" in changed_addresses:
             stages = build_stages(RolloutSpec.model_validate(resource.spec["rollout"]))
-            if problem := describe_short_stages(stages, label_delay(families.get(family))):
+            if problem := describe_short_stages(stages, families.get(family)):
                 yield Finding(
                     "deployment-risk",
                     f"{resource.address}: {problem}",

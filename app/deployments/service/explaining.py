@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import numpy as np
+import orjson
 import pyarrow as pa
 
 from tondo.app.data.service.served_log import FamilyFilter, find_logged_row
@@ -46,10 +47,12 @@ def explain(
     source = output_spec.source(attribution.total[0], index)
     values = attribution.values[0, source]
     order = np.argsort(-np.abs(values), kind="stable").tolist()
-    names = feature_names(package)
+    names, candidates = feature_names(package), package.manifest.candidates
+    keys = orjson.loads(row["entities"][0].as_py())
     return {
         "request": request,
         "model": version.name,
+        "item": {name: key for name, key in keys.items() if candidates and name == candidates.item},
         "at": format_time(row["at"].cast(pa.int64())[0].as_py()),
         "answer": output_spec.kind,
         "part": output_spec.names[index] if output_spec.names else "",

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from tondo.app.catalog.deployment_status import RolloutProgress, progress_from_status
-from tondo.app.catalog.served_models import label_delay
 from tondo.app.catalog.specs import DeploymentSpec, RolloutSpec
 from tondo.app.control.client import control
 from tondo.app.deployments.policy.label_delays import describe_short_stages
@@ -47,8 +46,8 @@ def get_rollout_status(platform: Platform, name: str) -> RolloutStatus:
         "counts": deployment.status.detail.get("counts", {}),
         "outcomes": latest_comparison(platform.home, name, progress.began),
     }
-    delay = label_delay(family.resource if family else None)
-    if spec and (warning := describe_short_stages(build_stages(spec), delay)):
+    model = family.resource if family else None
+    if spec and (warning := describe_short_stages(build_stages(spec), model)):
         status["warning"] = warning
     return status
 

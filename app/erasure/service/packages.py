@@ -32,10 +32,11 @@ def packages_with_key(scope: ErasureScope) -> Iterator[str]:
                     name = (family, version.version)
                     package = load_version_package(platform.artifacts(), registry, name)
                     if package is not None and _has_key(scope, family, package):
+                        towers = "new towers and " if version.inputs.get("towers") else ""
                         yield (
                             f"model package {version.name} contains the key as a feature value: "
-                            "train a new version, delete this package (see tondo models prune "
-                            "--help), then erase again"
+                            f"train {towers}a new version, delete this package "
+                            "(see tondo models prune --help), then erase again"
                         )
                 except DamagedData as error:
                     yield f"model package {version.name} was not searched: {error.what}"

@@ -33,7 +33,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.findings import Finding
 from tondo.features.values.naming import did_you_mean, short_name
 from tondo.training.definition.kinds import OUTPUT_KINDS
-from tondo.training.definition.metric_names import parse_top_k
+from tondo.training.definition.metric_names import is_ranking_metric
 from tondo.training.gallery import read_reference
 
 FieldPath = tuple[str | int, ...]
@@ -93,7 +93,7 @@ def _family_metrics(family: Resource) -> Sequence[str]:
     """Returns a family's standard metrics. Only multi-output specs state their output kind."""
     if family.spec.get("answer") in OUTPUT_KINDS:
         return OUTPUT_KINDS[family.spec["answer"]].metrics
-    if (metric := family.spec.get("metric", "")) == "ndcg" or parse_top_k(metric):
+    if is_ranking_metric(family.spec.get("metric", "")):
         return (*OUTPUT_KINDS["ranking"].metrics, *OUTPUT_KINDS["retrieval"].metrics)
     kinds = (kind for kind in OUTPUT_KINDS.values() if family.spec.get("metric") in kind.metrics)
     return next((kind.metrics for kind in kinds), _STANDARD_METRICS)

@@ -25,11 +25,11 @@ from tondo.training.candidates.queries import (
     query_inputs,
     query_model,
 )
-from tondo.training.candidates.recommender import Recommender
 from tondo.training.candidates.relevance import relevant_pairs
 from tondo.training.candidates.resolution import resolve_candidates, with_towers
 from tondo.training.candidates.retriever import Retriever
 from tondo.training.candidates.rivals import champion_ranks, popular_ranks
+from tondo.training.candidates.run_candidates import RunCandidates
 from tondo.training.candidates.training_pairs import LabeledQueries, training_pairs
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import split_rows
@@ -46,12 +46,12 @@ from tondo.training.scoring.paired import count_distinct
 
 def load_recommender(
     platform: Platform, model: CanvasModel, service: ServicePlan, file: Path, towers: str = ""
-) -> Recommender:
+) -> RunCandidates:
     """Resolves a model's candidates, with the version ``towers`` or else the one that it names."""
     assert model.candidates is not None
     plan = resolve_candidates(model.candidates, service)
     if not (model.candidates.nearest and model.candidates.nearest.model):
-        return Recommender(plan)
+        return RunCandidates(plan)
     version = _find_towers(platform, model, file, towers or model.candidates.nearest.model)
     check_not_pruned(version)
     package = load_package(platform.artifacts().path(version.digest), version.digest)
@@ -61,7 +61,7 @@ def load_recommender(
             f"{version.name} was not split by time, so it may know the ranker's outcomes",
             "Train it with a TimeSplit that ends before the ranker's rows.",
         )
-    return Recommender(plan, package.path, until)
+    return RunCandidates(plan, package.path, until)
 
 
 def _find_towers(platform: Platform, model: CanvasModel, file: Path, name: str) -> ModelVersion:
@@ -83,7 +83,7 @@ def _find_towers(platform: Platform, model: CanvasModel, file: Path, name: str) 
 
 def read_pairs(
     source: RowSource, champion: Package | None, as_of: int | None
-) -> tuple[CanvasModel, LabeledSpine, Recommender]:
+) -> tuple[CanvasModel, LabeledSpine, RunCandidates]:
     """Returns the model with fixed periods, the pairs to join, and their rivals' ranks."""
     platform, lake = source.platform, source.platform.lake()
     service = source.resolve_service()
@@ -113,7 +113,7 @@ def read_pairs(
 
 
 def _read_queries(
-    source: RowSource, recommender: Recommender, champion: Package | None, as_of: int | None
+    source: RowSource, recommender: RunCandidates, champion: Package | None, as_of: int | None
 ) -> tuple[CanvasModel, LabeledSpine]:
     model, plan, plans = source.model, recommender.plan, source.resolve_plans()
     services = [plan.plan, *plans.values(), *filter(None, [source.resolve_segment_plan(plans)])]
@@ -139,8 +139,8 @@ def _list_length(model: CanvasModel, pairs: pa.Table) -> int:
 
 
 def _with_champion(
-    recommender: Recommender, queries: LabeledQueries, retriever: Retriever, champion: Package
-) -> Recommender:
+    recommender: RunCandidates, queries: LabeledQueries, retriever: Retriever, champion: Package
+) -> RunCandidates:
     if (plan := champion.manifest.candidates) is None:
         return recommender  # a plain ranker scores the new version's candidates
     if plan.item != recommender.plan.item:

@@ -71,7 +71,7 @@ from tondo.features.values.number_text import format_score
 from tondo.training.caching.cache import StepCache
 from tondo.training.caching.keys import Project
 from tondo.training.candidates.queries import query_inputs, query_model
-from tondo.training.candidates.recommender import Recommender
+from tondo.training.candidates.run_candidates import RunCandidates
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.checks.narrowed_rows import narrowed_row_remarks
 from tondo.training.definition.gpus import check_gpu_requests
@@ -160,7 +160,7 @@ class Run:
     labeled_rows: pa.Table | None = None
     edits: ProjectEdits = field(default_factory=ProjectEdits)
     drafts: Sequence[Resource] = ()
-    recommender: Recommender | None = None
+    recommender: RunCandidates | None = None
     champion: ModelVersion | None = None
     """The version whose lists ``recommender`` has."""
 

@@ -17,7 +17,7 @@ RANK = "__rank"
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Recommender:
+class RunCandidates:
     """A model's candidates, and where its rivals rank the relevant test items.
 
     Attributes:
