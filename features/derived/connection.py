@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from contextvars import ContextVar
 from typing import Any, NamedTuple
 
 import duckdb
+
+from tondo.features.errors import Unavailable
 
 REMOTE_PREFIX = "lake://"
 """Marks a URL that DuckDB reads through the lake's file systems, without its own extensions."""
@@ -69,6 +72,23 @@ def connect(paths: Sequence[str], folders: Sequence[str], limits: Limits | None 
         SET lock_configuration = true;
     """)
     return connection
+
+
+def raise_storage_error(error: duckdb.Error) -> None:
+    """Raises Unavailable if a query failed because the object storage did.
+
+    DuckDB keeps only the text of a file system's error. If it cannot open a file, it tries the
+    path as a folder, which is not allowed.
+    """
+    text = str(error)
+    reason = re.search(r"^(OSError|FileNotFoundError): (.*)", text, re.MULTILINE)
+    is_unopened = isinstance(error, duckdb.PermissionException) and REMOTE_PREFIX in text
+    if is_unopened or (reason and type(error) is duckdb.Error):
+        raise Unavailable(
+            "cannot read a data file from the object storage"
+            + (f": {reason[2]}" if reason else ""),
+            "Try again, or run: tondo doctor",
+        ) from None
 
 
 def quote(name: str) -> str:

@@ -15,6 +15,7 @@ from tondo.features.derived.connection import (
     in_ranges,
     path_list,
     quote,
+    raise_storage_error,
     sql_type,
     time_literal,
 )
@@ -40,6 +41,9 @@ def open_database(tables: Mapping[str, RowFiles]) -> Iterator[Any]:
                 f"cannot compare the rows of a derived table: {error}",
                 "Check the free memory and disk space, and try again.",
             ) from None
+        except duckdb.Error as error:
+            raise_storage_error(error)
+            raise
 
 
 def select_rows(rows: RowFiles, *, with_positions: bool = False) -> str:

@@ -15,6 +15,7 @@ from tondo.features.derived.connection import (
     in_ranges,
     literal,
     quote,
+    raise_storage_error,
     sql_type,
 )
 from tondo.features.derived.sql_rules import check_syntax_tree
@@ -53,6 +54,7 @@ def handle(request: Mapping[str, Any]) -> list[tuple[str, str | None, str]]:
             str(error).partition("\n")[0], "Raise memory= in Select, or free some disk space."
         ) from None
     except duckdb.Error as error:
+        raise_storage_error(error)
         raise BadInput(str(error), "Correct the query, or the rows that it fails on.") from None
 
 
