@@ -54,6 +54,10 @@ class Unavailable(FeatureError, Transient):
     """A store or server did not respond, so the outcome is unknown."""
 
 
+class StreamPaused(Unavailable):
+    """A stream is not being processed, because an erasure is rewriting its state."""
+
+
 class DeadlinePassed(Unavailable):
     """The request's deadline has passed; no further work is started for it."""
 

@@ -25,7 +25,7 @@ from tondo.actors.detached import detached_actor, node_affinity
 from tondo.actors.online.feeding import FeedFactory, format_error_line
 from tondo.actors.online.topic_copier import CopierClient
 from tondo.features.durations import FOREVER, SECOND
-from tondo.features.errors import Conflict, DamagedData, NotFound, Unavailable
+from tondo.features.errors import Conflict, DamagedData, NotFound, StreamPaused, Unavailable
 from tondo.features.online.store import Version
 from tondo.features.stream.classifier import OUTCOMES
 from tondo.features.stream.flush_throttle import JOIN_DELAY, FlushThrottle
@@ -438,7 +438,7 @@ class StreamWorker:
                 # Another worker owns the partition, or its file is corrupt: reopen it.
                 self._release()
             message = "".join(traceback.format_exception_only(error)).strip()
-            if message != self._last_failure:
+            if message != self._last_failure and not isinstance(error, StreamPaused):
                 _log.error("%s: step failed", self._thread.name, exc_info=error)
             self._failure_count, self._last_failure = self._failure_count + 1, message
             return format_error_line(error)

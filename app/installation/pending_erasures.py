@@ -19,11 +19,12 @@ from typing import Any
 import orjson
 
 from tondo.app.access.keys import exclusive_file_lock, write_private_file
-from tondo.app.errors import Conflict, DamagedData, Unavailable
+from tondo.app.errors import Conflict, DamagedData
 from tondo.app.installation.cluster import running_cluster
 from tondo.app.installation.home import Home
 from tondo.features.definitions.serial import from_data
 from tondo.features.definitions.subject import Subject
+from tondo.features.errors import StreamPaused
 from tondo.features.online.reads.erasure_mask import ErasureMask, StaleView, ViewMask
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import base_view_id
@@ -35,10 +36,6 @@ RESUME_HINT = "Run: tondo features erasures --resume"
 _log = logging.getLogger("tondo.erasure")
 KeyColumnsByName = Mapping[str, Sequence[Sequence[str]]]
 """The sets of columns that hold the entity's key, for each table or view."""
-
-
-class StreamPaused(Unavailable):
-    """A stream is not being processed, because an erasure is rewriting its state."""
 
 
 @dataclass(frozen=True)

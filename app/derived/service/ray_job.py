@@ -88,7 +88,7 @@ def _submit(platform: Platform, cluster: Cluster, run: TableRun, job_id: str) ->
             job_id,
             [str(platform.home.root), job_id, orjson.dumps(run).decode()],
             {ray_jobs.PROJECT_METADATA_KEY: project, ray_jobs.PARENT_METADATA_KEY: parent_job},
-            niceness=_NICENESS,
+            niceness=0 if run.is_erasure else _NICENESS,  # loads and joins wait for an erasure
             module=__name__,
             variables=submitter_variables(submitter and replace(submitter, job=job_id)),
             is_chore=entry_point.is_background,

@@ -19,10 +19,11 @@ from tondo.app.installation.actor_names import (
 from tondo.app.installation.cluster import Cluster, actor_names, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.other_nodes import HomePublisher
-from tondo.app.installation.pending_erasures import StreamPaused, edit_pending, read_pending
+from tondo.app.installation.pending_erasures import edit_pending, read_pending
 from tondo.app.streams.service.processors import current_node_id, get_running_actor
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
+from tondo.features.errors import StreamPaused
 
 _CALL_TIMEOUT_S = 600.0
 _RECOVERY_TIMEOUT_S = 60.0
