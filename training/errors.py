@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
-from tondo.features.errors import TondoError
+from tondo.features.errors import TondoError, Transient
 
 
 class TrainingError(TondoError):
     """A model could not be trained, packaged or evaluated."""
+
+
+class WorkerDidNotStart(TrainingError, Transient):
+    """Ray gave up on starting a worker process, as it does on an overloaded node."""

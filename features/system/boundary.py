@@ -118,6 +118,8 @@ def _combined_class(
 
 def summarize_exception(error: BaseException) -> str:
     """Formats an exception as ``Type: message``, stripping any embedded stack trace."""
+    if type(error).__name__.startswith("RayTaskError"):  # its text starts with the traceback
+        error = getattr(error, "cause", None) or error
     message = str(error).strip().partition("\nStack trace:")[0].strip()
     return f"{type(error).__name__}: {message}" if message else type(error).__name__
 

@@ -30,7 +30,7 @@ from tondo.features.system.ray_internals import create_trainer_class, is_drainin
 from tondo.features.system.shared_files import open_share
 from tondo.features.system.storage import copy_recursive
 from tondo.training.definition.task_options import minimum_workers
-from tondo.training.errors import TrainingError
+from tondo.training.errors import TrainingError, WorkerDidNotStart
 from tondo.training.on_ray.checkpoint_index import CheckpointIndex
 from tondo.training.on_ray.worker_store import (
     FileWorkerStore,
@@ -55,6 +55,7 @@ _POLL_SECONDS = 0.25
 _DRAIN_POLL_SECONDS = 2.0
 _PREEMPTION_EVENT = threading.Event()
 """Set in a worker whose process or node is about to be terminated."""
+_STARTUP_MESSAGE = "Failed to startup worker"
 _OOM_MESSAGE = "low on memory"
 _RAY_TRAIN_ENV = {
     # A report waits until the controller next polls its workers, by default every 2 s.
@@ -195,7 +196,8 @@ def _to_training_error(job: TrainingJob, error: Exception) -> TrainingError:
             f"{job.name}: a worker was killed because its node ran out of memory",
             "Request a larger node with Resources(memory=…), or train on fewer rows.",
         )
-    return TrainingError(
+    kind = WorkerDidNotStart if _STARTUP_MESSAGE in reason else TrainingError
+    return kind(
         f"{job.name} failed on the cluster: {reason.splitlines()[-1]}",
         "See the Ray job's log for the traceback.",
     )
