@@ -13,6 +13,8 @@ _OF_PROCESS = re.compile(
     r"(worker-.*-|python-core-.*_|event_CORE_WORKER_|event_EXPORT_TASK_)"
     r"(?P<pid>\d+)(\.\d+)?\.(log|out|err)(\.\d+)?"
 )
+_OF_JOB = ("runtime_env_setup-", "supervisor-", "job-driver-derived-")
+"""The last is a derivation's output, whose job is deleted when it succeeds."""
 
 
 def remove_old_logs(keep_s: float) -> None:
@@ -36,8 +38,9 @@ def remove_logs_before(folder: Path, cutoff: float) -> None:
     """Deletes ended processes' files that were last written before the Unix time ``cutoff``."""
     for path in folder.rglob("*"):
         match = _OF_PROCESS.fullmatch(path.name)
+        has_ended = match and not psutil.pid_exists(int(match["pid"]))
         with suppress(FileNotFoundError):  # Ray moves files too
-            if match and path.stat().st_mtime < cutoff and not psutil.pid_exists(int(match["pid"])):
+            if (has_ended or path.name.startswith(_OF_JOB)) and path.stat().st_mtime < cutoff:
                 path.unlink()
 
 

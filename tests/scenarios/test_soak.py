@@ -104,6 +104,8 @@ def shop(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Inst
             "TONDO_STREAM_LOG": "kafka",
             "TONDO_STREAM_KAFKA_SERVERS": kafka.servers,
             "TONDO_LAKE_MAINTAIN_S": str(DAY_S),
+            # Ray's log monitor keeps files open up to this limit, which must be reached early.
+            "RAY_LOG_MONITOR_MAX_OPEN_FILES": "10",
             "TONDO_CONTROL_KEEP_LOGS_S": str(7 * DAY_S),
         }
         empty = stack.enter_context(installed(folder, python, **settings))

@@ -23,9 +23,9 @@ orders = f.Source(
 vouchers = f.Source(
     "vouchers", table="lake.vouchers", event_time="time", event_id="id", schema=EVENT
 )
-query = 'SELECT id, customer_id, cents, "time" FROM orders WHERE returned'
+query = 'SELECT id, customer_id, cents, "time", __appended_at AS known FROM orders WHERE returned'
 refunds = f.Source(
-    "refunds", table="lake.refunds", event_time="time", event_id="id",
+    "refunds", table="lake.refunds", event_time="time", available_at="known", event_id="id",
     derived=f.Select(query, inputs=[orders], lookback=f.days(1)),
 )
 

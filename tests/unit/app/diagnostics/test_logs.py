@@ -57,6 +57,7 @@ def test_only_old_logs_of_ended_processes_are_deleted(tmp_path):
     patterns = "old/worker-ab-01000000-{}.err.1", "python-core-driver-ab_{}.log"
     ended, alive = ([each.format(pid) for each in patterns] for pid in (2**23, os.getpid()))
     kept = [*alive, "raylet.out", f"job-driver-train-{2**23}.log", f"worker-ab-01-{2**23}.out"]
+    ended.append("runtime_env_setup-0a000000.log")
     (tmp_path / "old").mkdir()
     for name in (*ended, *kept):
         (tmp_path / name).touch()
