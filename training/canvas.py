@@ -324,9 +324,7 @@ class CanvasModel:
         self._check_offset()
         self._check_ranking_settings()
         if not self.metric:
-            # More candidates raise the NDCG, even if nobody sees them.
-            recall = f"recall_{min(self._cutoffs, default=DEFAULT_TOP_K)}"
-            object.__setattr__(self, "metric", recall if self.candidates else self.kind.metrics[0])
+            object.__setattr__(self, "metric", self.default_metric)
         segment_expressions(self.segments)
         metrics = dict.fromkeys([*self.kind.metrics, *self.top_k_metrics])
         if self.metric not in metrics:
@@ -494,6 +492,13 @@ class CanvasModel:
     @property
     def _cutoffs(self) -> list[int]:
         return sorted(map(int, self.top_k if isinstance(self.top_k, Collection) else [self.top_k]))
+
+    @property
+    def default_metric(self) -> str:
+        """The primary metric if none is set."""
+        if self.candidates:  # more of them raise the NDCG, even if nobody sees them
+            return f"recall_{min(self._cutoffs, default=DEFAULT_TOP_K)}"
+        return self.kind.metrics[0]
 
     @property
     def top_k_metrics(self) -> tuple[str, ...]:

@@ -212,7 +212,7 @@ def test_a_model_object_trains_like_its_file(shop, run):
         exclude=["bought:seen"],
         negatives=8,
     )
-    model = model_of(shop, "books.cell", "book_ranking", candidates=items)
+    model = model_of(shop, "books.cell", "book_ranking", candidates=items, top_k=5)
     assert shop.store.train(model, local=True)["value"] == run["value"]
 
 

@@ -122,7 +122,7 @@ class ProjectCode:
             return module.imported("definitions", self._define(value)) if is_definition else None
 
         changes: dict[str, Any] = {"services": ()}
-        if model.metric == model.kind.metrics[0]:
+        if model.metric == model.default_metric:
             changes["metric"] = ""
         if steps := {step: function for step in STEPS if (function := getattr(model, step))}:
             files, names = write_steps(steps)
