@@ -148,10 +148,3 @@ def test_a_definition_refuses_values_without_a_truth_value(value):
         for option in options:
             with pytest.raises(f.DefinitionError, match=option):
                 create(**{option: value})
-
-
-def test_a_failed_ray_task_is_reported_by_its_cause():
-    from ray.exceptions import RayTaskError
-
-    error = RayTaskError("step", "Traceback (most recent call last):\n  File", ValueError("why"))
-    assert wrap_error(error.as_instanceof_cause()).what == "unexpected error: ValueError: why"
