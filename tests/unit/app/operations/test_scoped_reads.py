@@ -16,6 +16,7 @@ from tests.conftest import Tondo
 from tests.support.app.two_projects import TwoProjects
 from tests.support.genai_gateway.spending import spent
 from tests.support.logged import bare, logged
+from tests.support.paths import ROOT
 from tests.unit.conftest import Bench, create_table, json_lines
 from tondo.app.access.hints import ASK_OPERATOR_HINT, adapt_hint_to_role, required_role_for_hint
 from tondo.app.access.roles import Identity, Role
@@ -106,7 +107,7 @@ def test_the_hint_of_a_500_finds_the_own_traceback(
         rows = teams.get(f"viewer-{project}", "/logs", request="a b")
         assert sorted(row["source"] for row in rows) == ["prediction log", "tondo.serving"]
         assert f"no price band in {project}" in str(rows)
-        assert other not in str(rows)
+        assert other not in str(rows).replace(str(ROOT), "")  # tracebacks name the checkout
     assert len(teams.get("viewer", "/logs", request="a b")) == 4
     assert len(teams.get("operator", "/logs", request="a b")) == 5
 
