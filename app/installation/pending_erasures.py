@@ -9,12 +9,12 @@ from __future__ import annotations
 import logging
 import threading
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, fields, replace
 from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import orjson
 
@@ -33,6 +33,7 @@ from tondo.training.gallery.lock import WriterLock
 _FORMAT = 1
 _POLL_INTERVAL_S = 0.5
 RESUME_HINT = "Run: tondo features erasures --resume"
+T = TypeVar("T")
 _log = logging.getLogger("tondo.erasure")
 KeyColumnsByName = Mapping[str, Sequence[Sequence[str]]]
 """The sets of columns that hold the entity's key, for each table or view."""
@@ -210,6 +211,17 @@ def wait_for_erasures(home: Home, loaded_table: str | None = None) -> None:
             _log.warning("waiting for erasure %s to finish", requests[0].id)
             has_warned = True
         threading.Event().wait(_POLL_INTERVAL_S)
+
+
+def retry_after_erasures(home: Home, action: Callable[[], T]) -> T:
+    """Runs an action. If it is refused while an erasure holds the locks, repeats it afterward."""
+    while True:
+        try:
+            return action()
+        except Conflict:
+            if not read_pending(home).requests:
+                raise
+        wait_for_erasures(home)
 
 
 def _file_signature(path: Path) -> tuple[int, ...]:

@@ -14,7 +14,9 @@ from tondo.app.data.service.caller_features import resolve_caller_plan
 from tondo.app.data.service.ingest import parse_request_row, validate_request_row
 from tondo.app.data.service.materializing import materialize_with_older_versions
 from tondo.app.errors import usage
+from tondo.app.installation import entry_point
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.pending_erasures import retry_after_erasures
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.reading import (
     name_features,
@@ -69,9 +71,14 @@ def materialize(
 ) -> MaterializeResult:
     """Loads a view's history into the online store."""
     until = parse_cutoff(platform.clock, request.until) if request.until else None
-    return materialize_with_older_versions(
-        platform, view, until, advance, full=request.full, force=request.force
-    )
+
+    def load() -> MaterializeResult:
+        return materialize_with_older_versions(
+            platform, view, until, advance, full=request.full, force=request.force
+        )
+
+    # A schedule would otherwise raise an alert, and not try again before its next time.
+    return retry_after_erasures(platform.home, load) if entry_point.is_background else load()
 
 
 @operation("POST", "/views/{view}/statistics", Role.DEVELOPER)
