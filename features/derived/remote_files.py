@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from datetime import UTC, datetime
+from threading import get_ident
 from typing import Any
 
 from fsspec import AbstractFileSystem
@@ -18,7 +20,7 @@ class RemoteFiles(AbstractFileSystem):  # type: ignore[misc]
 
     def info(self, path: str, **options: Any) -> dict[str, Any]:
         """Returns a file's size."""
-        with self._open(path) as file:
+        with closing(self._open(path)) as file:
             return {"name": path, "type": "file", "size": file.size()}
 
     def modified(self, path: str) -> datetime:
@@ -28,4 +30,29 @@ class RemoteFiles(AbstractFileSystem):  # type: ignore[misc]
     def _open(self, path: str, *args: Any, **options: Any) -> Any:
         url = bytes.fromhex(path.removeprefix(REMOTE_PREFIX)).decode()
         filesystem, name = resolve_file_system(url)
-        return filesystem.open_input_file(name)
+        return SharedFile(filesystem.open_input_file(name))
+
+
+class SharedFile:
+    """An Arrow file with a position for each thread.
+
+    DuckDB's threads share one open file, and each calls ``seek`` and then ``read`` without a lock.
+    """
+
+    def __init__(self, file: Any) -> None:
+        self._file, self._positions = file, dict[int, int]()
+        self.size, self.close = file.size, file.close
+
+    def seek(self, position: int) -> None:
+        """Sets where this thread reads next."""
+        self._positions[get_ident()] = position
+
+    def tell(self) -> int:
+        """Returns where this thread reads next."""
+        return self._positions.get(get_ident(), 0)
+
+    def read(self, count: int) -> bytes:
+        """Returns up to ``count`` bytes."""
+        data: bytes = self._file.read_at(count, self.tell())
+        self.seek(self.tell() + len(data))
+        return data

@@ -1,4 +1,6 @@
-"""An outage of the object storage is retried, and not blamed on the query or on Tondo."""
+"""DuckDB reads URLs through the lake's file systems."""
+
+from concurrent.futures import ThreadPoolExecutor
 
 import duckdb
 import pyarrow as pa
@@ -8,6 +10,7 @@ import pytest
 import tondo.features as f
 from tondo.features.derived.database import open_database
 from tondo.features.derived.recomputation import RowFiles
+from tondo.features.derived.remote_files import RemoteFiles
 from tondo.features.errors import Unavailable
 
 
@@ -21,3 +24,13 @@ def test_a_file_that_cannot_be_read_is_an_outage(tmp_path):
     file.unlink()
     with pytest.raises(Unavailable, match="object storage"), open_database(tables):
         pass
+
+
+def test_a_thread_reads_from_its_own_position(tmp_path):
+    (path := tmp_path / "file").write_bytes(b"0123456789")
+    file = RemoteFiles().open(path.as_uri().encode().hex())
+    with ThreadPoolExecutor(1) as other:
+        file.seek(2)
+        other.submit(file.seek, 7).result()
+        assert (file.read(2), other.submit(file.read, 5).result()) == (b"23", b"789")
+    assert file.read(1) == b"4"
