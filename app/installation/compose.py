@@ -771,6 +771,11 @@ def platform_at(home: Path) -> Platform:
     return Platform(parse_saved_settings(cluster.settings, cluster.home))
 
 
+def platform_for_copy(platform: Platform, home: Path) -> Platform:
+    """Opens a copy of a home with the original's settings, which a job's environment lacks."""
+    return _relocate_if_moved(Platform(platform.settings.model_copy(update={"home": home})))
+
+
 def _relocate_if_moved(platform: Platform) -> Platform:
     """Updates recorded paths if the home was moved or copied; returns the installation."""
 

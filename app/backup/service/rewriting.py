@@ -31,7 +31,7 @@ from tondo.app.backup.service.object_storage import (
 )
 from tondo.app.backup.service.restoring import backup_locations, copy_and_verify
 from tondo.app.errors import TondoError
-from tondo.app.installation.compose import Platform, platform_at
+from tondo.app.installation.compose import Platform, platform_for_copy
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.storage import open_storage
 
@@ -63,7 +63,7 @@ def erase_in_backups(
         for row in (
             _erase_in_storage(platform, location.rstrip("/"), erase, on_progress)
             if is_storage_url(location)
-            else _erase_in_folder(location, locations, erase, on_progress)
+            else _erase_in_folder(platform, location, locations, erase, on_progress)
         )
     ]
 
@@ -74,7 +74,11 @@ def has_remaining_data(row: ErasedBackup) -> bool:
 
 
 def _erase_in_folder(
-    location: str, locations: Collection[str], erase: EraseFunction, on_progress: ProgressCallback
+    platform: Platform,
+    location: str,
+    locations: Collection[str],
+    erase: EraseFunction,
+    on_progress: ProgressCallback,
 ) -> Iterator[ErasedBackup]:
     folder = to_local_path(location).absolute()
     if not folder.is_dir():
@@ -91,7 +95,9 @@ def _erase_in_folder(
         return
     with lock_backup_folder(folder):
         for backup in list_backups(folder):
-            yield _try_rewrite(str(backup), partial(_rewrite_backup, backup, erase, on_progress))
+            yield _try_rewrite(
+                str(backup), partial(_rewrite_backup, platform, backup, erase, on_progress)
+            )
 
 
 def _erase_in_storage(
@@ -106,7 +112,9 @@ def _erase_in_storage(
 
     def rewrite(name: str) -> BackupCleanup:
         with download_backup(platform, f"{url}/{name}", on_progress) as backup:
-            proof, clean_copy = _create_clean_copy(backup, backup.parent, erase, on_progress)
+            proof, clean_copy = _create_clean_copy(
+                platform, backup, backup.parent, erase, on_progress
+            )
             if clean_copy is not None:
                 replace_remote_backup(storage, backup.name, clean_copy, on_progress)
         return proof
@@ -125,11 +133,11 @@ def _try_rewrite(backup: str, rewrite: Callable[[], BackupCleanup]) -> ErasedBac
 
 
 def _rewrite_backup(
-    backup: Path, erase: EraseFunction, on_progress: ProgressCallback
+    platform: Platform, backup: Path, erase: EraseFunction, on_progress: ProgressCallback
 ) -> BackupCleanup:
     """Rewrites a backup if it contains any of the entity's data."""
     with TemporaryDirectory(dir=backup.parent, prefix=PARTIAL_PREFIX) as scratch:
-        proof, clean_copy = _create_clean_copy(backup, Path(scratch), erase, on_progress)
+        proof, clean_copy = _create_clean_copy(platform, backup, Path(scratch), erase, on_progress)
         if clean_copy is not None:
             # A crash at any point leaves a complete backup. The next run deletes leftovers.
             new_backup = clean_copy.rename(backup.with_name(clean_copy.name))
@@ -139,7 +147,11 @@ def _rewrite_backup(
 
 
 def _create_clean_copy(
-    backup: Path, scratch: Path, erase: EraseFunction, on_progress: ProgressCallback
+    original: Platform,
+    backup: Path,
+    scratch: Path,
+    erase: EraseFunction,
+    on_progress: ProgressCallback,
 ) -> tuple[BackupCleanup, Path | None]:
     """Copies a backup to ``scratch`` with the erased entity's data removed.
 
@@ -148,7 +160,7 @@ def _create_clean_copy(
     home, clean_copy = scratch / "former", scratch / f"{backup.name}-erased"
     home.mkdir()
     copy_and_verify(backup, home, on_progress)
-    platform = platform_at(home)
+    platform = platform_for_copy(original, home)
     proof = erase(platform)
     rows, remaining_data = proof["rows"], "; ".join(proof["left"])
     if not (rows or proof["hides_keys"]):
