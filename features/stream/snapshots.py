@@ -29,6 +29,7 @@ from tondo.features.system.files import storage, sync_folder
 from tondo.features.system.storage import Storage
 
 _MAX_SNAPSHOTS = 2
+_LMDB_MAGIC = 0xBEEFC0DE.to_bytes(4, "little")
 _RECORD_PATTERN = re.compile(r"(\d{20})-([0-9a-f]{64})")
 _log = logging.getLogger("tondo.stream")
 
@@ -153,6 +154,13 @@ class CheckpointSnapshots:
         """Lists the snapshot records, newest first."""
         names = map(_RECORD_PATTERN.fullmatch, self._marker_store.names())
         return sorted((_SnapshotRecord(int(n[1]), n[2]) for n in names if n), reverse=True)
+
+
+def is_snapshot_file(path: Path) -> bool:
+    """Whether a path is an LMDB file, which no other artifact is."""
+    with suppress(FileNotFoundError, IsADirectoryError), path.open("rb") as file:
+        return _LMDB_MAGIC in file.read(32)
+    return False
 
 
 def open_checkpoint(path: Path, snapshots: CheckpointSnapshots) -> Checkpoint:

@@ -75,6 +75,12 @@ class PinnedPaths:
         self._limit, self._mutex = limit, threading.Lock()
         self._descriptors: dict[Path, int] = {}
 
+    def unpin(self, path: Path) -> None:
+        """Releases a lock, which would keep a deleted file on the disk."""
+        with self._mutex:
+            if path in self._descriptors:
+                os.close(self._descriptors.pop(path))
+
     def pin(self, path: Path) -> bool:
         """Locks a file or folder, and marks it as used. Returns False if it is missing."""
         with self._mutex, suppress(FileNotFoundError):

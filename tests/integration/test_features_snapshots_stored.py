@@ -7,7 +7,7 @@ from pathlib import Path
 from tests.servers.storage import StorageServer
 from tests.support.features.snapshots import found, saved
 from tests.support.stored import new_folder
-from tondo.features.stream.snapshots import CheckpointSnapshots, ObjectMarkerStore
+from tondo.features.stream.snapshots import CheckpointSnapshots, ObjectMarkerStore, is_snapshot_file
 from tondo.training.artifacts import LocalArtifacts
 from tondo.training.stored import LocalCopyCache, StoredArtifacts, StoredFolders
 
@@ -29,6 +29,11 @@ def test_snapshots_can_be_on_a_storage(tmp_path: Path, storage: StorageServer) -
     assert found(tmp_path / "c", distant) == (9, b"9", b"9")
     assert len(place.at("marks").found()) == 2
     assert len({file.path.split("/")[-2] for file in place.at("files").found()}) == 2
+    cached = {*tmp_path.glob("near/*/??/*")}
+    assert [*map(is_snapshot_file, cached)] == [True, True]
+    assert not is_snapshot_file(tmp_path)
+    assert not is_snapshot_file(Path(__file__))
     unwanted = lambda space, key, value: key == b"k"  # noqa: E731
     assert distant.erase(unwanted, [b"k"]) == 2
+    assert not any(path.exists() for path in cached)
     assert found(tmp_path / "d", distant) == (9, None, b"9")

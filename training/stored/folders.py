@@ -100,7 +100,10 @@ class StoredFolders:
 
     def keep_only(self, names: Collection[str]) -> None:
         """Removes all other entries and incomplete uploads. Unsafe during concurrent writes."""
-        self._remove(c for c in self._list_copies() if not c.is_complete or c.name not in names)
+        copies = self._list_copies()
+        self._remove(c for c in copies if not c.is_complete or c.name not in names)
+        removed_names = {copy.name for copy in copies}.difference(names)
+        self._local_cache.discard(lambda path: path.name in removed_names)
 
     def _fetch(self, name: str, path: Path) -> None:
         """Downloads an entry, retrying if it is replaced during the download."""

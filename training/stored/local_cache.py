@@ -40,6 +40,12 @@ class LocalCopyCache:
             self._evict()
         return path
 
+    def discard(self, is_unwanted: Callable[[Path], bool]) -> None:
+        """Removes copies, even those that a process has requested lately."""
+        for path in filter(is_unwanted, self._copies.places()):
+            self._remove(path)
+            _pinned_copies.unpin(path)
+
     def _lock_and_verify(self, digest: str) -> Path | None:
         path = self._copies.place(digest)
         if not _pinned_copies.pin(path):

@@ -57,7 +57,7 @@ from tondo.features.stream.ids import IDS_SPACE as IDS
 from tondo.features.stream.joins import is_id_space, space_belongs_to_head
 from tondo.features.stream.latest_events import owning_key
 from tondo.features.stream.message_letters import BINARY_COLUMNS, VALUE_COLUMN
-from tondo.features.stream.snapshots import CheckpointSnapshots
+from tondo.features.stream.snapshots import CheckpointSnapshots, is_snapshot_file
 from tondo.features.stream.tail_ids import remove_id_indexes
 from tondo.features.system.scratch_folder import remove_abandoned_folders
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
@@ -217,6 +217,7 @@ def erase_from_checkpoints(survey: Survey) -> Iterator[LocationResult]:
     yield from _erase_from_folder(survey, folder, dropped_versions, has_snapshots)
     if folder != home.stream:  # written by commands while the platform was stopped
         yield from _erase_from_folder(survey, home.stream, dropped_versions)
+    _discard_cached_snapshots(survey)
     if settings.stream.checkpoint_dir or settings.storage.url:
         portable_survey = replace(survey, scope=replace(scope, runtime=ErasureRuntime()))
         action = partial(_erase_from_node, portable_survey, dropped_versions)
@@ -224,7 +225,16 @@ def erase_from_checkpoints(survey: Survey) -> Iterator[LocationResult]:
             yield from results
 
 
+def _discard_cached_snapshots(survey: Survey) -> None:
+    """A node's cache of the object storage may have snapshots that were replaced long ago."""
+    from tondo.training.stored import LocalCopyCache
+
+    if survey.events:
+        LocalCopyCache(survey.platform.home.copies, 0).discard(is_snapshot_file)
+
+
 def _erase_from_node(survey: Survey, dropped_versions: Sequence[Version]) -> list[LocationResult]:
+    _discard_cached_snapshots(survey)
     folder = checkpoint_folder(survey.platform)
     if folder == survey.platform.home.stream:  # the node has no checkpoints of its own
         return []
