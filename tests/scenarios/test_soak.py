@@ -1,6 +1,6 @@
 """A month of a platform's life in 90 minutes, from the wheel, on real servers, with crashes.
 
-``pytest -s`` prints the figures for docs/reference/benchmarks.md. ``SOAK_DAYS=8`` runs less of it.
+``pytest -s`` prints the figures. ``SOAK_DAYS=8`` runs less of it.
 """
 
 from __future__ import annotations
