@@ -1,6 +1,7 @@
 """A month of a platform's life in 90 minutes, from the wheel, on real servers, with crashes.
 
-``pytest -s`` prints the figures. ``SOAK_DAYS=8`` runs less of it.
+``pytest -s`` prints the figures. ``SOAK_DAYS=8`` runs less of it, but then the check of growth
+fails, because Ray's logs are kept for seven of its days. Nothing else may run on the machine.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -73,6 +75,7 @@ class Month:
     platform: Installation
     clients: Clients
     vouchers: list[Row]
+    start: datetime
     erased: list[str] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
     samples: list[Sample] = field(default_factory=list)
@@ -153,7 +156,7 @@ def open_shop(shop: Installation) -> Month:
     clients = Clients(shop, shop.tondo("llm", "keys", "create", "app", "--project", "shop").strip())
     assert [name for name in VICTIMS if not shop.pids(name)] == []
     clients.orders += history["orders"]
-    return Month(shop, clients, history["vouchers"])
+    return Month(shop, clients, history["vouchers"], datetime.now(UTC))
 
 
 def do_daily_work(month: Month, day: int) -> None:
@@ -202,6 +205,8 @@ def test_no_alert_is_false(month: Month) -> None:
     justified = BUDGET_ALERTS if month.clients.failed_share("predict") > 0.001 else set()
     alerts = [alert for alert in month.alerts if not alert.get("notice")]
     assert {alert["kind"] for alert in alerts if alert["ended"] is None} <= justified
+    # Before the traffic began, the stream was rightly stale.
+    alerts = [each for each in alerts if datetime.fromisoformat(each["since"]) > month.start]
     assert {alert["kind"] for alert in alerts} <= OUTAGE_ALERTS | BUDGET_ALERTS
 
 
