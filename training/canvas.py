@@ -496,7 +496,7 @@ class CanvasModel:
     @property
     def default_metric(self) -> str:
         """The primary metric if none is set."""
-        if self.candidates:  # more of them raise the NDCG, even if nobody sees them
+        if self.candidates:  # NDCG would reward extra candidates that no user ever sees
             return f"recall_{min(self._cutoffs, default=DEFAULT_TOP_K)}"
         return self.kind.metrics[0]
 

@@ -65,7 +65,7 @@ VICTIMS = (
 )
 OUTAGE_ALERTS, BUDGET_ALERTS = {"replicas", "door", "stream", "service"}, {"budget", "spent"}
 SLACK = {"MiB": 20, "descriptors": 10, "threads": 10, "processes": 1, "files": 20}
-"""What may be added in the last third, besides 5%: less than three files or megabytes a day."""
+"""Over the last third of the run, each measure may grow by 5% plus this amount."""
 
 pytestmark = [pytest.mark.release, pytest.mark.cluster, pytest.mark.timeout(DAYS * DAY_S + 3_600)]
 

@@ -96,7 +96,11 @@ def compute_statistics(
 @operation("POST", "/snapshots", Role.OPERATOR)
 def take_snapshot(platform: Platform, advance: ProgressCallback) -> list[OutageSnapshot]:
     """Saves the features of tier 1 models as a fallback for online store outages."""
-    return outage_snapshots.take_snapshots(platform, platform.library(), advance)
+
+    def take() -> list[OutageSnapshot]:
+        return outage_snapshots.take_snapshots(platform, platform.library(), advance)
+
+    return retry_after_erasures(platform.home, take) if entry_point.is_background else take()
 
 
 @operation("POST", "/values", Role.VIEWER, Scope.CHOSEN, changes=False)
