@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from itertools import cycle, islice
 from pathlib import Path
 
+import orjson
 import pytest
 
 from tests.scenarios.support import ALERT_S, RECOVERY_S, remote_team, stopped
-from tests.support.app.installation import REPLICA, Installation, assert_eventually, wait_until
+from tests.support.app.installation import REPLICA, Installation, wait_until
 from tests.support.app.shop import STREAM_WORKER, Body
 from tests.support.app.traffic import Traffic
 
@@ -72,9 +75,7 @@ def test_a_team_elsewhere_does_all_its_work(
     """
     team = remote_team(platform, tmp_path, "away")
     deploy_and_train(team)
-    too_much = {"rows": list(islice(cycle(bodies), 10_000))}
-    with Traffic(platform, [too_much], connections=8, pause_s=0) as others:
-        assert_eventually(lambda: 503 in {a.status for a in others.answers}, 60, "load is shed")
+    with overloaded(platform, bodies):
         assert "orders.csv" in team.tondo("features", "preview", "data/orders.csv")
         team.tondo("models", "promote", "away.returns:2", "--force", "--reason", "a test")
         team.tondo("wait", "Deployment/returns", "--for", "Steady")
@@ -83,6 +84,23 @@ def test_a_team_elsewhere_does_all_its_work(
     assert team.data("models", "show", "away.returns")["version"] == 1
     done = team.run(team.python, "-c", NOTEBOOK)
     assert done.returncode == 0, done.stderr
+
+
+@contextmanager
+def overloaded(platform: Installation, bodies: Sequence[Body]) -> Iterator[None]:
+    """Adds connections until load is shed, because a faster machine needs more of them."""
+    # Encoded once, or the client would be slower than the replicas.
+    batch = orjson.dumps({"rows": list(islice(cycle(bodies), 10_000))})
+    clients, statuses = [], Counter()
+    with ExitStack() as stack:
+        for connections in (8, 8, 16, 32, 64, 128):
+            clients.append(stack.enter_context(Traffic(platform, [batch], connections, pause_s=0)))
+            clients[-1].goes_on(3 * connections)
+            statuses = Counter(answer.status for each in clients for answer in each.answers)
+            if statuses[503]:
+                break
+        assert statuses[503], f"no load was shed: {statuses}"
+        yield
 
 
 def deploy_and_train(team: Installation) -> None:
