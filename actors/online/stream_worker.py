@@ -18,6 +18,7 @@ from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
+import pyarrow as pa
 import ray
 from ray.util import metrics
 
@@ -367,6 +368,7 @@ class StreamWorker:
         finally:
             if draft is not None:
                 draft.close()
+            _release_thread_memory()
 
     def _release(self) -> None:
         with self._lock, self._snapshot_lock:
@@ -385,6 +387,7 @@ class StreamWorker:
             self._processor = self._build_processor()
             self._health.begin(self._processor.stats())
             self._topic_copier.follow(self._processor.source)
+            _release_thread_memory()
         return self._processor
 
     def _run(self) -> None:
@@ -477,6 +480,7 @@ class StreamWorker:
         self._last_commit_at = time.monotonic()
         rows = processor.land()
         self._updated_stats(processor)
+        _release_thread_memory()
         return rows
 
     def _updated_stats(self, processor: StreamProcessor) -> dict[str, Any]:
@@ -485,6 +489,11 @@ class StreamWorker:
         self._health.record_flush(stats, self._clock.now())
         self._traced_events.end_spans_before(stats["offset"])
         return stats
+
+
+def _release_thread_memory() -> None:
+    """Arrow keeps what a thread has freed for that thread, and Ray rotates calls among eight."""
+    pa.default_memory_pool().release_unused()
 
 
 def start_stream_worker(
