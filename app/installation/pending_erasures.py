@@ -33,6 +33,7 @@ from tondo.training.gallery.lock import WriterLock
 _FORMAT = 1
 _POLL_INTERVAL_S = 0.5
 RESUME_HINT = "Run: tondo features erasures --resume"
+PAUSE_MESSAGE = "is paused for an erasure, and will catch up afterward"
 T = TypeVar("T")
 _log = logging.getLogger("tondo.erasure")
 KeyColumnsByName = Mapping[str, Sequence[Sequence[str]]]
@@ -186,10 +187,7 @@ def runner_lock(home: Home) -> Iterator[None]:
 def check_not_paused(stream: str, paused_streams: Sequence[str]) -> None:
     """Raises StreamPaused if the stream is one of ``paused_streams``."""
     if stream in paused_streams:
-        raise StreamPaused(
-            f"stream {stream} is paused for an erasure, and will catch up afterward",
-            "Run: tondo features erasures",
-        )
+        raise StreamPaused(f"stream {stream} {PAUSE_MESSAGE}", "Run: tondo features erasures")
 
 
 def wait_for_erasures(home: Home, loaded_table: str | None = None) -> None:

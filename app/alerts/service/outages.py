@@ -17,6 +17,7 @@ from tondo.app.data.service.published_tables import ExternalCatalogSync
 from tondo.app.installation.actor_names import stream_actor_names
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import MIN_FREE_BYTES
+from tondo.app.installation.pending_erasures import PAUSE_MESSAGE
 from tondo.app.streams.service.held_views import report_held_views
 from tondo.app.streams.service.workers import running_workers, worker_health
 from tondo.features.definitions.sources import Source
@@ -28,6 +29,8 @@ _WORKER_TIMEOUT = 5 * SECOND
 """A stream worker that has not responded for this long is considered down."""
 _WORKER_STARTUP_GRACE = MINUTE
 """Startup grace period for a new stream worker."""
+_MAX_PAUSE_S = 600
+"""An erasure's pause is planned, so it is an outage only if it lasts longer than this."""
 _PROXY_STARTUP_GRACE = 3 * MINUTE
 """Startup grace period for the HTTP proxy."""
 _PROXY_TIMEOUT_S, _HEALTH_PATH = 5.0, "/-/healthz"
@@ -137,6 +140,10 @@ class OutageDetector:
             for name, status in health.items()
             if status.get("is_starting")
         }
+        for name, status in health.items():
+            if PAUSE_MESSAGE in status["failing"] and status["behind_seconds"] <= _MAX_PAUSE_S:
+                stream_problems[name.split(":")[2]] = Unknown()
+                del problems[name]
         for name, unresponsive_since in self._unresponsive_since.items():
             if now - unresponsive_since <= (
                 _WORKER_TIMEOUT if name in self._responsive_workers else _WORKER_STARTUP_GRACE

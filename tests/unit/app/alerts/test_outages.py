@@ -27,9 +27,11 @@ from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.check_failures import Unknown
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import MIN_FREE_BYTES
+from tondo.app.installation.pending_erasures import check_not_paused
 from tondo.app.installation.settings import load_settings
 from tondo.features import Source
 from tondo.features.durations import MINUTE, SECOND
+from tondo.features.errors import StreamPaused
 from tondo.features.testing import ManualClock
 
 SOURCE = Source(
@@ -140,6 +142,12 @@ def test_a_stream_works_only_once_its_worker_has_answered(tmp_path: Path, monkey
     assert (after(0), after(59), after(2)) == (unknown, unknown, STREAM)
     health[worker] = {"failing": ""}
     assert after(3) == {}
+    with pytest.raises(StreamPaused) as pause:
+        check_not_paused("landings", ["landings"])
+    health[worker] = {"failing": pause.value.what, "behind_seconds": 600}
+    assert after(600) == {"landings": Unknown()}, "an erasure's pause is planned"
+    health[worker]["behind_seconds"] += 1
+    assert after(1) == {"landings": f"{worker}: {pause.value.what}"}
     health.clear()
     assert (after(120), after(6)) == (unknown, STREAM), "one missed answer is no outage"
     running.clear()
