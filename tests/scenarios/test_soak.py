@@ -208,15 +208,17 @@ def test_no_alert_is_false(month: Month) -> None:
     # Before the traffic began, the stream was rightly stale.
     alerts = [each for each in alerts if datetime.fromisoformat(each["since"]) > month.start]
     assert {alert["kind"] for alert in alerts} <= OUTAGE_ALERTS | BUDGET_ALERTS
+    assert [alert["text"] for alert in alerts if "erasure" in alert["text"]] == []
 
 
 def test_nothing_keeps_growing(month: Month) -> None:
-    """A process that was killed in the second half counts only towards the totals."""
+    """Judges each process by the last three periods that it lived through, if there are three."""
     growing = {}
     for (measure, owner), levels in baselines(month.samples, 6).items():
         if any(levels) and (measure != "processes" or owner == "all"):
             print(f"| {measure} | {owner} | {' | '.join(map(str, levels))} |")
-        if levels[3] and levels[5] > 1.05 * levels[3] + SLACK[measure]:
+        last = [level for level in levels if level][-3:]
+        if len(last) == 3 and last[-1] > 1.05 * min(last) + SLACK[measure]:
             growing[measure, owner] = levels
     assert growing == {}
 
