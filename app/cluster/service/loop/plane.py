@@ -130,6 +130,7 @@ class ControlPlane:
         self._load_tracker = LoadTracker()
         self._idle_tracker = IdleTracker()
         self._gpu_models: set[str] = set()
+        self._has_seen_replicas = False
         self._experiments = ExperimentReconciler(
             self.catalog, self.gallery, self.world, self._validate_version, self.clock
         )
@@ -253,6 +254,8 @@ class ControlPlane:
     ) -> ObservedCluster:
         previous_state = load_state(self.state_file) or DesiredState(generation=0)
         splits = {split.model: split for split in previous_state.splits}
+        replicas = self.world.replicas()
+        self._has_seen_replicas |= bool(replicas)
         return ObservedCluster(
             progress={s.resource.name: progress_from_status(s.status) for s in stored_deployments},
             targets={
@@ -273,7 +276,7 @@ class ControlPlane:
                 previous_state.services, previous_state.policies, previous_state.projects
             ),
             generation=previous_state.generation,
-            replicas=self.world.replicas(),
+            replicas=replicas,
             actors=self.world.actors(),
             crowded=self.world.actors_to_relocate(),
             own=self.own.list_replicas() if self.has_proxy else None,
@@ -425,7 +428,9 @@ class ControlPlane:
         try:
             self.world.push(state)
         except Unavailable as error:
-            _log.warning("cannot push the desired state to the replicas: %s", error.what)
+            # At startup, this loop runs before there are any replicas.
+            log = _log.warning if self._has_seen_replicas else _log.info
+            log("cannot push the desired state to the replicas: %s", error.what)
 
     def _memory_bytes(self, digest: str) -> int:
         """Returns a package's memory use in bytes, or 0 if the replicas must estimate it."""
