@@ -14,7 +14,7 @@ _OF_PROCESS = re.compile(
     r"(?P<pid>\d+)(\.\d+)?\.(log|out|err)(\.\d+)?"
 )
 _OF_JOB = ("runtime_env_setup-", "supervisor-", "job-driver-derived-")
-"""The last is a derivation's output, whose job is deleted when it succeeds."""
+"""The last is a derivation's output, whose job is deleted after it succeeds."""
 
 
 def remove_old_logs(keep_s: float) -> None:

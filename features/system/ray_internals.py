@@ -702,3 +702,20 @@ def observe_all(histogram: Any, values: Iterable[float], tags: dict[str, str]) -
         histogram._validate_tags(tags := histogram._get_final_tags(tags))
         for value in values:
             histogram._metric.record(value, tags)
+
+
+def kill_job_supervisor(job_id: str) -> None:
+    """Ends an actor that Ray left behind for a failed job. Its name would block the id forever.
+
+    Does nothing unless this process is connected to the cluster.
+    """
+    import ray
+    from ray.dashboard.modules.job.common import (
+        JOB_ACTOR_NAME_TEMPLATE,
+        SUPERVISOR_ACTOR_RAY_NAMESPACE,
+    )
+
+    if ray.is_initialized():
+        name = JOB_ACTOR_NAME_TEMPLATE.format(job_id=job_id)
+        with suppress(ValueError):
+            ray.kill(ray.get_actor(name, SUPERVISOR_ACTOR_RAY_NAMESPACE))

@@ -297,7 +297,7 @@ def test_a_job_reports_through_files_and_logs_no_row(
             value="FAILED" if runs[-1].returncode else "SUCCEEDED"
         ),
         get_job_logs=lambda _: runs[-1].stderr,
-        delete_job=lambda _: None,
+        list_jobs=list,
     )
     monkeypatch.setattr(ray_jobs, "create_job_client", lambda _: client)
     monkeypatch.setattr(entry_point, "is_background", True)

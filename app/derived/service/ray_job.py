@@ -69,7 +69,7 @@ def derive_in_job(
             ray_jobs.stop(cluster, job_id)
             raise
         with suppress(Unavailable):
-            ray_jobs.delete_job(cluster, job_id)  # Ray would keep its record forever
+            ray_jobs.delete_succeeded_jobs(cluster, __name__)
         result: DerivedTable = files.read_result(folder)
         return result
     finally:

@@ -9,9 +9,12 @@ from typing import Any
 
 from tondo.app.errors import AppError, Conflict, NotFound, Unavailable
 from tondo.app.installation.cluster import JOB_NICENESS_VARIABLE, Cluster, silence_ray_logs
-from tondo.features.system.ray_internals import job_client, refresh_auth_mode
+from tondo.features.system.ray_internals import job_client, kill_job_supervisor, refresh_auth_mode
 
 _POLL_INTERVAL_S = 0.5
+_SETTLE_S = 5
+"""Ray still watches a job just after its end, and would fail whichever job has its id by then."""
+_KEEP_SUCCEEDED_S = 600
 _CHORE_KEY = "chore"
 PROJECT_METADATA_KEY = "project"
 """The job metadata key for the job's project."""
@@ -130,7 +133,7 @@ def _poll_until_finished(cluster: Cluster, job_id: str) -> Iterator[None]:
             yield
             time.sleep(_POLL_INTERVAL_S)
         if state != "SUCCEEDED":
-            raise _error_from_log(job_id, state, job_client.get_job_logs(job_id))
+            raise _job_error(job_client, job_id, state)
 
 
 def get_failure_message(cluster: Cluster, job_id: str) -> str | None:
@@ -138,11 +141,7 @@ def get_failure_message(cluster: Cluster, job_id: str) -> str | None:
     with suppress(NotFound), _job_api(cluster, f"job {job_id}") as job_client:
         if (state := job_client.get_job_status(job_id).value) not in _TERMINAL_STATES:
             return None
-        return (
-            ""
-            if state == "SUCCEEDED"
-            else _error_from_log(job_id, state, job_client.get_job_logs(job_id)).what
-        )
+        return "" if state == "SUCCEEDED" else _job_error(job_client, job_id, state).what
     return "the platform stopped before the job ended"
 
 
@@ -156,10 +155,34 @@ def stop(cluster: Cluster, job_id: str) -> None:
 
 def delete_job(cluster: Cluster, job_id: str) -> None:
     """Deletes a finished job so that its id can be reused. Raises Conflict if it is running."""
+    while not try_delete_job(cluster, job_id):
+        time.sleep(_POLL_INTERVAL_S)
+
+
+def try_delete_job(cluster: Cluster, job_id: str) -> bool:
+    """Like ``delete_job``, but returns False instead of waiting if the job has only just ended."""
     with suppress(NotFound), _job_api(cluster, f"job {job_id}") as job_client:
-        if job_client.get_job_status(job_id).value not in _TERMINAL_STATES:
+        job = job_client.get_job_info(job_id)
+        if job.status.value not in _TERMINAL_STATES:
             raise Conflict(f"job {job_id} is still running", "Wait for it to finish.")
+        if abs(_seconds_since_end(job)) < _SETTLE_S:  # the head's clock may be far ahead
+            return False
+        if job.status.value == "FAILED":
+            kill_job_supervisor(job_id)
         job_client.delete_job(job_id)
+    return True
+
+
+def delete_succeeded_jobs(cluster: Cluster, module: str) -> None:
+    """Deletes the jobs that ran ``module`` a while ago. Ray would keep their records forever."""
+    for job in _listed(cluster):
+        is_old = job.status.value == "SUCCEEDED" and _seconds_since_end(job) > _KEEP_SUCCEEDED_S
+        if is_old and job.submission_id and f" -m {module} " in job.entrypoint:
+            delete_job(cluster, job.submission_id)
+
+
+def _seconds_since_end(job: Any) -> float:
+    return time.time() - float(job.end_time or 0) / 1_000
 
 
 def running_jobs(cluster: Cluster) -> tuple[str, ...]:
@@ -214,6 +237,13 @@ def stop_chores(cluster: Cluster) -> None:
 def _listed(cluster: Cluster) -> list[Any]:
     with _job_api(cluster, "the job list") as job_client:
         return list(job_client.list_jobs())
+
+
+def _job_error(job_client: Any, job_id: str, state: str) -> AppError:
+    log = job_client.get_job_logs(job_id)
+    if not log and state == "FAILED":  # it never started, and only Ray knows why
+        log = (job_client.get_job_info(job_id).message or "").partition("\n")[0]
+    return _error_from_log(job_id, state, log)
 
 
 def _error_from_log(job_id: str, state: str, log: str) -> AppError:

@@ -68,7 +68,12 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.entry_point import BACKGROUND_FLAG
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.outcomes import JobOutcome, get_job_outcome
-from tondo.app.installation.jobs.ray_jobs import CHORE_KINDS, delete_job, submit, unfinished_jobs
+from tondo.app.installation.jobs.ray_jobs import (
+    CHORE_KINDS,
+    submit,
+    try_delete_job,
+    unfinished_jobs,
+)
 from tondo.app.installation.jobs.work import OperationStore
 from tondo.app.installation.log_files import remove_old_logs
 from tondo.app.installation.other_nodes import (
@@ -291,7 +296,7 @@ class RayJobs:
         """Submits a job and returns True.
 
         Returns False if the platform is down or moving to another cluster, or if this job or
-        ``limit`` of its kind are running.
+        ``limit`` of its kind are running. A job counts as running for a few seconds after its end.
         """
         cluster, name = self.platform.cluster(), f"{kind}-{subject}"
         assert kind in CHORE_KINDS, "job kind must be reserved in CHORES"
@@ -305,7 +310,8 @@ class RayJobs:
         ]
         if name in running_jobs or len(running_jobs) >= limit:
             return False
-        delete_job(cluster, name)  # Ray keeps the record of each job forever, and reads them all
+        if not try_delete_job(cluster, name):  # Ray keeps each job's record, and reads them all
+            return False
         niceness = 0 if kind == "erase" else 10  # stream workers wait for an erasure
         submit(cluster, name, [BACKGROUND_FLAG, *command], {"for": subject}, niceness=niceness)
         return True

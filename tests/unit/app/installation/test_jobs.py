@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -13,13 +14,16 @@ from tests.support.loopback import answering
 from tondo.app.diagnostics.service.status import _actor_states
 from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import Cluster
+from tondo.app.installation.jobs import ray_jobs
 from tondo.app.installation.jobs.outcomes import JobOutcome, get_job_outcome
 from tondo.app.installation.jobs.ray_jobs import (
     delete_job,
+    delete_succeeded_jobs,
     get_failure_message,
     stop,
     stop_chores,
     submit,
+    try_delete_job,
     unfinished_jobs,
     wait_for_job,
 )
@@ -153,3 +157,28 @@ def test_rays_variables_do_not_redirect_requests(
         cluster = Cluster("x", "127.0.0.1:1", url, "/home", {})
         assert submit(cluster, "train-m", ["train", "m"], {}) == "train-m"
         assert _actor_states(cluster) == {}
+
+
+def test_a_job_is_deleted_only_when_nobody_watches_it_any_more(monkeypatch):
+    jobs = {
+        name: SimpleNamespace(
+            submission_id=name,
+            entrypoint=f"python -m {module} argument",
+            status=SimpleNamespace(value=status),
+            end_time=(1_000 - age_s) * 1_000,
+        )
+        for name, module, status, age_s in [
+            ("new", "derive", "SUCCEEDED", 1),
+            ("recent", "derive", "SUCCEEDED", 60),
+            ("old", "derive", "SUCCEEDED", 900),
+            ("failed", "derive", "FAILED", 900),
+            ("other", "derive_more", "SUCCEEDED", 900),
+        ]
+    }
+    client = SimpleNamespace(list_jobs=jobs.values, get_job_info=jobs.get, delete_job=jobs.pop)
+    monkeypatch.setattr(ray_jobs, "create_job_client", lambda _: client)
+    monkeypatch.setattr(ray_jobs, "time", SimpleNamespace(time=lambda: 1_000))
+    delete_succeeded_jobs(None, "derive")
+    assert [*jobs] == ["new", "recent", "failed", "other"]
+    assert [try_delete_job(None, name) for name in ("new", "recent")] == [False, True]
+    assert [*jobs] == ["new", "failed", "other"]
