@@ -79,7 +79,7 @@ class StreamProcessor:
 
     ``views`` lists the views that read the source. ``future_tolerance`` is in µs. ``open_log``
     opens the logs of joined sources. Without ``functions_in_background``, views that call Python
-    functions only advance once a caller waits for them.
+    functions only advance once a caller waits for them. ``on_close`` lets the caller close logs.
 
     Raises DefinitionError if the source cannot be streamed. Storage errors propagate, and the next
     call resumes from the checkpoint.
@@ -99,7 +99,9 @@ class StreamProcessor:
         snapshots: CheckpointSnapshots | None = None,
         open_log: LogOpener | None = None,
         functions_in_background: bool = True,
+        on_close: Callable[[], None] = lambda: None,
     ) -> None:
+        self._on_close = on_close
         self._lock = FairLock()
         self._source = source
         self._snapshots = snapshots
@@ -323,6 +325,7 @@ class StreamProcessor:
         with self._lock:
             self._function_heads.close()
             self._checkpoint.close()
+            self._on_close()
 
     def _share_resources(self) -> ProcessorResources:
         history = PartitionHistory(

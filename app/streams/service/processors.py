@@ -6,7 +6,7 @@ import hashlib
 import logging
 import shutil
 from collections.abc import Iterator, Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -75,24 +75,30 @@ def open_processor(
         views = locate_views(platform.lake(), views)
     snapshots = platform.snapshots(stream, partition)
     checkpoint = open_checkpoint(checkpoint_folder(platform) / stream / str(partition), snapshots)
+    own_logs = ExitStack()
+
+    def open_log(of_source: Source) -> Any:
+        new_log: Any = platform.event_log(str(of_source.stream), of_source.partitions)
+        return own_logs.enter_context(closing(new_log))
+
     try:
         return StreamProcessor(
             source,
             views,
             partition,
-            log=log or platform.event_log(stream, source.partitions),
+            log=log or open_log(source),
             checkpoint=checkpoint,
             store=platform.online(),
             lake=platform.lake(),
             future_tolerance=platform.settings.lake.future_tolerance_s * 1_000_000,
             snapshots=snapshots,
             functions_in_background=functions_in_background,
-            open_log=lambda other_source: platform.event_log(
-                str(other_source.stream), other_source.partitions
-            ),
+            open_log=open_log,
+            on_close=own_logs.close,
         )
     except BaseException:
         checkpoint.close()
+        own_logs.close()
         raise
 
 

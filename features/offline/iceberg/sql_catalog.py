@@ -31,8 +31,8 @@ class _Catalog(SqlCatalog):  # type: ignore[misc]
 def open_catalog(location: LakeLocation) -> SqlCatalog:
     """Connects to the catalog and creates its tables if needed."""
     if location.database:
-        catalog = _connect(location.database, location.tables, is_server=True)
-        event.listen(catalog.engine, "checkout", _disable_prepared_statements)
+        catalog = _server_catalog(location.database, location.tables, os.getpid())
+        catalog.create_tables()  # the database may have been replaced by an empty one
         return catalog
     path = location.folder / CATALOG_FILE
     uri = f"sqlite:///{path}?timeout=30"
@@ -50,6 +50,14 @@ def _file_catalog(uri: str, warehouse: str, inode: int, pid: int) -> SqlCatalog:
     A new one would probe its tables and compile every statement again.
     """
     return _connect(uri, warehouse, is_server=False)
+
+
+@lru_cache(maxsize=4)
+def _server_catalog(uri: str, warehouse: str, pid: int) -> SqlCatalog:
+    """Shares a pool within a process. An abandoned one stays open until a garbage collection."""
+    catalog = _connect(uri, warehouse, is_server=True)
+    event.listen(catalog.engine, "checkout", _disable_prepared_statements)
+    return catalog
 
 
 def _connect(uri: str, warehouse: str, *, is_server: bool) -> SqlCatalog:
