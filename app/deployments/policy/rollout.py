@@ -113,7 +113,7 @@ def decide_stage(
         return HoldStage(f"{_format_count(new_tally.requests)} requests so far")
     if new_tally.requests < spec.min_requests:
         message = (
-            f"only {_format_count(new_tally.requests)} requests ({spec.min_requests:,} required)"
+            f"{_format_count(new_tally.requests)} requests so far ({spec.min_requests:,} required)"
         )
         return HoldStage(message, unsure=True)
     shift = stage.arm == SHADOW and describe_score_shift(

@@ -153,7 +153,7 @@ def test_too_few_requests_are_inconclusive(rolling: Rollouts) -> None:
     """Without traffic nothing is known, so the share stays as it is until there is some."""
     rolling.world.tallies["shadow"] = Tally(requests=12)
     assert rolling.pass_hours(1) == "Inconclusive"
-    assert "only over 10 requests (100 required)" in rolling.message
+    assert "over 10 requests so far (100 required)" in rolling.message
     assert rolling.shares == [{}]
     rolling.world.tallies["shadow"] = GOOD
     assert rolling.pass_hours(0) == "Canary"
