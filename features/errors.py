@@ -54,8 +54,16 @@ class Unavailable(FeatureError, Transient):
     """A store or server did not respond, so the outcome is unknown."""
 
 
-class StreamPaused(Unavailable):
+class ErasureInProgress(Exception):
+    """A mixin for refusals that an erasure causes on purpose, and that end with it."""
+
+
+class StreamPaused(Unavailable, ErasureInProgress):
     """A stream is not being processed, because an erasure is rewriting its state."""
+
+
+class TablePaused(Conflict, ErasureInProgress):
+    """A table accepts no writes, because an erasure is rewriting its files."""
 
 
 class DeadlinePassed(Unavailable):

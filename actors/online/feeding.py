@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.definitions.sources import Source
-from tondo.features.errors import BadInput, TondoError, Unavailable
+from tondo.features.errors import BadInput, ErasureInProgress, TondoError, Unavailable
 
 if TYPE_CHECKING:
     from tondo.features.stream.topics.feed import TopicFeed
@@ -123,7 +123,8 @@ class Feeding:
                     self._retry_event.wait(_RETRY_DELAY_S)
                     continue
                 text = format_error_line(error)
-                if text != self._current_error and not self._is_closed:
+                is_expected = self._is_closed or isinstance(error, ErasureInProgress)
+                if text != self._current_error and not is_expected:
                     _log.error("%s: failed to copy the topic", self._name, exc_info=error)
                 self._current_error = text
                 self._retry_event.wait(
@@ -131,8 +132,15 @@ class Feeding:
                 )
 
 
+class PlannedWait(str):
+    """The message of a refusal that is no failure, because an erasure causes it."""
+
+    __slots__ = ()
+
+
 def format_error_line(error: Exception) -> str:
     """Formats an error and its hint as one line, for a status or an alert."""
     if isinstance(error, TondoError):
-        return " ".join(f"{error.what.rstrip('.')}. {error.hint}".split())
+        line = " ".join(f"{error.what.rstrip('.')}. {error.hint}".split())
+        return PlannedWait(line) if isinstance(error, ErasureInProgress) else line
     return " ".join("".join(traceback.format_exception_only(error)).split())

@@ -23,10 +23,10 @@ import ray
 from ray.util import metrics
 
 from tondo.actors.detached import detached_actor, node_affinity
-from tondo.actors.online.feeding import FeedFactory, format_error_line
+from tondo.actors.online.feeding import FeedFactory, PlannedWait, format_error_line
 from tondo.actors.online.topic_copier import CopierClient
 from tondo.features.durations import FOREVER, SECOND
-from tondo.features.errors import Conflict, DamagedData, NotFound, StreamPaused, Unavailable
+from tondo.features.errors import Conflict, DamagedData, ErasureInProgress, NotFound, Unavailable
 from tondo.features.online.store import Version
 from tondo.features.stream.classifier import OUTCOMES
 from tondo.features.stream.flush_throttle import JOIN_DELAY, FlushThrottle
@@ -163,7 +163,8 @@ class StreamHealth:
             if lag["is_failing"] or now - since > _MAX_VIEW_DELAY
         }
         self.latest |= {
-            "failing": error or "",
+            "failing": str(error or ""),
+            "is_paused": isinstance(error, PlannedWait),
             "held_views": held_views,
             "is_starting": error is None,
         }
@@ -408,13 +409,14 @@ class StreamWorker:
         Returns an error message, an empty string if healthy, or None if the state is not yet known.
         """
         report = self._topic_copier.poll()
-        topic_error, replay_from = report.pop("failing", ""), report.pop("replay_from", None)
+        topic_error: str | None = report.pop("failing", "")
+        replay_from = report.pop("replay_from", None)
         self._is_topic_disconnected = topic_error != ""
         if report:
             self._health.latest["topic"] = report
         if replay_from is not None and not topic_error:
             return self._attempt(lambda: self._replay(replay_from))
-        return None if topic_error is None else str(topic_error)
+        return topic_error
 
     def _replay(self, start_offset: int) -> dict[str, Any]:
         self.land()  # dead letters are replayed from the lake
@@ -436,12 +438,14 @@ class StreamWorker:
         """Runs a step. Returns the error message, or an empty string on success."""
         try:
             step()
+        except ErasureInProgress as error:
+            return format_error_line(error)
         except Exception as error:
             if isinstance(error, Conflict | DamagedData):
                 # Another worker owns the partition, or its file is corrupt: reopen it.
                 self._release()
             message = "".join(traceback.format_exception_only(error)).strip()
-            if message != self._last_failure and not isinstance(error, StreamPaused):
+            if message != self._last_failure:
                 _log.error("%s: step failed", self._thread.name, exc_info=error)
             self._failure_count, self._last_failure = self._failure_count + 1, message
             return format_error_line(error)

@@ -24,7 +24,7 @@ from tondo.app.installation.cluster import running_cluster
 from tondo.app.installation.home import Home
 from tondo.features.definitions.serial import from_data
 from tondo.features.definitions.subject import Subject
-from tondo.features.errors import StreamPaused
+from tondo.features.errors import ErasureInProgress, StreamPaused
 from tondo.features.online.reads.erasure_mask import ErasureMask, StaleView, ViewMask
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import base_view_id
@@ -33,7 +33,6 @@ from tondo.training.gallery.lock import WriterLock
 _FORMAT = 1
 _POLL_INTERVAL_S = 0.5
 RESUME_HINT = "Run: tondo features erasures --resume"
-PAUSE_MESSAGE = "is paused for an erasure, and will catch up afterward"
 T = TypeVar("T")
 _log = logging.getLogger("tondo.erasure")
 KeyColumnsByName = Mapping[str, Sequence[Sequence[str]]]
@@ -187,7 +186,10 @@ def runner_lock(home: Home) -> Iterator[None]:
 def check_not_paused(stream: str, paused_streams: Sequence[str]) -> None:
     """Raises StreamPaused if the stream is one of ``paused_streams``."""
     if stream in paused_streams:
-        raise StreamPaused(f"stream {stream} {PAUSE_MESSAGE}", "Run: tondo features erasures")
+        raise StreamPaused(
+            f"stream {stream} is paused for an erasure, and will catch up afterward",
+            "Run: tondo features erasures",
+        )
 
 
 def wait_for_erasures(home: Home, loaded_table: str | None = None) -> None:
@@ -212,12 +214,14 @@ def wait_for_erasures(home: Home, loaded_table: str | None = None) -> None:
 
 
 def retry_after_erasures(home: Home, action: Callable[[], T]) -> T:
-    """Runs an action. If it is refused while an erasure holds the locks, repeats it afterward."""
+    """Runs an action. If it is refused while an erasure is at work, repeats it afterward."""
+    cache = PendingErasureCache(home)
     while True:
+        before = cache.get()
         try:
             return action()
-        except Conflict:
-            if not read_pending(home).requests:
+        except (Conflict, ErasureInProgress):
+            if cache.get() is before and not before.requests:  # else it may have just finished
                 raise
         wait_for_erasures(home)
 

@@ -28,6 +28,7 @@ class StreamWorkerHealth(TypedDict):
 
     failing: str
     is_starting: bool
+    is_paused: NotRequired[bool]
     lag_seconds: float
     backlog_events: int
     behind_seconds: float

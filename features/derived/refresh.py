@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from contextlib import ExitStack, closing
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Literal
 
@@ -104,6 +104,7 @@ def derive(
         ExitStack() as pins,
     ):
         refresh = _Refresh(source, workspace, (clock or SystemClock()).now(), pins, full=full)
+        pins.enter_context(refresh.explaining_erasures())
         scope = refresh.plan()
         if scope.ranges == ():
             return refresh.skip(scope, summary or {})
@@ -180,6 +181,15 @@ class _Refresh:
         if full and not self._full_reason:
             self._full_reason = "a full run was requested"
         self.may_append = self._full_reason is None
+
+    @contextmanager
+    def explaining_erasures(self) -> Iterator[None]:
+        """An erasure replaces even pinned files, which can look like a lost file or a leak."""
+        try:
+            yield
+        except Exception:
+            self._check_nothing_was_erased()
+            raise
 
     def plan(self) -> RunScope:
         source, state, days = self._source, self._state, None

@@ -9,6 +9,7 @@ from threading import Event
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 import pytest
 
@@ -157,6 +158,20 @@ def test_a_first_run_in_flight_leaves_no_rows(tmp_path: Path) -> None:
         proof = erase_with_progress(shop, lambda step: step == "statistics" and may_commit.set())
     assert (run.result()["rows"], proof["left"]) == (24, [])
     assert shop.platform.lake().describe("lake.baskets").rows == 18
+
+
+@pytest.mark.parametrize("stage", ["computing", "leak check", "committing"])
+def test_a_run_whose_input_is_erased_says_so(tmp_path: Path, stage: str) -> None:
+    shop = DerivedShop(tmp_path)
+
+    def erase_input(step: str, done: int, total: int) -> None:
+        if step.startswith(stage):
+            shop.platform.lake().erase(
+                "lake.lines", ["customer_id"], lambda rows: pc.equal(rows["customer_id"], KEY)
+            )
+
+    with pytest.raises(Conflict, match=r"rows were erased from lake\.lines while"):
+        derive_table(shop.platform, TableRun("baskets"), erase_input)
 
 
 def test_an_external_input_cannot_bring_rows_back(tondo: Tondo, tmp_path: Path) -> None:

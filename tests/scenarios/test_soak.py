@@ -208,7 +208,7 @@ def test_no_alert_is_false(month: Month) -> None:
     # Before the traffic began, the stream was rightly stale.
     alerts = [each for each in alerts if datetime.fromisoformat(each["since"]) > month.start]
     assert {alert["kind"] for alert in alerts} <= OUTAGE_ALERTS | BUDGET_ALERTS
-    assert [alert["text"] for alert in alerts if "erasure" in alert["text"]] == []
+    assert [alert["text"] for alert in alerts if "eras" in alert["text"]] == []
 
 
 def test_nothing_keeps_growing(month: Month) -> None:

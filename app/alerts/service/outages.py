@@ -17,7 +17,6 @@ from tondo.app.data.service.published_tables import ExternalCatalogSync
 from tondo.app.installation.actor_names import stream_actor_names
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import MIN_FREE_BYTES
-from tondo.app.installation.pending_erasures import PAUSE_MESSAGE
 from tondo.app.streams.service.held_views import report_held_views
 from tondo.app.streams.service.workers import running_workers, worker_health
 from tondo.features.definitions.sources import Source
@@ -141,7 +140,7 @@ class OutageDetector:
             if status.get("is_starting")
         }
         for name, status in health.items():
-            if PAUSE_MESSAGE in status["failing"] and status["behind_seconds"] <= _MAX_PAUSE_S:
+            if status.get("is_paused") and status["behind_seconds"] <= _MAX_PAUSE_S:
                 stream_problems[name.split(":")[2]] = Unknown()
                 del problems[name]
         for name, unresponsive_since in self._unresponsive_since.items():

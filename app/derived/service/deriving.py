@@ -20,7 +20,7 @@ from tondo.app.derived.service.table_run import (
 from tondo.app.errors import BadInput, Conflict, NotFound, TondoError
 from tondo.app.installation.audit_log.record import audit_attempt
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.pending_erasures import wait_for_erasures
+from tondo.app.installation.pending_erasures import retry_after_erasures, wait_for_erasures
 from tondo.app.runs.service.training_quota import check_project_quota
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.planning import refresh_reason
@@ -127,16 +127,18 @@ def _update(
     on_progress: ProgressCallback,
     needed_by: str = "",
 ) -> DerivedTable:
-    wait_for_erasures(platform.home)
-    for input_source in source.inputs.values():
-        land_stream(platform, input_source)
-    if run.full or refresh_reason(platform.lake(), source, platform.clock.now()):
+    def refresh() -> DerivedTable:
+        wait_for_erasures(platform.home)
+        for input_source in source.inputs.values():
+            land_stream(platform, input_source)
+        if not (run.full or refresh_reason(platform.lake(), source, platform.clock.now())):
+            return unchanged_result(platform.lake(), source)
         # The operation's audit entry covers only the table that was requested.
         entry = "Source", source.name, "derive", f"as an input of {needed_by}"
         with audit_attempt(platform, *entry) if needed_by else nullcontext():
-            result = run_table(platform, run, on_progress)
-    else:
-        result = unchanged_result(platform.lake(), source)
+            return run_table(platform, run, on_progress)
+
+    result = retry_after_erasures(platform.home, refresh)
     if run.side_table:
         return result
     release_side_tables(platform, source, kept_tables(platform.active_definitions()))

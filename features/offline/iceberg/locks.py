@@ -19,9 +19,10 @@ from pathlib import Path
 from sqlalchemy import Connection, NullPool, create_engine, func, select, text
 from sqlalchemy.exc import DBAPIError
 
-from tondo.features.errors import Conflict
+from tondo.features.errors import Conflict, TablePaused
 from tondo.features.system.file_locks import file_lock
 
+_HINT = "Try again when that operation has finished."
 _SESSION_SETTINGS = """
 SET LOCAL idle_in_transaction_session_timeout = 0;
 SET LOCAL tcp_keepalives_idle = 20;
@@ -36,11 +37,11 @@ class TableLocks(ABC):
 
     @abstractmethod
     def _acquire(
-        self, name: str, *, exclusive: bool, conflict: str = ""
+        self, name: str, *, exclusive: bool, conflict: Conflict | None = None
     ) -> AbstractContextManager[None]:
         """Acquires a shared or exclusive lock.
 
-        If the lock is taken, raises Conflict(conflict), or blocks if ``conflict`` is empty.
+        If the lock is taken, raises ``conflict``, or blocks if there is none.
         """
 
     @abstractmethod
@@ -48,12 +49,14 @@ class TableLocks(ABC):
         """Returns the subset of the named locks that no process holds."""
 
     def write_lock(self, name: str) -> AbstractContextManager[None]:
-        """Takes a shared write lock. Raises Conflict if an erasure is in progress."""
-        return self._acquire(name, exclusive=False, conflict=f"rows are being erased from {name}")
+        """Takes a shared write lock. Raises TablePaused if an erasure is in progress."""
+        conflict = TablePaused(f"rows are being erased from {name}", _HINT)
+        return self._acquire(name, exclusive=False, conflict=conflict)
 
     def erase_lock(self, name: str) -> AbstractContextManager[None]:
         """Takes an exclusive lock. Raises Conflict if a write is in progress."""
-        return self._acquire(name, exclusive=True, conflict=f"another process is writing to {name}")
+        conflict = Conflict(f"another process is writing to {name}", _HINT)
+        return self._acquire(name, exclusive=True, conflict=conflict)
 
     @contextmanager
     def rewrite_lock(self, name: str, *, patient: bool = False) -> Iterator[None]:
@@ -61,10 +64,10 @@ class TableLocks(ABC):
 
         If another process holds the lock, raises Conflict, or blocks if ``patient`` is true.
         """
-        conflict_message = "" if patient else f"another process is rewriting files in table {name}"
+        busy = Conflict(f"another process is rewriting files in table {name}", _HINT)
         with (
             self.write_lock(name),
-            self._acquire(f"{name}@rewriting", exclusive=True, conflict=conflict_message),
+            self._acquire(f"{name}@rewriting", exclusive=True, conflict=None if patient else busy),
         ):
             yield
 
@@ -97,10 +100,11 @@ class FileLocks(TableLocks):
         self._folder = folder
 
     @contextmanager
-    def _acquire(self, name: str, *, exclusive: bool, conflict: str = "") -> Iterator[None]:
+    def _acquire(
+        self, name: str, *, exclusive: bool, conflict: Conflict | None = None
+    ) -> Iterator[None]:
         self._folder.mkdir(exist_ok=True)
-        busy = _conflict_error(conflict) if conflict else None
-        with file_lock(self._folder / name, shared=not exclusive, mode=0o644, busy=busy):
+        with file_lock(self._folder / name, shared=not exclusive, mode=0o644, busy=conflict):
             yield
 
     def _find_unlocked(self, names: Collection[str]) -> set[str]:
@@ -125,7 +129,9 @@ class DatabaseLocks(TableLocks):
         self._engine = create_engine(uri, poolclass=NullPool)
 
     @contextmanager
-    def _acquire(self, name: str, *, exclusive: bool, conflict: str = "") -> Iterator[None]:
+    def _acquire(
+        self, name: str, *, exclusive: bool, conflict: Conflict | None = None
+    ) -> Iterator[None]:
         lock_function = (
             f"pg_{'try_' if conflict else ''}advisory_xact_lock{'' if exclusive else '_shared'}"
         )
@@ -134,8 +140,8 @@ class DatabaseLocks(TableLocks):
             is_acquired = connection.execute(
                 select(getattr(func, lock_function)(_lock_id(name)))
             ).scalar()
-            if is_acquired is False:
-                raise _conflict_error(conflict)
+            if conflict and not is_acquired:
+                raise conflict
             yield
 
     def _find_unlocked(self, names: Collection[str]) -> set[str]:
@@ -161,7 +167,3 @@ class DatabaseLocks(TableLocks):
 def _lock_id(name: str) -> int:
     """Hashes a lock name to the integer id that PostgreSQL requires."""
     return int.from_bytes(blake2b(name.encode(), digest_size=8).digest(), "big", signed=True)
-
-
-def _conflict_error(message: str) -> Conflict:
-    return Conflict(message, "Try again when that operation has finished.")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+from contextlib import closing
 from typing import Any
 
 import pytest
@@ -12,7 +13,7 @@ from tests.support.app.installation import wait_until
 from tondo.actors.online.stream_worker import StreamWorker, TracedEvents
 from tondo.features import Source
 from tondo.features.durations import MINUTE, SECOND
-from tondo.features.errors import Unavailable
+from tondo.features.errors import Conflict, StreamPaused, TablePaused, Unavailable
 from tondo.features.stream.classifier import OUTCOMES
 from tondo.features.testing import ManualClock
 from tondo.serving.tracing.tracer import create_tracer
@@ -88,6 +89,22 @@ def test_an_outage_is_told_and_never_heard_as_silence() -> None:
     finally:
         worker.close()
         gc.set_threshold(*thresholds)
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+@pytest.mark.parametrize(
+    ("refusal", "is_planned"), [(TablePaused, True), (StreamPaused, True), (Conflict, False)]
+)
+def test_only_an_erasures_refusal_is_no_failure(refusal, is_planned, monkeypatch):
+    class Refused(Partition):
+        def land(self):
+            raise refusal("not now")
+
+    monkeypatch.setattr(gc, "set_threshold", lambda _: None)
+    with closing(StreamWorker("tondo:stream:taps:0", Refused, no_topic, land_s=0)) as worker:
+        wait_until(lambda: worker.health()["failing"], 30, "it is refused")
+        assert worker.health()["is_paused"] == is_planned
+        assert (worker._failure_count == 0) == is_planned
 
 
 def test_the_span_of_an_event_lasts_until_it_is_online() -> None:

@@ -144,7 +144,7 @@ def test_a_stream_works_only_once_its_worker_has_answered(tmp_path: Path, monkey
     assert after(3) == {}
     with pytest.raises(StreamPaused) as pause:
         check_not_paused("landings", ["landings"])
-    health[worker] = {"failing": pause.value.what, "behind_seconds": 600}
+    health[worker] = {"failing": pause.value.what, "is_paused": True, "behind_seconds": 600}
     assert after(600) == {"landings": Unknown()}, "an erasure's pause is planned"
     health[worker]["behind_seconds"] += 1
     assert after(1) == {"landings": f"{worker}: {pause.value.what}"}
