@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from itertools import product
 from pathlib import Path
 
 import psutil
@@ -15,7 +16,7 @@ import psutil
 from tests.support.app.installation import Installation
 
 Sample = Counter[tuple[str, str]]
-"""Amounts by measure and owner. The owner ``all`` has the total."""
+"""Amounts by measure and owner."""
 _INTERVAL_S = 10
 
 
@@ -47,8 +48,8 @@ def _sample(platform: Installation, folders: Sequence[Path]) -> Sample:
                 "threads": process.num_threads(),
                 "processes": 1,
             }
-            for owner in ("all", f"{_title(process)} {process.pid}"):
-                sample.update({(measure, owner): amount for measure, amount in amounts.items()})
+            owner = f"{_title(process)} {process.pid}"
+            sample.update({(measure, owner): amount for measure, amount in amounts.items()})
     for folder in folders:
         sample["files", folder.name] = sum(1 + len(files) for _, _, files in os.walk(folder))
     return sample
@@ -62,8 +63,17 @@ def _title(process: psutil.Process) -> str:
 
 
 def baselines(samples: Sequence[Sample], periods: int) -> dict[tuple[str, str], list[int]]:
-    """Returns each period's lower decile, which neither jobs nor a brief outage change."""
+    """Returns each period's lower decile, which neither jobs nor a brief outage change.
+
+    The owner ``all`` has the totals, without the jobs that ended within a period: on a slow
+    machine, some always run.
+    """
     size = len(samples) // periods
+    lifetimes = Counter(key for sample in samples for key in sample if key[0] != "files")
+    lasting = [key for key, count in lifetimes.items() if count >= size or key in samples[-1]]
+    samples = [sample.copy() for sample in samples]
+    for sample, (measure, owner) in product(samples, lasting):
+        sample[measure, "all"] += sample[measure, owner]
     parts = [samples[len(samples) - n * size :][:size] for n in range(periods, 0, -1)]
     return {
         key: [sorted(sample[key] for sample in part)[size // 10] for part in parts]
