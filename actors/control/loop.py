@@ -17,6 +17,7 @@ import ray
 from ray.util import metrics
 
 from tondo.actors.detached import detached_actor, node_affinity
+from tondo.actors.memory import keep_memory_low
 from tondo.serving.logs import log_as_json
 
 ACTOR_NAME = "tondo:control"
@@ -51,6 +52,7 @@ class ControlActor:
 
     def __init__(self, build: ControlPlaneFactory, interval_s: float = 2.0) -> None:
         log_as_json(_log)
+        keep_memory_low()
         self._plane = _build_with_retries(build, interval_s)
         self._interval_s = interval_s
         self._wake_event = threading.Event()

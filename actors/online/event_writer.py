@@ -41,6 +41,9 @@ def actor_class() -> type:
 
     class EventWriter:
         def __init__(self, writer: type, home: str) -> None:
+            from tondo.actors.memory import keep_memory_low  # only in the actor's process
+
+            keep_memory_low()
             self._writer = writer(home)
 
         def push(self, *arguments: Any) -> Any:

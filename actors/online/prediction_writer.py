@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from tondo.actors.detached import detached_actor, node_affinity
+from tondo.actors.memory import keep_memory_low
 from tondo.features.errors import Conflict
 from tondo.features.system.clock import SystemClock
 from tondo.features.system.idle_work import IdleWorker
@@ -34,6 +35,7 @@ class PredictionWriter:
         # Predictions have priority; the records are safe on disk.
         os.nice(_NICENESS)
         gc.set_threshold(_GC_THRESHOLD)
+        keep_memory_low()
         self._decoder = IdleWorker(SystemClock())
         self._committer = SpoolCommitter(Path(spool), open_table(), self._decoder)
         self._commit_lock = threading.Lock()

@@ -23,6 +23,7 @@ import ray
 from ray.util import metrics
 
 from tondo.actors.detached import detached_actor, node_affinity
+from tondo.actors.memory import keep_memory_low
 from tondo.actors.online.feeding import FeedFactory, PlannedWait, format_error_line
 from tondo.actors.online.topic_copier import CopierClient
 from tondo.features.durations import FOREVER, SECOND
@@ -194,6 +195,7 @@ class StreamWorker:
         traces: TracerFactory = lambda: None,
     ) -> None:
         gc.set_threshold(GC_THRESHOLD)
+        keep_memory_low()
         self._build_processor = build
         self._flush_interval_s, self._commit_interval_s, self._snapshot_interval_s = (
             flush_s,

@@ -32,6 +32,7 @@ from tondo.examples.bench.synthetic_features import flights_plan, populate_store
 from tondo.examples.bench.synthetic_replicas import write_model
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.system.clock import SystemClock
+from tondo.features.system.operating_system import release_memory
 from tondo.serving.models.cache import ModelCache
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.models.loader import ReplicaLoader
@@ -43,7 +44,6 @@ from tondo.serving.replica import tune_interpreter
 from tondo.serving.web.access import OpenAccess
 from tondo.serving.web.shell import PredictionApp
 from tondo.training.package import validate_in_child
-from tondo.training.package.operating_system import release_memory
 
 SEED = 28
 MODEL_COUNT, ZIPF_EXPONENT, OVERCOMMIT_FACTOR = 5_000, 1.1, 4

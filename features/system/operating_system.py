@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import ctypes
 import os
+import sys
 import tempfile
 from contextlib import suppress
 from pathlib import Path
 from typing import IO
+
+_PR_SET_THP_DISABLE = 41
 
 
 def enter_idle_class() -> None:
@@ -29,3 +33,16 @@ def cpu_delay_s(pid: int) -> float:
         return int(Path(f"/proc/{pid}/schedstat").read_bytes().split()[1]) / 1e9
     except (OSError, IndexError):
         return 0.0
+
+
+def release_memory() -> None:
+    """Releases freed heap memory to the OS. Does nothing without glibc."""
+    trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+    if trim is not None:
+        trim(0)
+
+
+def disable_huge_pages() -> None:
+    """Stops Linux from giving this process memory in pages of 2 MiB, however little it uses."""
+    if sys.platform == "linux":
+        ctypes.CDLL(None).prctl(_PR_SET_THP_DISABLE, *map(ctypes.c_ulong, (1, 0, 0, 0)))

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 
 import psutil
 
+from tondo.features.system.operating_system import release_memory
 from tondo.training.package.columns import PrepareRows
 from tondo.training.package.digest import list_files
-from tondo.training.package.operating_system import release_memory
 from tondo.training.package.package import HELD_OUT_FOLDER, Package, load_package
 from tondo.training.package.runtimes import Runtime
 from tondo.training.package.samples import to_serving_rows

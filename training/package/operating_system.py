@@ -44,10 +44,3 @@ def preload_library(path: Path, mode: int) -> None:
         dlopen = ctypes.CDLL(None).dlopen
         dlopen.restype, dlopen.argtypes = ctypes.c_void_p, (ctypes.c_char_p, ctypes.c_int)
         dlopen(bytes(path), os.RTLD_NOW | mode)
-
-
-def release_memory() -> None:
-    """Releases freed heap memory to the OS. Does nothing without glibc."""
-    trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
-    if trim is not None:
-        trim(0)

@@ -16,8 +16,8 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
+from tondo.features.system.operating_system import release_memory
 from tondo.training.errors import TrainingError
-from tondo.training.package.operating_system import release_memory
 
 MAX_IN_MEMORY_BYTES = 16 << 20
 """The size above which a table or array spills to disk."""

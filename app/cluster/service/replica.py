@@ -23,6 +23,7 @@ from tondo.features.durations import SECOND
 from tondo.features.errors import FeatureError
 from tondo.features.online.reads.cache import CacheBudget
 from tondo.features.online.store import OnlineReads
+from tondo.features.system.operating_system import release_memory
 from tondo.serving.capacity.autoscaling import UTILIZATION_METRIC
 from tondo.serving.capacity.busy import UtilizationMeter
 from tondo.serving.capacity.dedicated_replicas import SHARED_GROUP, ReplicaGroup, ReplicaPlacement
@@ -46,7 +47,6 @@ from tondo.serving.web.access import FileKeyValidator, OpenAccess
 from tondo.serving.web.shell import EventSink, FastPathApp, PredictionApp
 from tondo.serving.web.tier_path import TierRouter
 from tondo.training.package import preload_runtime
-from tondo.training.package.operating_system import release_memory
 
 if TYPE_CHECKING:
     from tondo.serving.functions.host import FunctionHost
