@@ -48,6 +48,8 @@ from tondo.features.system.lake_files import fsync_files
 
 DataFileReader: TypeAlias = Callable[[DataFile, Sequence[str] | None], pa.Table]
 """Reads the given columns of a data file, or all columns for None."""
+_ManifestCounts: TypeAlias = dict[int | None, dict[str, int]]
+"""The summary counts of what each snapshot added, and under None those of all live files."""
 
 
 class RowEraser:
@@ -62,6 +64,7 @@ class RowEraser:
         # Maps each data file with matching rows to its replacements (none if all rows match).
         self._replacement_files: dict[str, list[DataFile]] = {}
         self._rewritten_manifests: dict[str, ManifestFile | None] = {}
+        self._manifest_counts: dict[str, _ManifestCounts] = {}
 
     def run(self, columns: Sequence[str], matches: RowMatcher, read: DataFileReader) -> EraseResult:
         """Erases the matching rows. Raises Conflict if another process commits concurrently."""
@@ -199,19 +202,29 @@ class RowEraser:
         summary = snapshot.summary
         if summary is None:
             return None
-        entries = [e for m in manifests for e in read_live_entries(self._table.io, m)]
-        added_files = [
-            entry.data_file
-            for entry in entries
-            if entry.status == ManifestEntryStatus.ADDED
-            and entry.snapshot_id == snapshot.snapshot_id
-        ]
-        counts = _summary_counts("added", added_files) | _summary_counts(
-            "total", [e.data_file for e in entries]
-        )
+        counts = _summary_counts("added", []) | _summary_counts("total", [])
+        for manifest in manifests:
+            counts_by_snapshot = self._count_files(manifest)
+            added = counts_by_snapshot.get(snapshot.snapshot_id, {})
+            for name, count in (counts_by_snapshot[None] | added).items():
+                counts[name] += count
         properties = dict(summary.additional_properties)
-        properties |= {name: count for name, count in counts.items() if name in properties}
+        properties |= {name: str(count) for name, count in counts.items() if name in properties}
         return Summary(operation=summary.operation, **properties)
+
+    def _count_files(self, manifest: ManifestFile) -> _ManifestCounts:
+        """Counts a manifest only once, because many snapshots share it."""
+        if (path := manifest.manifest_path) not in self._manifest_counts:
+            files: dict[int | None, list[DataFile]] = {None: []}
+            for entry in read_live_entries(self._table.io, manifest):
+                files[None].append(entry.data_file)
+                if entry.status == ManifestEntryStatus.ADDED and entry.snapshot_id is not None:
+                    files.setdefault(entry.snapshot_id, []).append(entry.data_file)
+            self._manifest_counts[path] = {
+                snapshot: _summary_counts("total" if snapshot is None else "added", group)
+                for snapshot, group in files.items()
+            }
+        return self._manifest_counts[path]
 
 
 def _remove_orphan_files(table: Table) -> list[int]:
@@ -228,9 +241,9 @@ def _remove_orphan_files(table: Table) -> list[int]:
     return list(orphans.values())
 
 
-def _summary_counts(kind: str, files: Sequence[DataFile]) -> dict[str, str]:
+def _summary_counts(kind: str, files: Sequence[DataFile]) -> dict[str, int]:
     return {
-        f"{kind}-records": str(sum(file.record_count for file in files)),
-        f"{kind}-data-files": str(len(files)),
-        f"{kind}-files-size": str(sum(file.file_size_in_bytes for file in files)),
+        f"{kind}-records": sum(file.record_count for file in files),
+        f"{kind}-data-files": len(files),
+        f"{kind}-files-size": sum(file.file_size_in_bytes for file in files),
     }

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import os
 import secrets
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pyarrow as pa
 import pyarrow.compute as pc
 import pytest
 
 from tondo.features.errors import Conflict
-from tondo.features.offline.iceberg import IcebergLake
+from tondo.features.offline.iceberg import IcebergLake, manifests
 from tondo.features.offline.lake import TableSpec
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.online.store import Head, Version
@@ -272,3 +274,14 @@ def test_there_may_be_no_checkpoint(tmp_path: Path) -> None:
     """Then there is nothing to erase, and none is made."""
     assert erase_cells(tmp_path / "none", is_mine) == 0
     assert not (tmp_path / "none").exists()
+
+
+def test_a_manifest_is_not_read_again_for_each_snapshot(tmp_path, monkeypatch):
+    lake = IcebergLake(tmp_path)
+    lake.create(TABLE)
+    for number in range(8):
+        lake.append(TABLE.name, pa.table({"key": [KEY, "a"], "n": [number, number]}))
+    monkeypatch.setattr(manifests, "_read_records", read := Mock(wraps=manifests._read_records))
+    assert lake.erase(TABLE.name, ["key"], matches).rows == 8
+    assert max(Counter(call.args[1] for call in read.call_args_list).values()) == 2
+    assert [each.rows for each in lake.history(TABLE.name).snapshots] == [*range(1, 9)]
