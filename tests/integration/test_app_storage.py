@@ -7,6 +7,7 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import create_autospec
 from uuid import uuid4
 
 import pytest
@@ -15,16 +16,23 @@ from tests.conftest import Tondo
 from tests.servers.pgbouncer import Pooler
 from tests.servers.postgres import PostgresServer
 from tests.servers.storage import StorageServer
+from tests.support.app.erasure_world import DEFINITIONS, KEY
 from tests.support.app.released_home import unpacked
+from tests.support.logged import bare, kept
 from tests.support.training import made_packages
 from tests.unit.conftest import Exporter
+from tondo.app.catalog.changes import Put
+from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.cluster.service.replica import create_replica
 from tondo.app.installation.compose import open_platform
 from tondo.features.durations import HOUR
+from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.snapshots import CheckpointSnapshots
 from tondo.features.system.storage import open_storage
 from tondo.serving.models.desired import DesiredModel, DesiredState
+from tondo.serving.prediction_logs.buffer import LOG_PREFIX
+from tondo.serving.prediction_logs.spool import SpoolSink
 from tondo.training.artifacts import LocalArtifacts
 
 Enter = Callable[[str], None]
@@ -168,3 +176,26 @@ def test_what_killed_tasks_left_for_each_other_is_removed(enter: Enter) -> None:
     assert [*exchange.object_sizes()] == ["a-1"]
     platform.clear_exchange()
     assert exchange.found() == []
+
+
+def test_cleaning_a_backup_leaves_the_shared_lake_alone(enter, tondo, tmp_path, monkeypatch):
+    """The lake has the backup's spooled predictions already, in a batch with another digest."""
+    enter("home")
+    platform, table = open_platform(), f"{LOG_PREFIX}m"
+    with platform.catalog_writer("a test") as catalog:
+        catalog.write([Put(resource_from_definition(each), 0) for each in DEFINITIONS])
+
+    def predict(*cards):
+        for card in cards:
+            SpoolSink(platform.home.spool).write(table, "c", kept(bare("r", {"card": card})))
+
+    predict(KEY, "c1")
+    assert tondo("backup", tmp_path / "backups").code == 0
+    predict("c2")
+    erase = create_autospec(IcebergLake.erase, side_effect=IcebergLake.erase)
+    monkeypatch.setattr(IcebergLake, "erase", erase)
+    proof = tondo("features", "erase", "card", "--key", f"card={KEY}", "--yes", "-o", "json").data
+    assert (proof["left"], [row["rows"] for row in proof["backups"]]) == ([], [1])
+    assert platform.lake().describe(table).rows == 2
+    assert erase.call_count == 2, "once for each pass over the original"
+    assert not list((tmp_path / "backups").rglob("*.records"))

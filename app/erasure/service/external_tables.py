@@ -20,6 +20,8 @@ def hide_external_rows(survey: Survey, *, is_first_pass: bool) -> Iterator[Locat
 
     A table without the rows may have them in earlier snapshots, or get them from tonight's job.
     """
+    if not survey.scope.owns_lake:
+        return
     scope, now = survey.scope, survey.platform.clock.now()
     counts, owners = dict[str, int](), defaultdict[str, set[str]](set)
     for table, versions in scope.lineage.sources.items():

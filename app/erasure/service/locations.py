@@ -42,8 +42,10 @@ from tondo.features.offline.lake import (
     OFFSET_COLUMN,
     PARTITION_COLUMN,
     EraseResult,
+    Lake,
     RowMatcher,
 )
+from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.training_set import (
     SPINE_FILE,
     contains_entity,
@@ -94,7 +96,9 @@ def spool(survey: Survey) -> Iterator[LocationResult]:
     runtime.commit_predictions()
     if not folder.exists():
         return
-    if not runtime.is_live:
+    if not survey.scope.owns_lake:
+        yield _discard_spool(survey)
+    elif not runtime.is_live:
         SpoolCommitter(folder, LakePredictions(survey.platform.lake())).commit()
     # On a stopped platform, all remaining files are incomplete.
     partial_files = [
@@ -113,21 +117,34 @@ def spool(survey: Survey) -> Iterator[LocationResult]:
 def erase_from_prediction_logs(survey: Survey) -> Iterator[LocationResult]:
     """Erases the requests about the entity from all snapshots of the prediction logs."""
     scope = survey.scope
-    for name in survey.platform.tables():
+    if scope.owns_lake and survey.platform.has_lake:
+        for name, columns, matcher in _prediction_logs(survey, survey.platform.lake()):
+            yield _erase_from_table(scope, name, columns, matcher, scope.log(name))
+
+
+def _discard_spool(survey: Survey) -> LocationResult:
+    """Empties a backup's spool, and counts the entity's rows. The original has committed them."""
+    lake = MemoryLake()
+    committed = SpoolCommitter(survey.platform.home.spool, LakePredictions(lake)).commit()
+    rows = sum(lake.erase(*log).rows for log in _prediction_logs(survey, lake))
+    return LocationResult("spool", "committed predictions", "removed", committed.total, rows)
+
+
+def _prediction_logs(survey: Survey, lake: Lake) -> Iterator[tuple[str, list[str], RowMatcher]]:
+    """Yields each log in scope, with the columns to read and the matcher for the entity's rows."""
+    scope = survey.scope
+    for name in lake.tables():
         if name.startswith(LOG_PREFIX) and scope.should_search_log(name):
             subject = scope.subject.with_key_columns(()).with_feature_columns(
                 scope.log_key_values(name)
             )
-            features = subject.required_columns(survey.platform.lake().describe(name).schema)
-            matcher = _prediction_matcher(survey, name, subject)
-            yield _erase_from_table(
-                scope, name, [*_PREDICTION_COLUMNS, *features], matcher, scope.log(name)
-            )
+            columns = [*_PREDICTION_COLUMNS, *subject.required_columns(lake.describe(name).schema)]
+            yield name, columns, _prediction_matcher(survey, name, subject)
 
 
 def erase_from_tables(survey: Survey) -> Iterator[LocationResult]:
     """Erases the entity from all snapshots of lake tables and dead letters."""
-    if not survey.platform.has_lake:
+    if not (survey.platform.has_lake and survey.scope.owns_lake):
         return
     lake, scope = survey.platform.lake(), survey.scope
     for name in (name for name in lake.tables() if not name.startswith(LOG_PREFIX)):

@@ -75,6 +75,11 @@ class ErasureScope:
         return self.is_backup or self.platform.home.is_former
 
     @property
+    def owns_lake(self) -> bool:
+        """False for a backup whose lake is on the original's servers, and so is clean already."""
+        return not (self.is_backup and self.platform.settings.state.url)
+
+    @property
     def shares_servers(self) -> bool:
         """Whether this is a copy whose settings point to any of the original's servers."""
         settings = self.platform.settings
