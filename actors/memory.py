@@ -8,7 +8,7 @@ import time
 
 import ray
 
-from tondo.features.system.operating_system import disable_huge_pages, release_memory
+from tondo.features.system.operating_system import limit_memory_per_thread, release_memory
 
 _MIN_INTERVAL_S = 60.0
 _MAX_CPU_SHARE = 0.001
@@ -17,11 +17,10 @@ _MAX_CPU_SHARE = 0.001
 def keep_memory_low() -> None:
     """Starts to release unused memory regularly. Does nothing outside an actor's own process.
 
-    Arrow would take huge pages for each thread that ever uses it, and the actors that raise the
-    garbage collector's threshold would keep cycles for hours.
+    The actors that raise the garbage collector's threshold would keep cycles for hours.
     """
     if ray.is_initialized() and ray.get_runtime_context().get_actor_id():
-        disable_huge_pages()
+        limit_memory_per_thread()
         gc.freeze()  # scanning the modules would make each pause several times longer
         threading.Thread(target=_release_regularly, name="memory", daemon=True).start()
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import IO
 
 _PR_SET_THP_DISABLE = 41
+_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
 
 
 def enter_idle_class() -> None:
@@ -42,7 +43,14 @@ def release_memory() -> None:
         trim(0)
 
 
-def disable_huge_pages() -> None:
-    """Stops Linux from giving this process memory in pages of 2 MiB, however little it uses."""
+def limit_memory_per_thread() -> None:
+    """Stops the allocators from keeping tens of megabytes for each thread that once needed them.
+
+    Arrow would take huge pages, and glibc would raise its thresholds after freeing a large block.
+    """
     if sys.platform == "linux":
-        ctypes.CDLL(None).prctl(_PR_SET_THP_DISABLE, *map(ctypes.c_ulong, (1, 0, 0, 0)))
+        libc = ctypes.CDLL(None)
+        libc.prctl(_PR_SET_THP_DISABLE, *map(ctypes.c_ulong, (1, 0, 0, 0)))
+        if hasattr(libc, "mallopt"):
+            libc.mallopt(_M_MMAP_THRESHOLD, 1 << 20)
+            libc.mallopt(_M_TRIM_THRESHOLD, 2 << 20)
