@@ -7,6 +7,7 @@ import importlib
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.report import Json
+from tondo.features.system.extras import install_hint
 from tondo.features.values.naming import did_you_mean
 
 BASELINES = {
@@ -60,7 +61,7 @@ def run_bench(platform: Platform, name: str, size: int | None = None) -> Json:
         module = importlib.import_module(f"tondo.examples.bench.{module_name}")
         result: Json = module.run(platform, size)
     except ModuleNotFoundError as error:
-        hint = f"Run pip install {error.name}."
+        hint = install_hint(error) or f"Install the package that provides {error.name}."
         raise Unavailable(
             f"benchmark {name} requires {error.name}, which is not installed", hint
         ) from None
