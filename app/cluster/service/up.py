@@ -84,8 +84,11 @@ def up(
     down.
     """
     with lifecycle_lock(platform, "tondo up"):
-        platform.require_primary()
         cluster = running_cluster(platform.home.cluster)
+        no_client = next(missing_client_errors(platform.settings), None)
+        if no_client and not (cluster and _is_fully_up(platform.home, platform.settings, cluster)):
+            raise no_client  # before the next steps open the stores
+        platform.require_primary()
         if cluster.is_managed if cluster else not address:
             _check_single_machine(platform.settings)
         else:
@@ -97,8 +100,6 @@ def up(
         cluster = running_cluster(platform.home.cluster)
         if cluster is not None and _is_fully_up(platform.home, platform.settings, cluster):
             return f"{NOTHING_TO_DO}: {_describe_endpoints(platform, cluster)}"
-        if missing_client := next(missing_client_errors(platform.settings), None):
-            raise missing_client
         for message, hint in deprecation_warnings(platform.settings):
             _log.warning("%s. %s", message, hint)
         start_time, is_new = time.monotonic(), cluster is None
