@@ -27,6 +27,7 @@ from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.serving.prediction_logs.spool import SpoolSink
 
 KEY = secrets.token_hex(16)
+LZ4_MAGIC = bytes.fromhex("04224d18")
 NOON = 1_383_307_200_000_000
 HOUR = 3_600_000_000
 ID = "id" + secrets.token_hex(16)
@@ -111,6 +112,8 @@ def held(root: Path, text: str) -> list[str]:
 def parts(path: Path) -> Iterator[bytes]:
     """A file's bytes, and its rows where they are packed."""
     yield path.read_bytes()
+    if path.suffix == ".log" and path.stem.isdigit():
+        yield from lz4_batches(path.read_bytes())
     if path.suffix == ".parquet":
         yield repr(pq.read_table(path).to_pylist()).encode()
     if path.suffix == ".avro" and not path.name.startswith("snap-"):
@@ -119,6 +122,14 @@ def parts(path: Path) -> Iterator[bytes]:
                 yield repr(entry).encode()
                 yield b"".join(v for b in entry[4]._data if isinstance(b, dict)
                                for v in b.values() if isinstance(v, bytes))  # fmt: skip
+
+
+def lz4_batches(segment: bytes) -> Iterator[bytes]:
+    """Decompresses the record batches of a Kafka segment. Each has a header of 61 bytes."""
+    while (end := 12 + int.from_bytes(segment[8:12], "big")) <= len(segment):
+        records, segment = segment[61:end], segment[end:]
+        if records.startswith(LZ4_MAGIC):
+            yield pa.input_stream(pa.py_buffer(records), compression="lz4").read()
 
 
 def values_of(platform: Platform, *cards: str) -> list[Any]:
