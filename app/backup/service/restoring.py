@@ -24,6 +24,7 @@ from tondo.app.backup.service.copying import (
     read_digests,
 )
 from tondo.app.backup.service.erased import undone_erasures
+from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.errors import Conflict, DamagedData, Unavailable
 from tondo.app.installation.audit_log.entries import UNSUCCESSFUL_OUTCOMES
 from tondo.app.installation.audit_log.record import (
@@ -32,11 +33,13 @@ from tondo.app.installation.audit_log.record import (
     record_failure,
 )
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.app.installation.pending_erasures import read_pending
 from tondo.app.times import format_time
 from tondo.features.errors import TondoError
 from tondo.features.offline.tables.lake_location import CATALOG_FILE
 from tondo.features.system.progress import ProgressCallback
+from tondo.serving.prediction_logs.spool import SpoolCommitter
 from tondo.training.gallery.port import Audit
 
 AuditLogMerger = Callable[[Platform, Platform, BackupManifest], Sequence[LostChange]]
@@ -78,6 +81,7 @@ def restore(
         lost_changes = (
             _lost_changes(platform, staging_folder, folder, carry_over) if home.exists() else []
         )
+        _commit_spool(platform, Home(staging_folder).spool)
         previous_home = _swap_home(home, staging_folder, platform.clock.now())
     except OSError as error:
         raise Unavailable(f"failed to restore {home}: {error}", _RESTORE_FAILED_HINT) from error
@@ -130,6 +134,12 @@ def copy_and_verify(folder: Path, staging_folder: Path, on_progress: ProgressCal
         raise DamagedData(
             f"{folder / HOME_FOLDER / path} differs from what was backed up", "Use another backup."
         )
+
+
+def _commit_spool(platform: Platform, spool: Path) -> None:
+    """A lake on servers is newer than the backup, and may have these rows in other batches."""
+    if platform.settings.state.url and any(spool.glob("*/*")):
+        SpoolCommitter(spool, LakePredictions(platform.lake(), drops_duplicates=True)).commit()
 
 
 def _preserve_api_keys(home: Path, staging_folder: Path) -> None:

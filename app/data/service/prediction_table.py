@@ -29,6 +29,7 @@ class LakePredictions:
     """
 
     lake: Lake
+    drops_duplicates: bool = False
 
     def has_batch(self, table: str, digest: str) -> bool:
         """Checks whether the batch with this digest is already in one of the family's tables."""
@@ -40,6 +41,8 @@ class LakePredictions:
 
     def append(self, table: str, records: pa.Table, digest: str) -> None:
         """Appends a batch and records its digest for deduplication."""
+        if self.drops_duplicates:
+            records = self.drop_stored(table, records)
         name = self._table_for_schema(table, records.schema)
         self.lake.append(name, records, digest=digest)
 
