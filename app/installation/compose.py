@@ -773,7 +773,10 @@ def platform_at(home: Path) -> Platform:
 
 def platform_for_copy(platform: Platform, home: Path) -> Platform:
     """Opens a copy of a home with the original's settings, which a job's environment lacks."""
-    return _relocate_if_moved(Platform(platform.settings.model_copy(update={"home": home})))
+    settings = platform.settings.model_copy(update={"home": home})
+    if Home(home).catalog.exists():  # the original may have moved to servers since
+        settings = settings.with_local_state()
+    return _relocate_if_moved(Platform(settings))
 
 
 def _relocate_if_moved(platform: Platform) -> Platform:

@@ -497,6 +497,13 @@ class Settings(_SettingsGroup):
         is_on_demand = self.serving.replicas == "auto" and self.http.is_local
         return 1 if is_on_demand else self.serving.redundant_replicas
 
+    def with_local_state(self) -> Settings:
+        """Returns these settings with resources, models and tables in the home, not on servers."""
+        sections = {"state": self.state, "storage": self.storage}
+        return self.model_copy(
+            update={name: each.model_copy(update={"url": ""}) for name, each in sections.items()}
+        )
+
     @model_validator(mode="after")
     def _validate_remote_storage(self) -> Settings:
         """Checks that table files and their catalog are either both local or both remote."""

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
+import shutil
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -16,7 +18,7 @@ from tests.conftest import Tondo
 from tests.servers.pgbouncer import Pooler
 from tests.servers.postgres import PostgresServer
 from tests.servers.storage import StorageServer
-from tests.support.app.erasure_world import DEFINITIONS, KEY
+from tests.support.app.erasure_world import DEFINITIONS, KEY, fill, held, taps, write_csv
 from tests.support.app.released_home import unpacked
 from tests.support.logged import bare, kept
 from tests.support.training import made_packages
@@ -24,6 +26,7 @@ from tests.unit.conftest import Exporter
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.cluster.service.replica import create_replica
+from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import open_platform
 from tondo.features.durations import HOUR
 from tondo.features.offline.iceberg import IcebergLake
@@ -32,10 +35,11 @@ from tondo.features.stream.snapshots import CheckpointSnapshots
 from tondo.features.system.storage import open_storage
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
-from tondo.serving.prediction_logs.spool import SpoolSink
+from tondo.serving.prediction_logs.spool import SpoolCommitter, SpoolSink
 from tondo.training.artifacts import LocalArtifacts
 
 Enter = Callable[[str], None]
+LOG = f"{LOG_PREFIX}m"
 
 
 @pytest.fixture
@@ -178,24 +182,74 @@ def test_what_killed_tasks_left_for_each_other_is_removed(enter: Enter) -> None:
     assert exchange.found() == []
 
 
+def platform_with_cards():
+    platform = open_platform()
+    with platform.catalog_writer("a test") as catalog:
+        catalog.write([Put(resource_from_definition(each), 0) for each in DEFINITIONS])
+    return platform
+
+
+def predict(platform, *cards):
+    for card in cards:
+        SpoolSink(platform.home.spool).write(LOG, "c", kept(bare("r", {"card": card})))
+
+
 def test_cleaning_a_backup_leaves_the_shared_lake_alone(enter, tondo, tmp_path, monkeypatch):
     """The lake has the backup's spooled predictions already, in a batch with another digest."""
     enter("home")
-    platform, table = open_platform(), f"{LOG_PREFIX}m"
-    with platform.catalog_writer("a test") as catalog:
-        catalog.write([Put(resource_from_definition(each), 0) for each in DEFINITIONS])
-
-    def predict(*cards):
-        for card in cards:
-            SpoolSink(platform.home.spool).write(table, "c", kept(bare("r", {"card": card})))
-
-    predict(KEY, "c1")
+    platform = platform_with_cards()
+    predict(platform, KEY, "c1")
     assert tondo("backup", tmp_path / "backups").code == 0
-    predict("c2")
+    predict(platform, "c2")
     erase = create_autospec(IcebergLake.erase, side_effect=IcebergLake.erase)
     monkeypatch.setattr(IcebergLake, "erase", erase)
     proof = tondo("features", "erase", "card", "--key", f"card={KEY}", "--yes", "-o", "json").data
     assert (proof["left"], [row["rows"] for row in proof["backups"]]) == ([], [1])
-    assert platform.lake().describe(table).rows == 2
+    assert platform.lake().describe(LOG).rows == 2
     assert erase.call_count == 2, "once for each pass over the original"
     assert not list((tmp_path / "backups").rglob("*.records"))
+
+
+def test_a_backup_from_before_a_transfer_is_cleaned(enter, tondo, tmp_path, monkeypatch):
+    enter("home")
+    with monkeypatch.context() as local:
+        local.delenv("TONDO_STATE_URL")
+        local.delenv("TONDO_STORAGE_URL")
+        fill(platform_with_cards(), tondo, tmp_path)
+        gc.collect()  # one process cannot open an LMDB file twice
+        assert tondo("backup", tmp_path / "backups").code == 0
+    assert tondo("transfer", "servers").code == 0
+    shutil.rmtree(*(tmp_path / "home").glob("before-*"))
+    assert held(tmp_path / "backups", KEY)
+    proof = tondo("features", "erase", "card", "--key", f"card={KEY}", "--yes", "-o", "json").data
+    assert (proof["left"], held(tmp_path / "backups", KEY)) == ([], [])
+
+
+@pytest.mark.parametrize("was_committed", [True, False])
+def test_a_restore_logs_each_prediction_once(was_committed, enter, tondo, tmp_path):
+    enter("home")
+    platform = platform_with_cards()
+    predict(platform, "c1", "c2")
+    assert tondo("backup", tmp_path / "backups").code == 0
+    committer = SpoolCommitter(platform.home.spool, LakePredictions(platform.lake()))
+    if was_committed:
+        predict(platform, "c3")
+        committer.commit()
+    shutil.rmtree(platform.home.root)
+    ran = tondo("restore", tmp_path / "backups")
+    assert ran.code == 0, ran.err
+    committer.commit()
+    assert platform.lake().describe(LOG).rows == 2 + was_committed
+
+
+def test_a_backup_of_embedded_stores_beside_a_shared_lake_is_cleaned(enter, tondo, tmp_path):
+    """The lake is clean by then, so it no longer says which composite keys contain the card."""
+    enter("home")
+    fill(platform_with_cards(), tondo, tmp_path)
+    path = write_csv(tmp_path / "more.csv", [taps("z", 1, KEY)[0] | {"shop": 77}])
+    assert tondo("features", "ingest", "taps", path).code == 0
+    assert tondo("features", "materialize", "by_pair").code == 0
+    gc.collect()
+    assert tondo("backup", tmp_path / "backups").code == 0
+    proof = tondo("features", "erase", "card", "--key", f"card={KEY}", "--yes", "-o", "json").data
+    assert (proof["left"], held(tmp_path / "backups", KEY)) == ([], [])

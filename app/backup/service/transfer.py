@@ -31,22 +31,13 @@ def transfer(platform: Platform, on_progress: ProgressCallback, *, back: bool) -
         )
     if platform.cluster() is not None:
         raise Conflict("the platform is running", "Stop it first: tondo down")
-    local_settings = settings.model_copy(
-        update={
-            name: getattr(settings, name).model_copy(update={"url": ""})
-            for name in _SERVER_SETTINGS
-        }
-    )
-    local_platform = replace(platform, settings=local_settings)
+    local_platform = replace(platform, settings=settings.with_local_state())
     if back:
         collect_gateway_audit(platform)
         _copy_state(platform, local_platform, on_progress)
         return None
     _copy_state(local_platform, platform, on_progress)
     return _archive_local_files(local_platform.home, local_platform.clock)
-
-
-_SERVER_SETTINGS = ("state", "storage")
 
 
 def _copy_state(source: Platform, target: Platform, on_progress: ProgressCallback) -> None:

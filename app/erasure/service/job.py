@@ -349,7 +349,7 @@ def _run_cleaning_pass(
     }
     total = len(steps) + len(paused_steps) + 1
     on_progress("looking", 0, total)
-    survey, results = survey_scope(scope), list[LocationResult]()
+    survey, results = survey_scope(scope, is_first_pass=is_first_pass), list[LocationResult]()
     for number, (title, step) in enumerate(steps.items(), 1):
         on_progress(title, number, total)
         results += step(survey)

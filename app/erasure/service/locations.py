@@ -22,13 +22,14 @@ from tondo.app.backup.service.standby import StandbyReplicator, is_standby_enabl
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.erasure.policy.pattern_search import PatternSet
 from tondo.app.erasure.service import feature_values
+from tondo.app.erasure.service.found_rows import SubjectEvents
 from tondo.app.erasure.service.keyless_rows import keyless_rows
 from tondo.app.erasure.service.lineage import KeyVerdict
 from tondo.app.erasure.service.raw_messages import match_dead_letters
 from tondo.app.erasure.service.runtime import LOCK_TIMEOUT_S, ErasureRuntime, retry
 from tondo.app.erasure.service.scope import ErasureScope, entity_views
 from tondo.app.erasure.service.stale_views import dropped_versions_with_keys
-from tondo.app.erasure.service.survey import SubjectEvents, Survey
+from tondo.app.erasure.service.survey import Survey
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.erasable_folders import delete_erasable_folders
@@ -301,7 +302,7 @@ def _erase_from_folder(
 
 def erase_from_event_logs(survey: Survey) -> Iterator[LocationResult]:
     """Overwrites the entity's events in the event logs, preserving offsets. Must run last."""
-    if survey.scope.is_backup and survey.platform.settings.stream.log != "embedded":
+    if not survey.scope.owns_log:
         return  # the server's log belongs to the original, which may be appending to it
     for events in survey.events:
         stream, partitions = str(events.source.stream), events.source.partitions

@@ -16,6 +16,7 @@ from tondo.app.erasure.service import feature_values
 from tondo.app.erasure.service.audit import record_attempt
 from tondo.app.erasure.service.copies import CopiedData, CopyTracer
 from tondo.app.erasure.service.feature_values import KeyBearingColumns
+from tondo.app.erasure.service.found_rows import FoundRows
 from tondo.app.erasure.service.inventory import Inventory, read_inventory
 from tondo.app.erasure.service.lineage import KeyLineage, KeyOwnership, KeyVerdict
 from tondo.app.erasure.service.runtime import ErasureRuntime
@@ -49,6 +50,7 @@ class ErasureScope:
     lineage: KeyLineage
     runtime: ErasureRuntime = field(default_factory=ErasureRuntime)
     is_backup: bool = False
+    found: FoundRows = field(default_factory=FoundRows)
     _predictions: dict[tuple[str, str, int], KeyVerdict] = field(default_factory=dict)
 
     @property
@@ -78,6 +80,11 @@ class ErasureScope:
     def owns_lake(self) -> bool:
         """False for a backup whose lake is on the original's servers, and so is clean already."""
         return not (self.is_backup and self.platform.settings.state.url)
+
+    @property
+    def owns_log(self) -> bool:
+        """False for a backup whose event log is on the original's servers."""
+        return not self.is_backup or self.platform.settings.stream.log == "embedded"
 
     @property
     def shares_servers(self) -> bool:

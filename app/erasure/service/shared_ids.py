@@ -25,6 +25,8 @@ _READ_BATCH_SIZE = 10_000
 
 def tables_with_shared_ids(survey: Survey) -> set[str]:
     """Returns the tables that have such an event, among their rows or in their stream's log."""
+    if survey.scope.is_backup and survey.scope.online_store() is None:
+        return set()  # it has no view to rebuild
     views = chain(*survey.scope.inventory.views.values())
     sources = {(v.item.source.table, v.item.source.id_columns): v.item.source for v in views}
     return {

@@ -17,6 +17,7 @@ import pyarrow as pa
 
 from tondo.app.erasure.policy.pattern_search import PatternSet
 from tondo.app.erasure.service.feature_values import cell_key_columns
+from tondo.app.erasure.service.found_rows import SubjectEvents
 from tondo.app.erasure.service.inventory import KeyColumns
 from tondo.app.erasure.service.raw_messages import is_in_logged_message
 from tondo.app.erasure.service.scope import ErasureScope, entity_views
@@ -32,7 +33,6 @@ from tondo.features.language.compile_row import compile_row
 from tondo.features.language.expressions import Expr
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.hybrid.boundary import read_boundary
-from tondo.features.offline.ingest import dead_letter_name
 from tondo.features.offline.lake import Condition, Snapshot
 from tondo.features.outside.table import ExternalTable, open_external
 from tondo.features.stream.ids import id_digests
@@ -44,25 +44,6 @@ from tondo.features.values.keys import key_bytes
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 
 _READ_BATCH_SIZE = 10_000
-
-
-@dataclass(frozen=True, slots=True, eq=False)
-class SubjectEvents:
-    """The subject's events in one stream, with their partition offsets and ID digests.
-
-    ``first`` holds each partition's earliest retained offset.
-    """
-
-    source: Source
-    offsets: Mapping[int, frozenset[int]]
-    ids: frozenset[bytes]
-    rows: tuple[Mapping[str, Any], ...] = ()
-    first: Mapping[int, int] = field(default_factory=dict)
-
-    @property
-    def tables(self) -> tuple[str, str]:
-        """The stream's lake table and its dead-letter table."""
-        return self.source.table, dead_letter_name(self.source)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -167,15 +148,20 @@ class Survey:
                 yield from filter(subject.is_in, renamed_rows)
 
 
-def survey_scope(scope: ErasureScope) -> Survey:
+def survey_scope(scope: ErasureScope, *, is_first_pass: bool) -> Survey:
     """Finds the subject's rows in all source tables and event logs in scope.
 
     Raises Conflict if a file has been only partially ingested into an event log.
     """
     undecided_tables, unreadable_logs = set[str](), list[str]()
-    events = tuple(_find_events(scope, undecided_tables, unreadable_logs))
-    external = list(_external_rows(scope, undecided_tables))
-    tables = [*_lake_rows(scope, undecided_tables), *((s.table, rows) for s, rows in external)]
+    events, tables, external = scope.found.events, scope.found.tables if is_first_pass else [], []
+    if scope.owns_log:
+        events = tuple(_find_events(scope, undecided_tables, unreadable_logs))
+    if scope.owns_lake:
+        external = list(_external_rows(scope, undecided_tables))
+        tables = [*_lake_rows(scope, undecided_tables), *((s.table, rows) for s, rows in external)]
+    if is_first_pass and not scope.is_backup:
+        scope.found.events, scope.found.tables = events, tables
     rows = defaultdict[str, list[Mapping[str, Any]]](list)
     for name, table in tables:
         rows[name] += to_log_rows(table)

@@ -36,9 +36,9 @@ from tests.support.app.erasure_world import (
 )
 from tondo.app.backup.service.copying import files_to_back_up, list_backups
 from tondo.app.backup.service.rewriting import erase_in_backups
+from tondo.app.erasure.service.found_rows import SubjectEvents
 from tondo.app.erasure.service.job import erase, parse_subject
 from tondo.app.erasure.service.locations import erase_from_checkpoint
-from tondo.app.erasure.service.survey import SubjectEvents
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.features.algebra.view import event_ids
