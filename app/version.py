@@ -1,4 +1,4 @@
-"""Tondo's version, such as ``0.2.0.post20261231143300+4711.g19b29c32``.
+"""Tondo's version, such as ``1.0.0.post20261231143300+4711.g19b29c32``.
 
 After the last release come the time of the commit, the number of commits and the commit's hash. The
 time orders builds even from shallow clones, and the number orders commits of the same second.
@@ -13,7 +13,7 @@ import time
 from functools import cache
 from pathlib import Path
 
-RELEASE = "0.2.0"
+RELEASE = "1.0.0"
 BUILT_VERSION_FILE = "app/version.txt"
 """Holds the version in a wheel or a source distribution, which have no Git history."""
 _ARCHIVED_COMMIT = "$Format:%ct %H$"  # `git archive` fills this in
