@@ -39,7 +39,7 @@ def sampling(platform: Installation, folders: Sequence[Path]) -> Iterator[list[S
 
 def _sample(platform: Installation, folders: Sequence[Path]) -> Sample:
     sample = Sample()
-    for process in platform.processes():
+    for process in _with_descendants(platform.processes()):
         with suppress(psutil.Error), process.oneshot():
             memory = process.memory_info()
             amounts = {
@@ -53,6 +53,15 @@ def _sample(platform: Installation, folders: Sequence[Path]) -> Sample:
     for folder in folders:
         sample["files", folder.name] = sum(1 + len(files) for _, _, files in os.walk(folder))
     return sample
+
+
+def _with_descendants(processes: Sequence[psutil.Process]) -> set[psutil.Process]:
+    """Adds Ray's agents and a restarted HAProxy, whose environment lacks the cluster's mark."""
+    found = set(processes)
+    for process in processes:
+        with suppress(psutil.Error):
+            found.update(process.children(recursive=True))
+    return found
 
 
 def _title(process: psutil.Process) -> str:
