@@ -33,9 +33,9 @@ class SubjectEvents:
 
 @dataclass(slots=True, eq=False)
 class FoundRows:
-    """What the original's lake and logs held before they were cleaned.
+    """The entity's rows and events in the original installation, read before they were erased.
 
-    A backup that shares their servers needs this to find composite keys and event IDs.
+    A backup that shares its servers needs them to find composite keys and event IDs.
     """
 
     tables: list[tuple[str, pa.Table]] = field(default_factory=list)

@@ -50,7 +50,7 @@ class ErasureScope:
     lineage: KeyLineage
     runtime: ErasureRuntime = field(default_factory=ErasureRuntime)
     is_backup: bool = False
-    found: FoundRows = field(default_factory=FoundRows)
+    original_rows: FoundRows = field(default_factory=FoundRows)
     _predictions: dict[tuple[str, str, int], KeyVerdict] = field(default_factory=dict)
 
     @property

@@ -154,14 +154,18 @@ def survey_scope(scope: ErasureScope, *, is_first_pass: bool) -> Survey:
     Raises Conflict if a file has been only partially ingested into an event log.
     """
     undecided_tables, unreadable_logs = set[str](), list[str]()
-    events, tables, external = scope.found.events, scope.found.tables if is_first_pass else [], []
+    # Shared servers are already clean when a backup is surveyed, so it reuses the original's rows.
+    original = scope.original_rows
+    events = original.events
+    tables = original.tables if is_first_pass else []
+    external: list[tuple[Source, pa.Table]] = []
     if scope.owns_log:
         events = tuple(_find_events(scope, undecided_tables, unreadable_logs))
     if scope.owns_lake:
         external = list(_external_rows(scope, undecided_tables))
         tables = [*_lake_rows(scope, undecided_tables), *((s.table, rows) for s, rows in external)]
     if is_first_pass and not scope.is_backup:
-        scope.found.events, scope.found.tables = events, tables
+        original.events, original.tables = events, tables
     rows = defaultdict[str, list[Mapping[str, Any]]](list)
     for name, table in tables:
         rows[name] += to_log_rows(table)
