@@ -776,6 +776,9 @@ def platform_for_copy(platform: Platform, home: Path) -> Platform:
     settings = platform.settings.model_copy(update={"home": home})
     if Home(home).catalog.exists():  # the original may have moved to servers since
         settings = settings.with_local_state()
+    if any(Home(home).log.glob("*/partitions")):  # only an embedded log has this file
+        stream = settings.stream.model_copy(update={"log": "embedded"})
+        settings = settings.model_copy(update={"stream": stream})
     return _relocate_if_moved(Platform(settings))
 
 

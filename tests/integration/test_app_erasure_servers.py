@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -129,3 +130,18 @@ def test_cleaning_a_backup_leaves_the_server_alone(
     assert (proof["left"], proof["rebuiltViews"]) == ([], ["latest"])
     result = tondo("features", "get", "latest:*", "--key", "shop=0", "-o", "json")
     assert result.data["values"] == {"latest__card": "c0"}
+
+
+@pytest.mark.redis
+def test_a_backup_from_before_the_log_moved_to_a_server_is_cleaned(
+    online, tondo_home, tondo, tmp_path, monkeypatch
+):
+    home, backups = filled(tondo, tmp_path).home, tmp_path / "backups"
+    assert tondo("backup", backups).code == 0
+    assert any("/home/log/" in path for path in held(backups, KEY))
+    for folder in (home.log, home.stream, home.snapshots):
+        shutil.rmtree(folder)
+    monkeypatch.setenv("TONDO_STREAM_LOG", "redis")
+    monkeypatch.setenv("TONDO_STREAM_REDIS_URL", online.url)
+    proof = tondo(*ERASE, f"card={KEY}").data
+    assert (proof["left"], held(backups, KEY)) == ([], [])
