@@ -24,6 +24,8 @@ from tests.support.offline import offline_home
 GATEWAY = "10.88.0.1"
 """Where machines reach what runs outside."""
 _BRIDGE = "tondo-tests"
+_BRIDGE_MAC = "02:00:0a:58:00:01"
+"""Without its own, a bridge borrows a link's address, and changes it as machines come and go."""
 _PREFIX = "tondo"
 _LOCK = Path(tempfile.gettempdir()) / f"{_BRIDGE}.lock"
 _START_SECONDS = 30
@@ -149,7 +151,7 @@ def network() -> Iterator[None]:
     with _LOCK.open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # another test would clear this one's machines away
         _clear()
-        _ip("link", "add", _BRIDGE, "type", "bridge")
+        _ip("link", "add", _BRIDGE, "address", _BRIDGE_MAC, "type", "bridge")
         try:
             _ip("addr", "add", f"{GATEWAY}/24", "dev", _BRIDGE)
             _ip("link", "set", _BRIDGE, "up")
