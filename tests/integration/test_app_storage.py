@@ -242,7 +242,8 @@ def test_a_restore_logs_each_prediction_once(was_committed, enter, tondo, tmp_pa
     assert platform.lake().describe(LOG).rows == 2 + was_committed
 
 
-def test_a_backup_of_embedded_stores_beside_a_shared_lake_is_cleaned(enter, tondo, tmp_path):
+@pytest.mark.parametrize("copy", ["backup", "unreachable backup", "former home"])
+def test_a_copy_of_embedded_stores_beside_a_shared_lake_is_cleaned(copy, enter, tondo, tmp_path):
     """The lake is clean by then, so it no longer says which composite keys contain the card."""
     enter("home")
     fill(platform_with_cards(), tondo, tmp_path)
@@ -250,6 +251,20 @@ def test_a_backup_of_embedded_stores_beside_a_shared_lake_is_cleaned(enter, tond
     assert tondo("features", "ingest", "taps", path).code == 0
     assert tondo("features", "materialize", "by_pair").code == 0
     gc.collect()
-    assert tondo("backup", tmp_path / "backups").code == 0
-    proof = tondo("features", "erase", "card", "--key", f"card={KEY}", "--yes", "-o", "json").data
-    assert (proof["left"], held(tmp_path / "backups", KEY)) == ([], [])
+    folder = tmp_path / "backups"
+    assert tondo("backup", folder).code == 0
+
+    def erase():
+        gc.collect()
+        return tondo("features", "erase", "card", "--key", f"card={KEY}", "--yes", "-o", "json")
+
+    if copy == "unreachable backup":
+        away = folder.rename(tmp_path / "away")
+        erase()
+        away.rename(folder)
+    elif copy == "former home":
+        folder = shutil.copytree(tmp_path / "home", tmp_path / "home.before-1")
+        erase()
+        enter(folder.name)
+    assert held(folder, KEY)
+    assert (erase().data["left"], held(folder, KEY)) == ([], [])

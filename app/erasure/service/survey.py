@@ -21,6 +21,7 @@ from tondo.app.erasure.service.found_rows import SubjectEvents
 from tondo.app.erasure.service.inventory import KeyColumns
 from tondo.app.erasure.service.raw_messages import is_in_logged_message
 from tondo.app.erasure.service.scope import ErasureScope, entity_views
+from tondo.app.erasure.service.stored_keys import stored_composite_keys
 from tondo.app.errors import Conflict, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.features.algebra.view import event_ids
@@ -44,6 +45,7 @@ from tondo.features.values.keys import key_bytes
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 
 _READ_BATCH_SIZE = 10_000
+_UNLISTED_VIEW = "online view {} has keys that are too long to search: delete this copy of the home"
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -54,7 +56,7 @@ class Survey:
         rows: The key columns of the entity's source rows, by table.
         changed: The tables that contain such rows.
         undecided: Locations where the key occurs but may belong to another entity.
-        unread: Messages about logs of deleted streams that could not be opened.
+        unread: Messages about logs and views that could not be searched.
         external_rows: The entity's rows that are not hidden yet, for each source and snapshot.
     """
 
@@ -153,14 +155,14 @@ def survey_scope(scope: ErasureScope, *, is_first_pass: bool) -> Survey:
 
     Raises Conflict if a file has been only partially ingested into an event log.
     """
-    undecided_tables, unreadable_logs = set[str](), list[str]()
+    undecided_tables, unread = set[str](), list[str]()
     # Shared servers are already clean when a backup is surveyed, so it reuses the original's rows.
     original = scope.original_rows
     events = original.events
     tables = original.tables if is_first_pass else []
     external: list[tuple[Source, pa.Table]] = []
     if scope.owns_log:
-        events = tuple(_find_events(scope, undecided_tables, unreadable_logs))
+        events = tuple(_find_events(scope, undecided_tables, unread))
     if scope.owns_lake:
         external = list(_external_rows(scope, undecided_tables))
         tables = [*_lake_rows(scope, undecided_tables), *((s.table, rows) for s, rows in external)]
@@ -171,14 +173,22 @@ def survey_scope(scope: ErasureScope, *, is_first_pass: bool) -> Survey:
         rows[name] += to_log_rows(table)
     for stream_events in events:
         rows[stream_events.source.table] += stream_events.rows
-    changed_tables = frozenset(name for name, _ in tables)
+    changed_tables = {name for name, _ in tables}
+    if scope.is_copy and scope.shares_servers and is_first_pass:
+        # An earlier erasure may have removed the rows, and not have reached this copy.
+        keys, unlisted_views = stored_composite_keys(scope)
+        if not tables:
+            unread += map(_UNLISTED_VIEW.format, unlisted_views)
+        for name, row in keys:
+            rows[name].append(row)
+            changed_tables.add(name)
     return Survey(
         scope,
         events,
         dict(rows),
-        changed_tables,
+        frozenset(changed_tables),
         undecided_tables,
-        tuple(unreadable_logs),
+        tuple(unread),
         external,
     )
 
