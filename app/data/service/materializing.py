@@ -38,7 +38,7 @@ from tondo.features.offline.lake import with_manifest_cache
 from tondo.features.online.view_ids import view_id
 from tondo.features.outside.metadata_cache import sharing_metadata
 from tondo.features.stream.topics.history import wait_for_history
-from tondo.features.system.file_locks import file_lock
+from tondo.features.system.file_locks import file_lock, is_locked
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.user_code.failures import FunctionUnavailable
 
@@ -74,7 +74,6 @@ def materialize_with_older_versions(
             platform.lake(), source, 0 if platform.cluster() is None else _TOPIC_TIMEOUT_S
         )
     cutoff = platform.clock.now() if until is None else until
-    previous_versions = platform.online().versions(view_id(main_view))
     is_used = any(main_view.name in service_view_names(s) for s in definitions.library.services())
     load = partial(
         load_view,
@@ -84,7 +83,8 @@ def materialize_with_older_versions(
         full=full,
         may_empty=force or not is_used,
     )
-    with repair_lock(platform, main_view.name, shared=True):
+    with view_lock(platform, main_view.name, on_progress):
+        previous_versions = platform.online().versions(view_id(main_view))
         result, *older_results = _materialize_definitions(views, load)
     if "@" not in ref:
         record_skipped(platform.home, ref, [*map(view_id, views)])
@@ -173,13 +173,15 @@ def load_grid_copy(
     )
 
 
-def repair_lock(
-    platform: Platform, name: str, *, shared: bool = False
+def view_lock(
+    platform: Platform, name: str, on_progress: ProgressCallback
 ) -> AbstractContextManager[int]:
-    """Makes commands and repairs of a view wait for each other, instead of failing."""
+    """Makes commands, schedules and repairs of a view wait for each other, instead of failing."""
     folder = platform.home.run / "repair"
     folder.mkdir(parents=True, exist_ok=True)
-    return file_lock(folder / name, shared=shared)
+    if is_locked(folder / name):
+        on_progress(f"waiting for another materialization of {name}", 0, 0)
+    return file_lock(folder / name)
 
 
 def _caught_up_cut(platform: Platform, view: FeatureView) -> int:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tondo.app.access.roles import Identity
 from tondo.app.data.service.indexes import refresh_indexes
-from tondo.app.data.service.materializing import load_grid_copy, load_view, repair_lock
+from tondo.app.data.service.materializing import load_grid_copy, load_view, view_lock
 from tondo.app.data.service.repairs import Repair, find_repairs
 from tondo.app.derived.results import RepairedView
 from tondo.app.derived.service.deriving import derive_with_upstream
@@ -29,7 +29,7 @@ def repair_views(
     results, errors = list[RepairedView](), list[TondoError]()
     claim_online_stores(platform)
     for name in dict.fromkeys(each.view.name for each in find_repairs(platform)):
-        with repair_lock(platform, name):
+        with view_lock(platform, name, on_progress):
             # A command that held the lock may have done the work.
             for repair in (each for each in find_repairs(platform) if each.view.name == name):
                 try:

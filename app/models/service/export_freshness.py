@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from tondo.app.catalog.kept_views import trained_plan
 from tondo.app.data.service.derived_state import derived_table_warnings
-from tondo.app.data.service.materializing import load_grid_copy, repair_lock
+from tondo.app.data.service.materializing import load_grid_copy, view_lock
 from tondo.app.data.service.online_records import read_online_records
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
@@ -29,7 +29,7 @@ def load_missing_grid_copies(
     """Loads a forecast's grid copies, unless they were loaded together with their views."""
     store, grid = platform.online(), plan.grid
     for view in (each.view for each in locate_plan(platform.lake(), plan).views) if grid else ():
-        with repair_lock(platform, view.name):
+        with view_lock(platform, view.name, on_progress):
             versions, copies = store.versions(view_id(view)), store.versions(view_id(view, grid))
             if grid and versions:
                 time = watermark(versions[0], store.head_positions(versions[0]))

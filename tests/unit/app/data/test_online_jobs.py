@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -27,10 +30,11 @@ from tests.support.logged import logged
 from tests.support.training.made_packages import put
 from tests.unit.conftest import create_table
 from tondo.app.data.service.ingest import ingest_source
+from tondo.app.data.service.materializing import materialize_with_older_versions
 from tondo.app.data.service.online import flush_to_lake, materialize, read_online_features
 from tondo.app.erasure.service.locations import mark_erased
 from tondo.app.errors import Conflict, NotFound
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.monitoring.service.served_check import (
     check_consistency,
@@ -197,6 +201,24 @@ def test_one_materialization_of_a_view_at_a_time(platform: Platform) -> None:
     assert refused == ["Try again when that process has finished."]
     assert [v.cut for v in platform.online().versions(view_id(VIEW))] == [NOON]
     assert (first["version"], materialize(platform, VIEW, NOON, nothing)["version"]) == (1, 2)
+
+
+def test_a_second_command_waits_for_the_first(tondo: Tondo, shop: Path) -> None:
+    """Otherwise, a schedule that meets a command would fail and raise an alert."""
+    assert tondo("apply", shop, "--yes").code == 0
+    Path("a.csv").write_text("card,amount,paid_at\na,1.0,2013-01-01T00:00:00Z\n")
+    assert tondo("features", "ingest", "payments", "a.csv").code == 0
+    load = partial(materialize_with_older_versions, open_platform(), "spending", None)
+    others, has_met = [], threading.Event()
+
+    def start_another(*_) -> None:
+        if not others:
+            others.append(pool.submit(load, lambda *_: has_met.set()))
+            others[0].add_done_callback(lambda _: has_met.set())
+            assert has_met.wait(60)
+
+    with ThreadPoolExecutor() as pool:
+        assert (load(start_another)["version"], others[0].result()["version"]) == (1, 2)
 
 
 def test_the_command_says_which_kind_of_load_it_did(tondo: Tondo, shop: Path) -> None:
