@@ -151,14 +151,7 @@ def parse_manifest(data: Mapping[str, Any]) -> Manifest:
             "Upgrade Tondo if a newer version created the package. Otherwise, retrain the model.",
         )
     try:
-        conversions = {
-            name: Conversion(**entry | {"source": from_data(entry["source"])})
-            for name, entry in dict(data.get("conversions", {})).items()
-        }
-        columns = tuple(
-            replace(_parse_column(*column), conversion=conversions.get(column[0]))
-            for column in data["columns"]
-        )
+        columns = _parse_columns(orjson.dumps([data["columns"], data.get("conversions", {})]))
         attributes = {name: data[name] for name in _STRING_FIELDS}
         plan, parity = parse_stored_plan(data["plan"]), Parity(**data["parity"])
         answer = parse_answer(data)
@@ -178,6 +171,19 @@ def _checked_candidates(data: Any, ranker: ServicePlan) -> CandidatePlan:
     if not plan_covers(candidates.plan, ranker):
         raise ValueError("the candidates' service lacks features that the ranker reads")
     return candidates
+
+
+@functools.lru_cache(maxsize=16)  # few, because categories and tokenizers can be large
+def _parse_columns(text: bytes) -> tuple[MatrixColumn, ...]:
+    """Parses columns and their conversions, which the many models of one family often share."""
+    columns, entries = orjson.loads(text)
+    conversions = {
+        name: Conversion(**entry | {"source": from_data(entry["source"])})
+        for name, entry in dict(entries).items()
+    }
+    return tuple(
+        replace(_parse_column(*column), conversion=conversions.get(column[0])) for column in columns
+    )
 
 
 def _parse_column(
