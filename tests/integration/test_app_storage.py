@@ -268,3 +268,18 @@ def test_a_copy_of_embedded_stores_beside_a_shared_lake_is_cleaned(copy, enter, 
         enter(folder.name)
     assert held(folder, KEY)
     assert (erase().data["left"], held(folder, KEY)) == ([], [])
+
+
+def test_a_copy_whose_keys_cannot_be_listed_is_reported(enter, tondo, tmp_path):
+    """The erased key is too short for the final search, so nothing else would report it."""
+    enter("home")
+    platform_with_cards()
+    path = write_csv(tmp_path / "taps.csv", taps("a", 6, "x" * 600))
+    assert tondo("features", "ingest", "taps", path).code == 0
+    assert tondo("features", "materialize", "by_pair").code == 0
+    shutil.copytree(tmp_path / "home", tmp_path / "home.before-1")
+    for home in ("home", "home.before-1"):
+        gc.collect()
+        enter(home)
+        proof = tondo("features", "erase", "card", "--key", "card=c1", "--yes", "-o", "json").data
+    assert any("by_pair has keys that are too long" in each for each in proof["left"])

@@ -202,7 +202,7 @@ def erase_and_verify(
         scope, on_progress, record_stale_data, is_first_pass=True
     )
     changed_tables, second_pass = survey.changed, list[LocationResult]()
-    keys_without_rows = survey.count_keys_without_rows()
+    keys_without_rows, first_unread = survey.count_keys_without_rows(), survey.unread
     for _ in range(_MAX_PASSES - 1):
         first_pass += [result for result in second_pass if result.rows]
         first_pass += derived.recompute(on_progress)
@@ -226,7 +226,7 @@ def erase_and_verify(
         *undeleted_rows(scope),
         *(f"{p.kind} {p.name}: data remained after the first pass" for p in second_pass if p.rows),
         *map(_undecided_message, sorted(undecided_locations)),
-        *survey.unread,
+        *dict.fromkeys((*first_unread, *survey.unread)),
         *derived.leftovers(),
         *rows_with_computed_key(scope),
         *(

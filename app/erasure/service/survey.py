@@ -174,8 +174,8 @@ def survey_scope(scope: ErasureScope, *, is_first_pass: bool) -> Survey:
     for stream_events in events:
         rows[stream_events.source.table] += stream_events.rows
     changed_tables = {name for name, _ in tables}
-    if scope.is_copy and scope.shares_servers and is_first_pass:
-        # An earlier erasure may have removed the rows, and not have reached this copy.
+    if scope.is_copy and scope.platform.settings.state.url and is_first_pass:
+        # An earlier erasure may have cleaned the shared lake without reaching this copy.
         keys, unlisted_views = stored_composite_keys(scope)
         if not tables:
             unread += map(_UNLISTED_VIEW.format, unlisted_views)
