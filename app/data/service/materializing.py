@@ -86,6 +86,7 @@ def materialize_with_older_versions(
     with view_lock(platform, main_view.name, on_progress):
         previous_versions = platform.online().versions(view_id(main_view))
         result, *older_results = _materialize_definitions(views, load)
+        new_versions = platform.online().versions(view_id(main_view))
     if "@" not in ref:
         record_skipped(platform.home, ref, [*map(view_id, views)])
     refresh_indexes(platform, views, on_progress, full=full)
@@ -95,7 +96,7 @@ def materialize_with_older_versions(
     is_external_refresh = main_view.source.at is not None and base_cut is not None
     is_unchanged = is_external_refresh and result["updatedKeys"] == 0
     if is_unchanged:
-        previous, version = previous_versions[0], platform.online().versions(view_id(main_view))[0]
+        previous, version = previous_versions[0], new_versions[0]
         NewestEvents(platform.home.run / "newest-events", lambda: lake).carry_over(
             previous, version
         )
