@@ -62,7 +62,9 @@ class Expected:
 
 class Machine:
     def __init__(self, folder, seed):
-        self.shop, self.random = LineageShop(folder), random.Random(seed)
+        # An erasure can take the newest labels, which moves the test period back. It must still
+        # have enough rows that the champion has not seen.
+        self.shop, self.random = LineageShop(folder, test_days=10), random.Random(seed)
         self.state = Expected()
         self.note_change()
         self.train()

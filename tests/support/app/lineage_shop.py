@@ -31,7 +31,7 @@ svc = FeatureService("svc", [v])
 MODEL = """from definitions import *
 from tondo.training import CanvasModel, RollingSplit, Spine
 MODEL = CanvasModel(family="p.m", service="svc", rounds=3, spine={},
-    split=RollingSplit(train=days(20), validate=days(5), test=days(5)))
+    split=RollingSplit(train=days(20), validate=days(5), test=days({})))
 """
 SPINE = 'Spine(examples, label="y", label_known_at="known")'
 
@@ -43,12 +43,14 @@ def is_returned(ts: datetime) -> bool:
 class LineageShop:
     """Has the orders up to 30 days ago, and their returns up to 36 days ago."""
 
-    def __init__(self, folder: Path, *edits: tuple[str, str], spine: str = SPINE) -> None:
+    def __init__(
+        self, folder: Path, *edits: tuple[str, str], spine: str = SPINE, test_days: int = 5
+    ) -> None:
         self.folder, self.project, self.text = folder, folder / "p", DEFINITIONS
         self.random, self.orders = random.Random(0), []
         self.open()
         (self.project / "models/m").mkdir(parents=True)
-        (self.project / "models/m/model.py").write_text(MODEL.format(spine))
+        (self.project / "models/m/model.py").write_text(MODEL.format(spine, test_days))
         (self.project / "project.yaml").write_text(
             "{apiVersion: tondo/v1, kind: Project, metadata: {name: p}}"
         )
