@@ -17,7 +17,10 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> World:
     "seeds",
     [
         pytest.param(range(260), id="sample", marks=pytest.mark.thorough),
-        pytest.param(range(260, 2_600), id="all", marks=pytest.mark.release),
+        *(
+            pytest.param(range(start, start + 260), id=f"from-{start}", marks=pytest.mark.release)
+            for start in range(260, 2_600, 260)
+        ),
     ],
 )
 def test_generated_frames_give_right_results_or_specific_errors(world: World, seeds: range) -> None:
