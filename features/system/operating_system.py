@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ctypes
 import os
-import sys
 import tempfile
 from contextlib import suppress
 from pathlib import Path
@@ -48,9 +47,9 @@ def limit_memory_per_thread() -> None:
 
     Arrow would take huge pages, and glibc would raise its thresholds after freeing a large block.
     """
-    if sys.platform == "linux":
-        libc = ctypes.CDLL(None)
+    libc = ctypes.CDLL(None)
+    if hasattr(libc, "prctl"):
         libc.prctl(_PR_SET_THP_DISABLE, *map(ctypes.c_ulong, (1, 0, 0, 0)))
-        if hasattr(libc, "mallopt"):
-            libc.mallopt(_M_MMAP_THRESHOLD, 1 << 20)
-            libc.mallopt(_M_TRIM_THRESHOLD, 2 << 20)
+    if hasattr(libc, "mallopt"):
+        libc.mallopt(_M_MMAP_THRESHOLD, 1 << 20)
+        libc.mallopt(_M_TRIM_THRESHOLD, 2 << 20)
