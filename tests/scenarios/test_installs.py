@@ -16,6 +16,7 @@ from tests.support.app.hosted_models import ANTHROPIC_STREAM
 from tests.support.app.installation import REPLICA, installed
 from tests.support.app.manual import Reader, blocks, is_shown
 from tests.support.app.readme import follow_readme, type_line
+from tests.support.app.released_home import extract_all
 from tests.support.app.shop import DEPLOYMENT, prepare_home
 from tests.support.app.traffic import Traffic
 from tests.support.environments import LOCKED, create_environment, run_outside
@@ -81,7 +82,7 @@ def test_an_upgrade_by_the_manual_fails_no_prediction(
 ):
     run_outside(ROOT, "git", "archive", LAST_RELEASE, "-o", tmp_path / "old.tar")
     with tarfile.open(tmp_path / "old.tar") as archive:
-        archive.extractall(tmp_path / "old", filter="data")
+        extract_all(archive, tmp_path / "old")
     python = create_environment(tmp_path / "env", f"{LOCKED} {tmp_path}/old")
     shop = shutil.copytree(shop_project, tmp_path / "shop")
     (tmp_path / "dist").symlink_to(dist)

@@ -173,7 +173,9 @@ def _extract_commit(project: Path, commit: str, folder: str) -> bool:
     except (OSError, subprocess.SubprocessError):
         return False
     with tarfile.open(fileobj=io.BytesIO(process.stdout)) as archive:
-        archive.extractall(folder, filter="data")
+        # Python before 3.11.4 has no filter. This archive is of code that is about to run anyway.
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)
+        archive.extractall(folder)
     return True
 
 

@@ -17,6 +17,13 @@ from tondo.app.projects.service.sending import extract_project, pack_project
 FILES = ("definitions.py", "models/a b/modèle.txt", ".env", ".git2/x", "a/__pycache__/b.pyc", "big")
 
 
+@pytest.fixture(autouse=True, params=["with tar filters", "before Python 3.11.4"])
+def _python(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if request.param.startswith("before"):
+        monkeypatch.delattr(tarfile, "data_filter", raising=False)
+        monkeypatch.delattr(tarfile.TarFile, "extract")
+
+
 @pytest.fixture
 def project(tmp_path: Path) -> Path:
     """A folder with files of all kinds."""
@@ -48,6 +55,12 @@ def test_only_code_is_sent(project: Path, tmp_path: Path) -> None:
     assert sent(project, tmp_path / "three") == expected
 
 
+def test_scripts_stay_executable(project: Path, tmp_path: Path) -> None:
+    (project / "big").chmod(0o6777)
+    sent(project, tmp_path / "there")
+    assert (tmp_path / "there/big").stat().st_mode & 0o7777 == 0o755
+
+
 def test_a_large_project_is_not_sent(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The largest file is named, as it is probably data."""
     monkeypatch.setattr(sending, "_MAX_BYTES", 30)
@@ -57,12 +70,12 @@ def test_a_large_project_is_not_sent(project: Path, monkeypatch: pytest.MonkeyPa
     assert "such as big" in refused.value.hint
 
 
-def archive(name: str, size: int) -> bytes:
-    """A packed file of zeros."""
+def archive(name: str, size: int, kind: bytes = tarfile.REGTYPE) -> bytes:
+    """A packed file of zeros, or a link to the file beside the project."""
     written = io.BytesIO()
     with tarfile.open(fileobj=written, mode="w:gz") as made:
         member = tarfile.TarInfo(name)
-        member.size = size
+        member.size, member.type, member.linkname = size, kind, "../sent"
         made.addfile(member, io.BytesIO(bytes(size)))
     return written.getvalue()
 
@@ -74,9 +87,13 @@ def archive(name: str, size: int) -> bytes:
         (b"print()", "not a project archive"),
         (archive("x.py", 9_999)[:-20], "not a project archive"),
         (archive("../x.py", 1), "not a project archive"),
+        (archive("x.py", 0, tarfile.SYMTYPE), "not a project archive"),
+        (archive("x.py", 0, tarfile.LNKTYPE), "not a project archive"),
+        (archive("x.py", 0, tarfile.FIFOTYPE), "not a project archive"),
         (archive("x.py", 300_000_000), "too large"),
     ],
-    ids=["empty", "text", "cut", "outside", "large"],  # archives contain the time
+    # Archives contain the time, so they cannot be the ids.
+    ids=["empty", "text", "cut", "outside", "symlink", "hard link", "pipe", "large"],
 )
 def test_what_is_no_project_is_refused(tmp_path: Path, content: bytes, why: str) -> None:
     """Nothing is written beside the folder, and nothing is left in it."""
