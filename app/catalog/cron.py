@@ -15,8 +15,10 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from cronsim import CronSim, CronSimError
 
 from tondo.app.errors import BadInput
-from tondo.features.durations import DAY
+from tondo.features.durations import DAY, MINUTE
 
+MISSED_RUN_THRESHOLD = 10 * MINUTE
+"""The delay after which a scheduled run counts as missed."""
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
 _FIELD_COUNT = 5

@@ -125,6 +125,7 @@ WARNINGS = {
 NOTES = {
     "backtest-method": "An assumption or a limit of a backtest.",
     "derive-next": "A load has made derived tables outdated.",
+    "derive-scheduled": "A derived table lacks a stream's latest events until its schedule runs.",
     "inferred": "`init` has inferred something from the data, which an option can change.",
     "not-read": "`init` does not use a file, a table or a part of one.",
     "optional-event-id": "A request can carry its event's id, so that the event counts once.",

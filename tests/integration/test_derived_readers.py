@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -15,7 +16,11 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.api.console.pages import _derivation
 from tondo.app.catalog.changes import Put
 from tondo.app.data.service.datasets import RowSelection, plan_scan
-from tondo.app.data.service.derived_state import describe_state, stored_source
+from tondo.app.data.service.derived_state import (
+    derived_table_warnings,
+    describe_state,
+    stored_source,
+)
 from tondo.app.data.service.draft_sources import DraftSources
 from tondo.app.derived.service.deriving import derive_with_upstream
 from tondo.app.discovery.operations import redact_consumers
@@ -25,7 +30,7 @@ from tondo.app.operations.change_permissions import ChangePermissions
 from tondo.app.streams.service.held_views import report_held_views
 from tondo.features.derived.check_state import CheckState
 from tondo.features.derived.leaks.report import LeakReport
-from tondo.features.durations import DAY
+from tondo.features.durations import DAY, MINUTE
 from tondo.serving.errors import Forbidden
 
 pytestmark = pytest.mark.thorough
@@ -55,6 +60,40 @@ def test_readers_warn_of_old_rows_and_refuse_those_of_old_code(tmp_path: Path, r
         DraftSources(shop.platform, SHOP, library).bind(
             replace(library.view("selling"), source=plain)
         )
+
+
+@pytest.mark.parametrize(
+    ("has_stream", "schedule", "minutes_on_time"),
+    [
+        (True, "source: sales, new_data: true, cool_down: 2h", 129),
+        (True, "source: sales, new_data: true, cool_down: 2h, cron: '* * * * *'", 9),
+        (True, "source: baskets, new_data: true", None),
+        (False, "source: sales, new_data: true", None),
+    ],
+    ids=["cool-down", "earlier cron", "only its input is scheduled", "no stream"],
+)
+def test_a_table_of_streamed_events_is_behind_only_if_its_schedule_is(
+    tmp_path: Path, has_stream: bool, schedule: str, minutes_on_time: int | None
+) -> None:
+    """The schedule of a table also covers the derived tables that it reads."""
+    edits = [('table="lake.lines",', 'table="lake.lines", stream="lines",')] * has_stream
+    shop = DerivedShop(tmp_path, *edits, Schedule_nightly=schedule)
+    shop.derive_unchecked()
+    shop.load(range(1, 2))  # late rows, which the tables lack from now on
+    loaded_at = shop.platform.clock.now()
+
+    def codes(minutes: int, name: str) -> set[str]:
+        clock = SimpleNamespace(now=lambda: loaded_at + minutes * MINUTE)
+        platform = replace(shop.platform, clock=clock)
+        findings = derived_table_warnings(platform, [platform.library().source(name)], {})
+        return {each.code for each in findings} - {"derived-leak-risk"}
+
+    if minutes_on_time is None:
+        assert codes(0, "sales") == {"derived-behind"}
+        return
+    for name in ("baskets", "sales"):
+        assert codes(minutes_on_time, name) == {"derive-scheduled"}
+        assert codes(minutes_on_time + 2, name) == {"derived-behind"}
 
 
 def test_the_next_run_checks_the_rows_of_a_small_one(tmp_path: Path) -> None:

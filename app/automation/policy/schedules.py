@@ -5,13 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from tondo.app.catalog.cron import latest_occurrence
+from tondo.app.catalog.cron import MISSED_RUN_THRESHOLD, latest_occurrence
 from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.times import format_time
-from tondo.features.durations import MINUTE
-
-MISSED_RUN_THRESHOLD = 10 * MINUTE
-"""The delay after which a scheduled run counts as missed."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,12 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
+from itertools import islice
 
+from tondo.app.catalog.cron import MISSED_RUN_THRESHOLD, occurrences_after
 from tondo.app.catalog.derivations import derived_sources
+from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.data.results.lake import DerivedTableState
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.times import format_time
+from tondo.features.definitions.derivations import upstream_sources
 from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.planning import (
@@ -94,7 +98,7 @@ def derived_table_warnings(
         state = read_state(lake, source.table, snapshots.get(source.table))
         is_latest = state == read_state(lake, source.table)  # else the past was requested
         if is_latest and (reason := _reader_reason(platform, source)):
-            yield Finding(
+            yield _scheduled_note(platform, source) or Finding(
                 "derived-behind",
                 f"derived table {source.table} is behind its inputs: {reason}",
                 f"Run: tondo features derive {name}",
@@ -121,6 +125,41 @@ def derived_table_warnings(
                 "--full",
                 subject=source.name,
             )
+
+
+def _scheduled_note(platform: Platform, source: Source) -> Finding | None:
+    """Returns a note if a table reads a stream, and a schedule that derives it is on time.
+
+    Such a table is behind again as soon as it has been derived, so a warning would never end.
+    """
+    if all(each.stream is None for each in upstream_sources(source)):
+        return None
+    since = now = platform.clock.now()
+    with suppress(TondoError):  # the warning says that an input cannot be read
+        since = caught_up_at(platform.lake(), source, now)
+    if since >= now:
+        return None  # it is not behind because of new rows
+    with platform.catalog() as catalog:
+        schedules = [each for each in catalog.resources("Schedule") if each.spec.get("source")]
+    applied = {each.name: each for each in _applied_derived_sources(platform)}
+    for spec in (ScheduleSpec.model_validate(each.spec) for each in schedules):
+        tables = derived_sources([applied[spec.source]] if spec.source in applied else [])
+        if any(each.name == source.name for each in tables) and _is_on_time(spec, since, now):
+            return Finding(
+                "derive-scheduled",
+                f"derived table {source.table} lacks the events since {format_time(since)}, "
+                "until its schedule's next run",
+                subject=source.name,
+            )
+    return None
+
+
+def _is_on_time(spec: ScheduleSpec, behind_since: int, now: int) -> bool:
+    """Whether the run that adds the missing rows is not due yet, or only just."""
+    due_times = [behind_since + spec.cool_down] if spec.new_data else []
+    if spec.cron:
+        due_times += islice(occurrences_after(spec.cron, spec.timezone, behind_since), 1)
+    return now < min(due_times, default=behind_since) + MISSED_RUN_THRESHOLD
 
 
 def _reader_reason(platform: Platform, source: Source) -> str:

@@ -6,7 +6,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 import tondo.features as f
-from tests.support.findings.cases import case, day, row
+from tests.support.findings.cases import case, day, resource, row
 from tondo.features.preparing import read_files
 
 LINE = f"a,{day(1)},{day(1)},1.5,a,false"
@@ -105,6 +105,14 @@ def derived_unstable(lab):
 @case
 def derive_next(lab):
     lab.apply(more=lab(derived(), "")).load(row())
+
+
+@case
+def derive_scheduled(lab):
+    schedule = resource("Schedule", "d", "source: d, new_data: true")
+    lab.apply(source="stream='s'", more=derived(), yaml=lab(schedule, "")).load(*DAYS)
+    lab.store.derive("d", skip_check=True)
+    join_derived(lab.load(row(2, x=2.5)))
 
 
 @case
