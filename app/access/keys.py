@@ -15,7 +15,7 @@ from tondo.app.access.roles import ALL_PROJECTS, KEY_PREFIX, ROLES, Identity, Ro
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.features.system.clock import Clock
 from tondo.features.system.file_locks import file_lock
-from tondo.features.system.files import atomic_write, unique_temp_path
+from tondo.features.system.files import write_private_file
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.web.access import FOLLOW_KIND, SCOPE_KINDS
 from tondo.serving.web.project_keys import project_of_key, stored_patterns
@@ -165,16 +165,6 @@ def exclusive_file_lock(file: Path) -> AbstractContextManager[object]:
     """Holds an inter-process lock on ``file``, creating its folder with mode 0700 if needed."""
     file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     return file_lock(file)
-
-
-def write_private_file(path: Path, text: str, *, overwrite: bool = True) -> None:
-    """Writes a file atomically, readable only by its owner."""
-    path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-    with atomic_write(
-        path, unique_temp_path(path), sync=True, overwrite=overwrite
-    ) as temporary_path:
-        temporary_path.touch(mode=0o600)
-        temporary_path.write_text(text)
 
 
 def _validate_key_options(

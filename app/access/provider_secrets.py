@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from tondo.app.access.keys import write_private_file
+from tondo.features.system.files import write_private_file
 
 _ENV_REFERENCE_PATTERN = re.compile(r"\benv:(\w+)", re.ASCII)
 

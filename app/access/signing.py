@@ -9,8 +9,8 @@ from pathlib import Path
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 
-from tondo.app.access.keys import write_private_file
 from tondo.app.errors import BadInput, DamagedData
+from tondo.features.system.files import write_private_file
 
 _PUBLIC_KEY_PATTERN = re.compile(r"ed25519:[0-9a-f]{64}")
 

@@ -17,9 +17,9 @@ from typing import Any
 import orjson
 import psutil
 
-from tondo.app.access.keys import write_private_file
 from tondo.app.errors import DamagedData, Unavailable
 from tondo.app.installation import entry_point
+from tondo.features.system.files import write_private_file
 from tondo.features.system.ray_internals import (
     hidden_namespace,
     mute_warnings,

@@ -15,10 +15,10 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from tondo.app.access.keys import write_private_file
 from tondo.app.errors import BadInput
 from tondo.app.installation.settings import TlsSettings
 from tondo.features.system.clock import SystemClock
+from tondo.features.system.files import write_private_file
 from tondo.serving.tls.certificates import KeyPair, PrivateKey, read_key_pair
 from tondo.serving.tls.nodes import NodeFiles
 

@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 
 import orjson
 
-from tondo.app.access.keys import exclusive_file_lock, write_private_file
+from tondo.app.access.keys import exclusive_file_lock
 from tondo.app.errors import Conflict, DamagedData
 from tondo.app.installation.cluster import running_cluster
 from tondo.app.installation.home import Home
@@ -28,6 +28,7 @@ from tondo.features.errors import ErasureInProgress, StreamPaused
 from tondo.features.online.reads.erasure_mask import ErasureMask, StaleView, ViewMask
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import base_view_id
+from tondo.features.system.files import write_private_file
 from tondo.training.gallery.lock import WriterLock
 
 _FORMAT = 1

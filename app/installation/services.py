@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 from dataclasses import dataclass
 
-from tondo.app.access.keys import write_private_file
 from tondo.app.errors import DamagedData
 from tondo.app.installation.home import Home
+from tondo.features.system.files import write_private_file
 
 _FORMAT_VERSION = 1
 

@@ -44,7 +44,7 @@ class RayDataEngine:
 
         self._name = source.name
         self._derivation = cast(RayData, source.derived)
-        options: dict[str, Any] = {"address": "local", "env_vars": {}, "may_scale_up": False}
+        options: dict[str, Any] = {"env_vars": {}, "may_scale_up": False}
         if cluster is not None:
             options = cluster.driver_options()
         variables = options["env_vars"] | bundle_variables(self._derivation.code.digest)

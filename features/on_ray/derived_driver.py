@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any
 
 from tondo.features.system.fast_imports import fast_imports
-from tondo.features.system.ray_internals import disable_usage_reports
+from tondo.features.system.ray_internals import start_private_ray
 
 with fast_imports():
     import ray
@@ -100,19 +100,15 @@ class Driver:
 
 def _connect(options: Mapping[str, Any]) -> None:
     hook = f"{set_up_worker.__module__}.{set_up_worker.__name__}"
-    private_options: dict[str, Any] = {}
-    if folder := options.get("folder"):
-        disable_usage_reports()
-        cpus = _MIN_PRIVATE_CPUS if (os.cpu_count() or 1) < _MIN_PRIVATE_CPUS else None
-        private_options = {"num_cpus": cpus, "_temp_dir": folder}
+    runtime_env = {"env_vars": options["env_vars"], "worker_process_setup_hook": hook}
     try:
-        ray.init(
-            address=options["address"],
-            runtime_env={"env_vars": options["env_vars"], "worker_process_setup_hook": hook},
-            include_dashboard=False,
-            log_to_driver=False,
-            **private_options,
-        )
+        if folder := options.get("folder"):
+            cpus = _MIN_PRIVATE_CPUS if (os.cpu_count() or 1) < _MIN_PRIVATE_CPUS else None
+            start_private_ray(
+                num_cpus=cpus, _temp_dir=folder, runtime_env=runtime_env, log_to_driver=False
+            )
+        else:
+            ray.init(options["address"], runtime_env=runtime_env, log_to_driver=False)
     except ConnectionError as error:
         raise Unavailable(f"cannot connect to Ray: {error}", "Run: tondo doctor") from None
     ray.data.DataContext.get_current().enable_progress_bars = False

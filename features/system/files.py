@@ -62,6 +62,16 @@ def write_file(path: Path, data: bytes | bytearray) -> None:
     sync_folder(path.parent)
 
 
+def write_private_file(path: Path, text: str, *, overwrite: bool = True) -> None:
+    """Writes a file atomically, readable only by its owner."""
+    path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+    with atomic_write(
+        path, unique_temp_path(path), sync=True, overwrite=overwrite
+    ) as temporary_path:
+        temporary_path.touch(mode=0o600)
+        temporary_path.write_text(text)
+
+
 def read_or_create(path: Path, text: str) -> str:
     """Reads a write-once file, creating it with ``text`` if it does not exist.
 

@@ -18,6 +18,8 @@ from pathlib import Path
 from traceback import walk_stack
 from typing import TYPE_CHECKING, Any, Protocol
 
+from tondo.features.system.ray_token import create_default_token
+
 if TYPE_CHECKING:
     from ssl import SSLContext
 
@@ -87,6 +89,7 @@ def start_private_ray(**options: Any) -> Any:
     import ray
 
     disable_usage_reports()
+    create_default_token()
     return ray.init(address="local", include_dashboard=False, **options)
 
 

@@ -91,8 +91,10 @@ def test_downloads_do_not_describe_the_machine(attempts_of, module):
 
 @pytest.mark.cluster
 @pytest.mark.newest_ray
-def test_a_private_ray_stays_on_this_machine(attempts_of):
+def test_a_private_ray_stays_on_this_machine_and_hides_its_token(attempts_of, user_home):
+    """A platform that is started later uses the same token."""
     assert attempts_of(sys.executable, "-c", PRIVATE_RAY) == []
+    assert (user_home / ".ray/auth_token").stat().st_mode & 0o777 == 0o600
 
 
 @pytest.mark.cluster

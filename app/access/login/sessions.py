@@ -11,12 +11,13 @@ from urllib.parse import quote, unquote
 
 import typer
 
-from tondo.app.access.keys import exclusive_file_lock, write_private_file
+from tondo.app.access.keys import exclusive_file_lock
 from tondo.app.access.login.client import OidcClient, SignOnConfig, Tokens, fetch_sign_on_config
 from tondo.app.access.login.flows import DEVICE_ENDPOINT, run_browser_flow, run_device_flow
 from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.features.durations import MINUTE
 from tondo.features.system.clock import Clock, SystemClock
+from tondo.features.system.files import write_private_file
 from tondo.serving.errors import Unauthorized
 
 _CLOCK = SystemClock()

@@ -8,11 +8,9 @@ import sys
 import tempfile
 import time
 from pathlib import Path
-from secrets import token_hex
 
 import psutil
 
-from tondo.app.access.keys import write_private_file
 from tondo.app.access.provider_secrets import save_provider_secrets
 from tondo.app.cluster.service.ports import find_free_port
 from tondo.app.errors import Unavailable
@@ -22,6 +20,7 @@ from tondo.app.installation.tls import tls_environment
 from tondo.app.installation.variables import CLUSTER_VARIABLE
 from tondo.features.system.child_process import with_tondo_on_path
 from tondo.features.system.ray_internals import HEAD_PROGRAM
+from tondo.features.system.ray_token import create_default_token
 from tondo.features.system.telemetry import NO_TELEMETRY_ENV
 from tondo.serving.environment import WITHOUT_HAPROXY_ENV, serve_environment
 from tondo.serving.tls.nodes import RAY_TLS_VARIABLES
@@ -140,16 +139,9 @@ def head_command(platform: Platform) -> list[str]:
 
 
 def ensure_token() -> None:
-    """Creates Ray's auth token file with owner-only permissions, if no token is configured."""
+    """Lets this process authenticate to the cluster, with a new token if none is configured."""
     os.environ.update(client_environment())
-    has_custom_token = "RAY_AUTH_TOKEN" in os.environ or "RAY_AUTH_TOKEN_PATH" in os.environ
-    default_path = Path.home() / ".ray" / "auth_token"
-    if (
-        os.environ["RAY_AUTH_MODE"] == "token"
-        and not has_custom_token
-        and not default_path.exists()
-    ):
-        write_private_file(default_path, token_hex(32))
+    create_default_token()
 
 
 def start_head(platform: Platform, cluster_id: str) -> psutil.Process:

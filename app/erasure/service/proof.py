@@ -9,9 +9,9 @@ from pathlib import Path
 
 import orjson
 
-from tondo.app.access.keys import write_private_file
 from tondo.app.erasure.results import ErasureRecord
 from tondo.features.definitions.subject import Subject
+from tondo.features.system.files import write_private_file
 
 _SALT_BYTES = 32
 

@@ -25,7 +25,7 @@ from urllib.parse import urlsplit
 import orjson
 import psutil
 
-from tondo.app.access.keys import exclusive_file_lock, write_private_file
+from tondo.app.access.keys import exclusive_file_lock
 from tondo.app.access.private_urls import LOOPBACK_HOSTS
 from tondo.app.access.roles import ALL_PROJECTS, KEY_PREFIX, Identity, Role, caller
 from tondo.app.errors import SettingsError, Unavailable
@@ -34,6 +34,7 @@ from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.process_mark import MARK_SCRIPT, is_marked, marking_variables
 from tondo.app.installation.other_nodes import job_secret_file, sync_home
 from tondo.app.installation.variables import SUBMITTER_VARIABLE
+from tondo.features.system.files import write_private_file
 from tondo.serving.errors import Unauthorized
 
 if TYPE_CHECKING:

@@ -13,7 +13,6 @@ from pathlib import Path
 
 import yaml
 
-from tondo.app.access.keys import write_private_file
 from tondo.app.access.provider_secrets import (
     load_provider_secrets,
     read_provider_secrets,
@@ -34,6 +33,7 @@ from tondo.app.llm.results.gateway import LlmModel
 from tondo.app.llm.service.audit_spool import SEND_INTERVAL_S, AuditSpool
 from tondo.app.llm.service.ledger import carry_over_spending, open_ledger, start_ledger
 from tondo.app.llm.service.propagation import FOLLOW_INTERVAL_S
+from tondo.features.system.files import write_private_file
 from tondo.features.values.yaml_text import read_yaml_text
 from tondo.genai_gateway.assembly import GatewayParts, open_gateway
 from tondo.genai_gateway.clock import SystemClock

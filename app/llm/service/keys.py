@@ -8,9 +8,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Unpack
 
-from tondo.app.access.keys import exclusive_file_lock, write_private_file
+from tondo.app.access.keys import exclusive_file_lock
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.llm.results.gateway import ListedLlmKey, LlmKeyOptions
+from tondo.features.system.files import write_private_file
 from tondo.features.values.naming import did_you_mean
 from tondo.genai_gateway.errors import ConfigurationError
 from tondo.genai_gateway.keys import hash_api_key, parse_key_entry

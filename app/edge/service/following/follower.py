@@ -15,7 +15,6 @@ from typing import Any, Literal
 
 import orjson
 
-from tondo.app.access.keys import write_private_file
 from tondo.app.edge.service.following.connection import PlatformConnection
 from tondo.app.edge.service.following.record import RecordFile
 from tondo.app.edge.service.following.updates import Updater, UpdateResult
@@ -25,6 +24,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import decode_pending, edit_pending, encode_pending
 from tondo.features.durations import MINUTE, SECOND
 from tondo.features.system.boundary import wrap_error
+from tondo.features.system.files import write_private_file
 from tondo.serving.arms.split import CURRENT_ARM
 from tondo.serving.models.desired import DesiredState
 from tondo.serving.prediction_logs.outbox import Outbox

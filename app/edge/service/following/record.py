@@ -11,8 +11,8 @@ from uuid import uuid4
 
 import orjson
 
-from tondo.app.access.keys import write_private_file
 from tondo.app.errors import BadInput, Conflict, DamagedData
+from tondo.features.system.files import write_private_file
 
 _FORMAT = 1
 

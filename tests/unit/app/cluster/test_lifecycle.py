@@ -25,7 +25,7 @@ from tests.conftest import Tondo
 from tests.support.app.installation import wait_until
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
-from tondo.app.access.keys import ensure_operator_key, write_private_file
+from tondo.app.access.keys import ensure_operator_key
 from tondo.app.access.provider_secrets import load_provider_secrets
 from tondo.app.cluster.service.down import down
 from tondo.app.cluster.service.head import head_environment
@@ -55,6 +55,7 @@ from tondo.app.installation.compose import Platform, open_platform, platform_at
 from tondo.app.installation.home import Home
 from tondo.app.installation.variables import CLUSTER_VARIABLE
 from tondo.features.definitions.library import Library
+from tondo.features.system.files import write_private_file
 
 
 @pytest.fixture

@@ -10,8 +10,9 @@ from typing import Any
 
 import pytest
 
-from tondo.app.access.keys import KeyFile, ensure_operator_key, write_private_file
+from tondo.app.access.keys import KeyFile, ensure_operator_key
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
+from tondo.features.system.files import write_private_file
 from tondo.features.testing import ManualClock
 from tondo.genai_gateway.keys import FileKeyStore as GatewayKeys
 from tondo.serving.web.access import FileKeyValidator
