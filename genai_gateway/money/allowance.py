@@ -104,7 +104,11 @@ class Allowance:
 
     async def run(self) -> None:
         """Reports usage to the ledger periodically until canceled."""
-        while True:
+        task = asyncio.current_task()
+        assert task is not None
+        # CancelledError may never arrive: on Python 3.11, the `asyncio.wait_for` in redis-py drops
+        # a cancellation that coincides with the end of a write.
+        while not task.cancelling():
             await self._clock.wait(_REPORT_INTERVAL_S)
             try:
                 await self.flush()

@@ -92,6 +92,28 @@ def test_time_is_the_servers_own(server: RedisServer) -> None:
     assert (balance.settled, balance.held) == (0, 2)
 
 
+def test_reporting_stops_at_whichever_step_it_is_canceled(server: RedisServer) -> None:
+    """A replica that shuts down waits for this, and then returns the quota that it holds."""
+
+    async def run(steps: int) -> list[Balance]:
+        ledger = RedisLedger(RedisLedgerConfig(server.url, next(_prefixes)))
+        replica = Allowance(ledger, "r", ManualClock())
+        replica.settle(await replica.reserve("q", {BUDGET: 5}), {"usd": 3})
+        reporting = asyncio.create_task(replica.run())
+        for _ in range(steps):
+            await asyncio.sleep(0)
+        reporting.cancel()
+        await asyncio.wait([reporting], timeout=10)
+        assert reporting.done(), f"still reporting after a cancellation at step {steps}"
+        await replica.release_all()
+        balances = await ledger.balances()
+        await ledger.close()
+        return balances
+
+    for steps in range(30):
+        assert [(b.settled, b.held) for b in asyncio.run(run(steps))] == [(3, 0)]
+
+
 def test_a_platform_with_redis_keeps_its_books_there(
     tondo: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
