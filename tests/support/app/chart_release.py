@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import tempfile
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +16,7 @@ from tests.servers.load_balancer import load_balancer, remove_endpoint
 from tests.support.app.drill import few_servers
 from tests.support.app.gateway_traffic import SECRET_ENV
 from tests.support.app.laptop_work import Laptop
-from tests.support.app.machines import Machine, network
+from tests.support.app.machines import Machine, cpu_priority, network
 from tests.support.app.pods import Pod, RunningPod, chart_pods
 from tests.support.authority import Authority
 from tests.support.paths import ROOT
@@ -141,7 +141,7 @@ class Release:
             machine.start()
             running = RunningPod(pod, machine, self._secrets, head.address, log, self._image)
             try:
-                with _priority(running.process.pid):
+                with cpu_priority(running.process.pid):
                     running.process.wait(lambda: "Ray runtime started" in log.read_text(), 300)
                 return running
             except RuntimeError as error:
@@ -151,17 +151,6 @@ class Release:
             machine.cut_power()
             log.unlink()
         raise AssertionError(f"Ray did not start in time on {machine.address}")
-
-
-@contextmanager
-def _priority(pid: int) -> Iterator[None]:
-    """Gives a pod more CPU time than the others, if the kernel shares it among sessions."""
-    group = Path(f"/proc/{pid}/autogroup")
-    with suppress(OSError):
-        group.write_text("-6")
-    yield
-    with suppress(OSError):
-        group.write_text("0")
 
 
 def _tls_secret(certificate: Path, key: Path) -> dict[str, str]:

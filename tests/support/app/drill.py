@@ -19,7 +19,7 @@ from tests.servers.postgres import postgres_server
 from tests.servers.process import ServerProcess
 from tests.servers.redis import redis_server
 from tests.servers.storage import storage_server
-from tests.support.app.machines import GATEWAY, Machine, network
+from tests.support.app.machines import GATEWAY, Machine, cpu_priority, network
 from tests.support.app.shop import Body
 from tests.support.offline import OFFLINE_ENV
 from tests.support.paths import ROOT
@@ -176,9 +176,12 @@ class Company:
         again = ["env", "-i", *variables, "sh", "-c", _AGAIN, *command]
         ray = ServerProcess(machine.entering(*again), log, self._folder)
         ray.launch()
-        return lambda: ray.wait(
-            lambda: b"Ray runtime started" in log.read_bytes()[seen:], _JOIN_SECONDS
-        )
+
+        def wait() -> None:
+            with cpu_priority(ray.pid):
+                ray.wait(lambda: b"Ray runtime started" in log.read_bytes()[seen:], _JOIN_SECONDS)
+
+        return wait
 
     def run(self, number: int, *command: str, **variables: str) -> str:
         """What a command says on a machine, where it must succeed."""

@@ -13,7 +13,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import psutil
@@ -141,6 +141,20 @@ def _processes_of(pid: int | None) -> str:
         return os.readlink(f"/proc/{pid}/ns/pid")
     except OSError:  # it has ended
         return ""
+
+
+@contextmanager
+def cpu_priority(pid: int) -> Iterator[None]:
+    """Gives a process's session more CPU time than the others, if the kernel shares it by session.
+
+    Ray gives a node 30 seconds to start, and a real one would have its cores to itself.
+    """
+    group = Path(f"/proc/{pid}/autogroup")
+    with suppress(OSError):
+        group.write_text("-6")
+    yield
+    with suppress(OSError):
+        group.write_text("0")
 
 
 @contextmanager
