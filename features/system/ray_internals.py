@@ -29,6 +29,7 @@ _LOOPBACK_BY_WILDCARD = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
 _HAPROXY_START_S = 0.08
 """The time within which a new HAProxy process usually listens."""
 _HAPROXY_REFRESH_S = 1.0
+_RECOVERY_TIMEOUT_S = 60.0
 
 HEAD_PROGRAM = """
 import gc, sys
@@ -250,6 +251,17 @@ def prepare_haproxy(accompany: Callable[[str, str, int], HAProxyCompanion] | Non
             self._proc = new_process
 
     haproxy.HAProxyApi = SupervisedHAProxy
+
+
+def keep_routes_during_recovery() -> None:
+    """Gives a restarted Serve controller a minute to hear from the replicas. Call it there.
+
+    After 10 s, Serve would remove those that have not answered from HAProxy, although they still
+    serve requests. A new head can be that busy. HAProxy's own checks find dead replicas meanwhile.
+    """
+    from ray.serve._private import controller
+
+    controller.RECOVERING_LONG_POLL_BROADCAST_TIMEOUT_S = _RECOVERY_TIMEOUT_S
 
 
 def haproxy_threads(cpus: float) -> int:

@@ -12,7 +12,12 @@ from functools import partial
 import orjson
 
 from tondo.features.system.clock import SystemClock
-from tondo.features.system.ray_internals import SharedValues, prepare_haproxy, split_replica_port
+from tondo.features.system.ray_internals import (
+    SharedValues,
+    keep_routes_during_recovery,
+    prepare_haproxy,
+    split_replica_port,
+)
 from tondo.serving.front_door.listeners import LOOPBACK, Listeners
 from tondo.serving.front_door.observer import Observer
 from tondo.serving.front_door.report import Report
@@ -32,6 +37,7 @@ def prepare() -> None:
     """Makes Serve run HAProxy with our rules and an observer. Serve's controller calls this."""
     # All proxies follow the head, so that a node with other settings cannot serve plain HTTP.
     prepare_haproxy(partial(FrontDoor, TlsOptions.from_environment()))
+    keep_routes_during_recovery()
 
 
 def prepare_replica() -> list[object]:

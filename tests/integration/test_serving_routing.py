@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import subprocess
 import threading
 import time
@@ -19,7 +20,7 @@ import psutil
 import pytest
 
 from tests.servers.process import ServerProcess, missing
-from tests.support.app.installation import wait_until
+from tests.support.app.installation import assert_eventually, wait_until
 from tests.support.ports import free_port
 from tondo.features.system.ray_internals import with_rules
 from tondo.serving.environment import serve_environment
@@ -263,3 +264,43 @@ def test_a_killed_haproxy_is_soon_back(serve_url: str, request: pytest.FixtureRe
     assert text.count("http-request set-var(txn.tondo_model)") == text.count("backend http-") // 2
     checked = [program, "-c", "-f", configuration]
     assert subprocess.run(checked, capture_output=True, check=False).returncode == 0
+
+
+@pytest.mark.newest_ray
+@pytest.mark.thorough
+def test_a_replica_keeps_its_route_while_a_new_controller_waits_for_it(
+    serve_url: str, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    """The controller hears from it only after 15 s, as on a busy new head. Serve waits for 10."""
+    import ray
+    from ray import serve
+
+    delay, waiting = tmp_path / "delay", tmp_path / "waiting"
+
+    @serve.deployment(health_check_period_s=3_600)
+    class SlowToReport:
+        def __call__(self, request: object) -> str:
+            return "open"
+
+        async def check_health(self) -> None:
+            if delay.exists():
+                delay.rename(waiting)
+                await asyncio.sleep(15)
+                waiting.unlink()
+
+    request.addfinalizer(lambda: serve.delete("slow"))
+    serve.run(SlowToReport.bind(), name="slow", route_prefix="/slow")
+
+    def is_routed() -> bool:
+        return "SlowToReport-" in Path(front_door().cmdline()[3]).read_text()
+
+    def has_reported() -> bool:
+        assert is_routed()
+        return not waiting.exists()
+
+    wait_until(is_routed, 60, "HAProxy has the replica")
+    delay.touch()
+    ray.kill(ray.get_actor("SERVE_CONTROLLER_ACTOR", namespace="serve"), no_restart=False)
+    wait_until(waiting.exists, 120, "the new controller asks the replica")
+    assert_eventually(has_reported, 60, "the replica reports")
+    assert httpx.get(f"{serve_url}/slow", trust_env=False).text == "open"
