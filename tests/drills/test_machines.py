@@ -36,6 +36,8 @@ from tondo.examples.flights.replay import turns
 PATIENCE = 300.0
 PAUSE = 0.2
 """Two cores do the work of several machines, so little is asked of them."""
+FLIGHTS_PAUSE = 3 * PAUSE
+"""Flights have seven views, in Cassandra. More traffic would leave the training no CPU time."""
 
 FAMILY = "flights.arrival_delay"
 REPLAYED = datetime.fromisoformat("2013-11-02T04:00:00Z")
@@ -179,9 +181,10 @@ def test_each_machine_may_die(tmp_path: Path, flights_sources: Path) -> None:
         )
         assert demo.startswith("{"), demo
         assert all(step["held"] for step in orjson.loads(demo)["steps"]), demo
-        pushing = Pushing(Unsafe(machines), "QP", PAUSE, "/v1/sources/landings/events", landing)
+        path = "/v1/sources/landings/events"
+        pushing = Pushing(Unsafe(machines), "QP", FLIGHTS_PAUSE, path, landing)
         bodies = flights(flights_sources)
-        with Traffic(machines, bodies, pause_s=PAUSE, model=FAMILY) as traffic, pushing:
+        with Traffic(machines, bodies, pause_s=FLIGHTS_PAUSE, model=FAMILY) as traffic, pushing:
             trained = beside.submit(
                 machines.run,
                 0,
