@@ -29,7 +29,8 @@ _LOOPBACK_BY_WILDCARD = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
 _HAPROXY_START_S = 0.08
 """The time within which a new HAProxy process usually listens."""
 _HAPROXY_REFRESH_S = 1.0
-_RECOVERY_TIMEOUT_S = 60.0
+_RECOVERY_TIMEOUT_S = 120.0
+"""How long a restarted Serve controller waits for a replica that may be hanging."""
 
 HEAD_PROGRAM = """
 import gc, sys
@@ -253,15 +254,38 @@ def prepare_haproxy(accompany: Callable[[str, str, int], HAProxyCompanion] | Non
     haproxy.HAProxyApi = SupervisedHAProxy
 
 
-def keep_routes_during_recovery() -> None:
-    """Gives a restarted Serve controller a minute to hear from the replicas. Call it there.
+def keep_replicas_during_recovery() -> None:
+    """Makes a restarted Serve controller change nothing until it has heard from all replicas.
 
-    After 10 s, Serve would remove those that have not answered from HAProxy, although they still
-    serve requests. A new head can be that busy. HAProxy's own checks find dead replicas meanwhile.
+    The controller calls this at startup. After a head is lost, replicas can take over a minute to
+    answer the new one, although they still serve requests. Serve would remove their routes after
+    10 s, and kill them after 30 s. HAProxy's own checks find dead replicas meanwhile.
     """
     from ray.serve._private import controller
+    from ray.serve._private.deployment_state import DeploymentState, DeploymentStateManager
 
     controller.RECOVERING_LONG_POLL_BROADCAST_TIMEOUT_S = _RECOVERY_TIMEOUT_S
+    deadline = time.monotonic() + _RECOVERY_TIMEOUT_S
+    update = DeploymentStateManager.update
+    check_startup = DeploymentState._check_startup_replicas
+    scale = DeploymentState.scale_deployment_replicas
+
+    def update_and_note_recovery(*arguments: Any, **options: Any) -> Any:
+        nonlocal deadline
+        if not (is_recovering := update(*arguments, **options)):
+            deadline = 0.0
+        return is_recovering
+
+    def check_patiently(self: Any, original_state: Any, stop_on_slow: bool = False) -> Any:
+        return check_startup(self, original_state, stop_on_slow and time.monotonic() > deadline)
+
+    def scale_after_recovery(*arguments: Any, **options: Any) -> Any:
+        # Until then, routes do not change, so a rolling update would stop the only routed replicas.
+        return scale(*arguments, **options) if time.monotonic() > deadline else ([], None)
+
+    DeploymentStateManager.update = update_and_note_recovery
+    DeploymentState._check_startup_replicas = check_patiently
+    DeploymentState.scale_deployment_replicas = scale_after_recovery
 
 
 def haproxy_threads(cpus: float) -> int:

@@ -14,7 +14,7 @@ import orjson
 from tondo.features.system.clock import SystemClock
 from tondo.features.system.ray_internals import (
     SharedValues,
-    keep_routes_during_recovery,
+    keep_replicas_during_recovery,
     prepare_haproxy,
     split_replica_port,
 )
@@ -37,7 +37,7 @@ def prepare() -> None:
     """Makes Serve run HAProxy with our rules and an observer. Serve's controller calls this."""
     # All proxies follow the head, so that a node with other settings cannot serve plain HTTP.
     prepare_haproxy(partial(FrontDoor, TlsOptions.from_environment()))
-    keep_routes_during_recovery()
+    keep_replicas_during_recovery()
 
 
 def prepare_replica() -> list[object]:

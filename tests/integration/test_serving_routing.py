@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import subprocess
 import threading
 import time
@@ -268,39 +269,62 @@ def test_a_killed_haproxy_is_soon_back(serve_url: str, request: pytest.FixtureRe
 
 @pytest.mark.newest_ray
 @pytest.mark.thorough
-def test_a_replica_keeps_its_route_while_a_new_controller_waits_for_it(
+def test_replicas_keep_serving_while_a_new_controller_waits_for_one(
     serve_url: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
-    """The controller hears from it only after 15 s, as on a busy new head. Serve waits for 10."""
+    """It answers after 35 s, when Serve would have killed it. Another is redeployed meanwhile."""
     import ray
     from ray import serve
 
     delay, waiting = tmp_path / "delay", tmp_path / "waiting"
+    folder = Path(os.environ["RAY_SERVE_HAPROXY_CONFIG_FILE_LOC"]).parent
+    configuration = folder / ray.get_runtime_context().get_node_id() / "haproxy.cfg"
 
     @serve.deployment(health_check_period_s=3_600)
     class SlowToReport:
-        def __call__(self, request: object) -> str:
-            return "open"
+        def __call__(self, request: object) -> int:
+            return os.getpid()
 
         async def check_health(self) -> None:
             if delay.exists():
                 delay.rename(waiting)
-                await asyncio.sleep(15)
+                await asyncio.sleep(35)
                 waiting.unlink()
 
-    request.addfinalizer(lambda: serve.delete("slow"))
-    serve.run(SlowToReport.bind(), name="slow", route_prefix="/slow")
+    @serve.deployment
+    def redeployed(request: object) -> int:
+        return os.getpid()
+
+    def deploy_other() -> None:
+        serve.run(redeployed.bind(), name="other", route_prefix="/other")
+
+    def answering_pids() -> list[int]:
+        urls = (f"{serve_url}/{name}" for name in ("slow", "other"))
+        return [httpx.get(url, trust_env=False, timeout=60).json() for url in urls]
 
     def is_routed() -> bool:
-        return "SlowToReport-" in Path(front_door().cmdline()[3]).read_text()
+        text = configuration.read_text()
+        return "SlowToReport-" in text and "redeployed-" in text
 
     def has_reported() -> bool:
-        assert is_routed()
-        return not waiting.exists()
+        # Requests would prove nothing: unless the head is lost, its fallback proxy holds them.
+        are_alive, have_routes = all(map(psutil.pid_exists, old_pids)), is_routed()
+        if not waiting.exists():
+            return True
+        assert (are_alive, have_routes) == (True, True)
+        return False
 
-    wait_until(is_routed, 60, "HAProxy has the replica")
+    request.addfinalizer(lambda: [serve.delete(name) for name in ("slow", "other")])
+    serve.run(SlowToReport.bind(), name="slow", route_prefix="/slow")
+    deploy_other()
+    wait_until(is_routed, 60, "HAProxy has the replicas")
+    old_pids = answering_pids()
     delay.touch()
     ray.kill(ray.get_actor("SERVE_CONTROLLER_ACTOR", namespace="serve"), no_restart=False)
     wait_until(waiting.exists, 120, "the new controller asks the replica")
-    assert_eventually(has_reported, 60, "the replica reports")
-    assert httpx.get(f"{serve_url}/slow", trust_env=False).text == "open"
+    with ThreadPoolExecutor(1) as threads:
+        deployed = threads.submit(deploy_other)
+        assert_eventually(has_reported, 60, "the replica reports")
+        deployed.result()
+    wait_until(lambda: not psutil.pid_exists(old_pids[1]), 60, "the other replica is replaced")
+    assert answering_pids()[0] == old_pids[0]
