@@ -255,7 +255,7 @@ def prepare_haproxy(accompany: Callable[[str, str, int], HAProxyCompanion] | Non
 
 
 def keep_replicas_during_recovery() -> None:
-    """Makes a restarted Serve controller change nothing until it has heard from all replicas.
+    """Makes a restarted Serve controller wait for all replicas before it scales or reroutes.
 
     The controller calls this at startup. After a head is lost, replicas can take over a minute to
     answer the new one, although they still serve requests. Serve would remove their routes after

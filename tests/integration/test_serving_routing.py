@@ -272,7 +272,7 @@ def test_a_killed_haproxy_is_soon_back(serve_url: str, request: pytest.FixtureRe
 def test_replicas_keep_serving_while_a_new_controller_waits_for_one(
     serve_url: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
-    """It answers after 35 s, when Serve would have killed it. Another is redeployed meanwhile."""
+    """One replica answers after Serve's limit of 30 s, while the other is being redeployed."""
     import ray
     from ray import serve
 

@@ -147,7 +147,7 @@ def _processes_of(pid: int | None) -> str:
 def cpu_priority(pid: int) -> Iterator[None]:
     """Gives a process's session more CPU time than the others, if the kernel shares it by session.
 
-    Ray gives a node 30 seconds to start, and a real one would have its cores to itself.
+    Ray gives a node 30 seconds to start, which is too little when machines share two cores.
     """
     group = Path(f"/proc/{pid}/autogroup")
     with suppress(OSError):
