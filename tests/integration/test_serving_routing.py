@@ -15,6 +15,8 @@ from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import pairwise
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock, call
 
 import httpx
 import psutil
@@ -23,6 +25,7 @@ import pytest
 from tests.servers.process import ServerProcess, missing
 from tests.support.app.installation import assert_eventually, wait_until
 from tests.support.ports import free_port
+from tondo.features.system import ray_internals
 from tondo.features.system.ray_internals import with_rules
 from tondo.serving.environment import serve_environment
 
@@ -276,7 +279,7 @@ def test_replicas_keep_serving_while_a_new_controller_waits_for_one(
     import ray
     from ray import serve
 
-    delay, waiting = tmp_path / "delay", tmp_path / "waiting"
+    checks, delay, waiting = tmp_path / "checks", tmp_path / "delay", tmp_path / "waiting"
     folder = Path(os.environ["RAY_SERVE_HAPROXY_CONFIG_FILE_LOC"]).parent
     configuration = folder / ray.get_runtime_context().get_node_id() / "haproxy.cfg"
 
@@ -290,6 +293,8 @@ def test_replicas_keep_serving_while_a_new_controller_waits_for_one(
                 delay.rename(waiting)
                 await asyncio.sleep(35)
                 waiting.unlink()
+            with checks.open("a") as file:
+                file.write(".")
 
     @serve.deployment
     def redeployed(request: object) -> int:
@@ -319,6 +324,8 @@ def test_replicas_keep_serving_while_a_new_controller_waits_for_one(
     deploy_other()
     wait_until(is_routed, 60, "HAProxy has the replicas")
     old_pids = answering_pids()
+    # The replica checks itself once as it starts. The old controller's check must not be delayed.
+    wait_until(lambda: len(checks.read_text()) >= 2, 60, "the old controller checks the replica")
     delay.touch()
     ray.kill(ray.get_actor("SERVE_CONTROLLER_ACTOR", namespace="serve"), no_restart=False)
     wait_until(waiting.exists, 120, "the new controller asks the replica")
@@ -328,3 +335,32 @@ def test_replicas_keep_serving_while_a_new_controller_waits_for_one(
         deployed.result()
     wait_until(lambda: not psutil.pid_exists(old_pids[1]), 60, "the other replica is replaced")
     assert answering_pids()[0] == old_pids[0]
+
+
+@pytest.mark.newest_ray
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("seconds", "is_recovering", "waits"),
+    [(119, True, True), (121, True, False), (1, False, False)],
+)
+def test_a_new_controller_waits_for_replicas_for_two_minutes_at_most(
+    monkeypatch: pytest.MonkeyPatch, seconds: int, is_recovering: bool, waits: bool
+) -> None:
+    """Afterwards, a replica that hangs is stopped, and deployments scale again."""
+    from ray.serve._private import controller
+    from ray.serve._private.deployment_state import DeploymentState, DeploymentStateManager
+
+    clock, check, scale = Mock(return_value=1_000), Mock(), Mock()
+    monkeypatch.setattr(ray_internals, "time", SimpleNamespace(monotonic=clock))
+    monkeypatch.setattr(controller, "RECOVERING_LONG_POLL_BROADCAST_TIMEOUT_S", 10)
+    monkeypatch.setattr(DeploymentStateManager, "update", Mock(return_value=is_recovering))
+    monkeypatch.setattr(DeploymentState, "_check_startup_replicas", check)
+    monkeypatch.setattr(DeploymentState, "scale_deployment_replicas", scale)
+    ray_internals.keep_replicas_during_recovery()
+
+    clock.return_value += seconds
+    assert DeploymentStateManager.update("manager") is is_recovering
+    DeploymentState._check_startup_replicas("deployment", "recovering", stop_on_slow=True)
+    DeploymentState.scale_deployment_replicas("deployment")
+    assert check.mock_calls == [call("deployment", "recovering", not waits)]
+    assert scale.mock_calls == ([] if waits else [call("deployment")])
