@@ -100,7 +100,7 @@ def check_reader(plan, rows, requests, cut):
 @given(st.integers(0, 23), engines.events(), engines.TIMES, st.booleans())
 def test_kernel_and_reader_match_oracle(seed, rows, q, inclusive):
     plan, stored, requests = sampled_plan(seed), rows[2:], rows[:5]
-    times = [row["at"] if i % 2 else q for i, row in enumerate(requests)]
+    times = [row["at"] if i % 2 and row["at"] is not None else q for i, row in enumerate(requests)]
     check_kernel(plan, stored, requests, times, inclusive)
     check_reader(plan, stored, requests, q)
 
