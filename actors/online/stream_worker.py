@@ -469,7 +469,7 @@ class StreamWorker:
 
     def _before(self, processor: StreamProcessor, now: int) -> int:
         """Returns the cutoff (UTC µs) at which events are deferred to a later step."""
-        return now - JOIN_DELAY if processor.follows_other_partitions else FOREVER
+        return now - JOIN_DELAY if processor.waits_for_appends else FOREVER
 
     def _idle_watermark(self, now: int) -> int:
         """Returns the watermark for a worker that was caught up at ``now`` (UTC µs).

@@ -162,11 +162,14 @@ class StreamProcessor:
         return self._source
 
     @property
-    def follows_other_partitions(self) -> bool:
-        """Whether events depend on other partitions or logs, whose appends may still be running."""
+    def waits_for_appends(self) -> bool:
+        """Whether events depend on appends that may still be running.
+
+        This includes their own partition: if a writer's clock is behind, its events get the time of
+        the last append, and ``previous()`` orders them together with that append's events.
+        """
         uses_previous = any(algebra.uses_previous for algebra in self._algebras.values())
-        has_stream_join = any(join.view.source.stream for join in self._source.joined_views)
-        return has_stream_join or (uses_previous and self._source.partitions > 1)
+        return uses_previous or any(join.view.source.stream for join in self._source.joined_views)
 
     @property
     def offset(self) -> int:

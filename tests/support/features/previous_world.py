@@ -98,7 +98,7 @@ class World:
     def read(self, partition: int, limit: int, is_flushed: bool) -> None:
         """Lets one processor read on, as its worker would."""
         processor = self.processors(self.view.source)[partition % self.view.source.partitions]
-        if processor.follows_other_partitions:
+        if processor.waits_for_appends:
             self.clock.advance(1)
         processor.step(limit)
         if is_flushed:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 from contextlib import closing
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -12,7 +13,7 @@ from tests.servers.collector import otlp_collector
 from tests.support.app.installation import wait_until
 from tondo.actors.online.stream_worker import StreamWorker, TracedEvents
 from tondo.features import Source
-from tondo.features.durations import MINUTE, SECOND
+from tondo.features.durations import FOREVER, MINUTE, SECOND
 from tondo.features.errors import Conflict, StreamPaused, TablePaused, Unavailable
 from tondo.features.stream.classifier import OUTCOMES
 from tondo.features.testing import ManualClock
@@ -30,7 +31,7 @@ class Partition:
     """A processor with nothing to read, whose log may be away; keeps up to when it has heard."""
 
     source = Source("taps", table="lake.taps", stream="taps", event_time="at")
-    follows_other_partitions = False
+    waits_for_appends = False
 
     def __init__(self) -> None:
         self.away = False
@@ -105,6 +106,18 @@ def test_only_an_erasures_refusal_is_no_failure(refusal, is_planned, monkeypatch
         wait_until(lambda: worker.health()["failing"], 30, "it is refused")
         assert worker.health()["is_paused"] == is_planned
         assert (worker._failure_count == 0) == is_planned
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+@pytest.mark.parametrize(("waits", "cutoff"), [(True, NOW - SECOND // 5), (False, FOREVER)])
+def test_new_events_wait_only_if_they_depend_on_other_appends(waits, cutoff, monkeypatch):
+    partition = Partition()
+    partition.waits_for_appends, partition.step = waits, Mock(return_value=0)
+    monkeypatch.setattr(gc, "set_threshold", lambda _: None)
+    name, clock = "tondo:stream:taps:0", ManualClock(NOW)
+    with closing(StreamWorker(name, lambda: partition, no_topic, 0.001, clock=clock)):
+        wait_until(lambda: partition.heard, 30, "a first round")
+        partition.step.assert_called_with(before=cutoff)
 
 
 def test_the_span_of_an_event_lasts_until_it_is_online() -> None:

@@ -109,10 +109,20 @@ def test_a_batch_is_ordered_across_restarts(stream: World) -> None:
 def test_an_older_event_at_the_same_append_time_corrects_the_head(stream: World) -> None:
     stream.publish()
     stream.push([event(2, 0)])
-    stream.read(0, 9, is_flushed=True)
+    (processor,) = stream.processors(stream.view.source)
+    processor.catch_up(1, stream.clock.now())  # unlike a worker's step, this does not wait
     stream.push([event(1, -5)], later=0)
     stream.read(0, 9, is_flushed=True)
     assert stream.check(REQUESTS) == [[1]]
+
+
+def test_a_later_append_does_not_change_what_was_served(stream: World) -> None:
+    """Appends share their time if a writer's clock is behind, even in a single partition."""
+    stream.publish()
+    stream.push([event(2, 0)])
+    stream.read(0, 9, is_flushed=True)
+    stream.push([event(1, -5)], later=0)
+    assert stream.check(REQUESTS) == [[2]]
 
 
 def test_a_head_is_built_from_events_that_left_the_log(
