@@ -1,7 +1,7 @@
 """A month of a platform's life in 90 minutes, from the wheel, on real servers, with crashes.
 
-``pytest -s`` prints the figures. ``SOAK_DAYS=8`` runs less of it, but then the check of growth
-fails, because Ray's logs are kept for seven of its days. Nothing else may run on the machine.
+``SOAK_DAYS=8`` runs less of it, but then the check of growth fails, because Ray's logs are kept for
+seven of its days. Nothing else may run on the machine.
 """
 
 from __future__ import annotations
@@ -182,6 +182,15 @@ def crash(month: Month, victim: str) -> None:
     before = wait_until(lambda: shop.pids(victim), PATIENCE_S, f"{victim} runs")
     kill(min(before))
     assert_eventually(lambda: shop.pids(victim) - before, PATIENCE_S, f"{victim} is replaced")
+
+
+@pytest.fixture(autouse=True)
+def show_figures(capsys: pytest.CaptureFixture[str]) -> Iterator[None]:
+    """Shows what a test printed even if it passes, because the manual publishes these figures."""
+    yield
+    figures = capsys.readouterr().out
+    with capsys.disabled():
+        print(f"\n{figures}", end="")
 
 
 def test_the_platform_kept_working(month: Month) -> None:
