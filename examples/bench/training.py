@@ -81,7 +81,7 @@ def _compare_on_ray(
     baselines = ["single-process XGBoost with the same files, rounds and threads"]
     with tempfile.TemporaryDirectory(dir=root) as temp_dir:
         folder = Path(temp_dir)
-        job, runs_dir = _create_job(folder, rows), folder / "runs"
+        job, runs_dir = create_job(folder, rows), folder / "runs"
         ray_timing, plain_timing = _time_fit(RayTrainer(runs_dir), job), _time_plain_fit(job)
         # One worker with both cores, and two with one each.
         two_core_timing = _time_fit(
@@ -107,7 +107,7 @@ def _compare_on_ray(
             ratios["network_speed_vs_plain_loop"] = speed / plain_speed
             baselines.append("a plain PyTorch training loop")
         if not is_module_missing("optuna"):
-            job = _create_job(folder, min(rows, SEARCH_ROWS))
+            job = create_job(folder, min(rows, SEARCH_ROWS))
             search_timings = compare_search(job, folder / "search")
             slow_search_timings = compare_slow_search(job, folder / "slow")
             values |= search_timings | slow_search_timings
@@ -118,7 +118,7 @@ def _compare_on_ray(
     return values, ratios, baselines
 
 
-def _create_job(folder: Path, rows: int) -> TrainingJob:
+def create_job(folder: Path, rows: int) -> TrainingJob:
     """Creates a binary classification training job with synthetic data."""
     rng = np.random.default_rng(SEED)
     paths = {}

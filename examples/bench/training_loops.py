@@ -136,7 +136,8 @@ def _run_plain_search(job: TrainingJob) -> None:
             "learning_rate": trial.suggest_float("learning_rate", 0.01, 0.3, log=True),
             "subsample": trial.suggest_float("subsample", 0.5, 1.0),
         }
-        booster = fit_booster(matrices, fixed_parameters | settings, job.rounds)
+        # XGBoost keeps the best score only with early stopping, which this patience never triggers.
+        booster = fit_booster(matrices, fixed_parameters | settings, job.rounds, job.rounds)
         return float(booster.best_score)
 
     sampler = optuna.samplers.TPESampler(seed=job.seed)

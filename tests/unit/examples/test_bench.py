@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
@@ -18,6 +19,8 @@ from tondo.examples.bench.load import LoadTarget
 from tondo.examples.bench.point_in_time import assert_values_close
 from tondo.examples.bench.prediction_parts import split_by_component, time_handler_steps
 from tondo.examples.bench.registry import BASELINES, run_bench
+from tondo.examples.bench.training import create_job
+from tondo.examples.bench.training_loops import compare_network, compare_search
 
 
 @pytest.mark.thorough
@@ -52,6 +55,14 @@ def test_the_smallest_one_has_its_figures(name: str, size: int) -> None:
     wrong = {what: count for what, count in found["values"].items() if "errors" in what}
     assert not any(wrong.values())
     assert min(ratio for ratio in found["ratios"].values() if ratio is not None) > 0
+
+
+@pytest.mark.thorough
+def test_the_plain_training_loops_run(tmp_path: Path) -> None:
+    """The command skips them while the platform is down, although they need no cluster."""
+    job = create_job(tmp_path, 1_000)
+    assert min(compare_network(job)) > 0
+    assert min(compare_search(job, tmp_path / "search").values()) > 0
 
 
 def test_what_cannot_be_measured_says_so(tondo: Tondo) -> None:
