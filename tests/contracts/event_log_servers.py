@@ -201,7 +201,8 @@ class Story:
     """One who appends and one who reads while the server dies and comes back."""
 
     def __init__(self, mortal: Mortal) -> None:
-        self._mortal = mortal
+        # Opened before the threads start, because the kill waits only for the writer.
+        self._writer, self._reader = mortal.open(1), mortal.open(1)
         self._acknowledged = threading.Semaphore(0)
         self.up, self.stop, self.written = (threading.Event() for _ in range(3))
         self.up.set()
@@ -214,7 +215,7 @@ class Story:
 
     def write(self) -> list[int]:
         """Appends three rows at a time; one that failed is looked for before it is tried again."""
-        log, end = self._mortal.open(1), 0
+        log, end = self._writer, 0
         while not self.stop.is_set():
             try:
                 assert log.append(0, numbered(end, end + 1, end + 2)) == end + 3
@@ -231,7 +232,7 @@ class Story:
 
     def read(self) -> list[Event]:
         """Reads on and on, to the end that there is once nobody appends."""
-        log, found, is_last = self._mortal.open(1), list[Event](), False
+        log, found, is_last = self._reader, list[Event](), False
         while not is_last or len(found) < settled(log):
             is_last = self.written.is_set()
             try:
