@@ -59,6 +59,7 @@ def measure(platform: Platform, folder: Path, size: int) -> tuple[Json, dict[str
     values = {"derived_input_rows": _LOADS * size, "derived_sql": sql, "derived_ray_data": ray_data}
     return values, {
         "derived_vs_duckdb": sql["derive_s"] / sql["plain_s"],
+        "derived_with_id_check_vs_duckdb": sql["derive_with_id_check_s"] / sql["plain_s"],
         "derived_vs_ray_data": ray_data["derive_s"] / ray_data["plain_s"],
     }
 

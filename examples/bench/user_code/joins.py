@@ -58,13 +58,15 @@ def measure(platform: Platform, folder: Path, size: int) -> tuple[Json, dict[str
         cases = {
             "join_text_function": _compare(_browsers, agents, str),
             "join_numpy_function": _compare(_nearest_depot_km, longitudes, float),
+            "join_trivial_function": _compare(_lengths, agents, int),
         }
-        trivial = _compare(_lengths, agents, int)
+    trivial = cases["join_trivial_function"]
     overhead_ns = round((trivial["join_s"] - trivial["direct_s"]) / size * 1e9)
-    values = {**cases, "join_trivial_function": trivial, "join_overhead_ns_per_row": overhead_ns}
-    return values, {
-        f"{name}_vs_direct": case["join_s"] / case["direct_s"] for name, case in cases.items()
-    }
+    ratios: dict[str, float | None] = {}
+    for name, case in cases.items():
+        ratios[f"{name}_vs_direct"] = case["join_s"] / case["direct_s"]
+        ratios[f"{name}_cpu_vs_direct"] = case["join_cpu_s"] / case["direct_cpu_s"]
+    return {**cases, "join_overhead_ns_per_row": overhead_ns}, ratios
 
 
 def _compare(function: Callable[[Any], Any], arguments: Any, result_type: type) -> Json:
@@ -84,10 +86,13 @@ def _compare(function: Callable[[Any], Any], arguments: Any, result_type: type) 
 
 def _time(function: Callable[[], Any]) -> tuple[float, float]:
     """Returns a call's elapsed seconds, and the CPU seconds of this process and its children."""
-    processes = [psutil.Process(), *psutil.Process().children()]
-    cpu_before, start_time = _cpu_seconds(processes), time.perf_counter()
+    children = psutil.Process().children()
+    children_before = _cpu_seconds(children)
+    # psutil counts in clock ticks of 10 ms, which is as long as the shortest direct call.
+    own_before, start_time = time.process_time(), time.perf_counter()
     function()
-    return time.perf_counter() - start_time, _cpu_seconds(processes) - cpu_before
+    elapsed_s, own_s = time.perf_counter() - start_time, time.process_time() - own_before
+    return elapsed_s, own_s + _cpu_seconds(children) - children_before
 
 
 def _cpu_seconds(processes: list[psutil.Process]) -> float:
