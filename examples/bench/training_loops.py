@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
@@ -80,17 +81,19 @@ def _train_plain_network(job: TrainingJob) -> None:
 def compare_search(job: TrainingJob, folder: Path) -> Json:
     """Times a hyperparameter search against a plain Optuna loop.
 
-    All trials run the same number of rounds. Tondo's time includes journaling and the repeated
-    trials that estimate noise.
+    The loop trains with the parameters that Tondo chose, because a trial's time depends on them
+    far more than on the tool. Tondo's time includes journaling and the repeated trials that
+    estimate noise.
     """
     import optuna  # noqa: F401 - keeps the import time out of both measurements
 
     job = replace(job, rounds=_ROUNDS)
     ports = Ports(LocalTrainer(), SystemClock(), ignore_progress)
+    plan = SearchPlan(read_space(_SEARCH_SPACE)[0], job.metric, _TRIALS)
     start_time = time.perf_counter()
-    search(SearchPlan(read_space(_SEARCH_SPACE)[0], job.metric, _TRIALS), job, folder, ports)
+    trials = search(plan, job, folder, ports)
     search_end = time.perf_counter()
-    _run_plain_search(job)
+    _run_plain_search(job, [t.parameters for t in trials.values() if not t.fold])
     plain_s = time.perf_counter() - search_end
     return {
         "search_s": round(search_end - start_time, 3),
@@ -123,7 +126,7 @@ def compare_slow_search(job: TrainingJob, folder: Path) -> Json:
     }
 
 
-def _run_plain_search(job: TrainingJob) -> None:
+def _run_plain_search(job: TrainingJob, chosen: Sequence[Mapping[str, Any]]) -> None:
     import optuna
 
     optuna.logging.set_verbosity(optuna.logging.WARNING)
@@ -131,13 +134,13 @@ def _run_plain_search(job: TrainingJob) -> None:
     fixed_parameters = {**job.parameters, "nthread": job.threads, "eval_metric": job.metric}
 
     def objective(trial: Any) -> float:
-        settings = {
-            "max_depth": trial.suggest_int("max_depth", 2, 8),
-            "learning_rate": trial.suggest_float("learning_rate", 0.01, 0.3, log=True),
-            "subsample": trial.suggest_float("subsample", 0.5, 1.0),
-        }
+        # The suggestions are not used, but making them is part of Optuna's time.
+        trial.suggest_int("max_depth", 2, 8)
+        trial.suggest_float("learning_rate", 0.01, 0.3, log=True)
+        trial.suggest_float("subsample", 0.5, 1.0)
+        parameters = {**fixed_parameters, **chosen[trial.number]}
         # XGBoost keeps the best score only with early stopping, which this patience never triggers.
-        booster = fit_booster(matrices, fixed_parameters | settings, job.rounds, job.rounds)
+        booster = fit_booster(matrices, parameters, job.rounds, job.rounds)
         return float(booster.best_score)
 
     sampler = optuna.samplers.TPESampler(seed=job.seed)
