@@ -12,17 +12,21 @@ from typing import Any
 import pytest
 import ray
 
+from tests.support.app.installation import wait_until
 from tests.support.features.pings import heads, ping, ping_view, published, undisturbed
 from tondo.actors.online.event_writer import start_event_writer
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
-from tondo.app.data.service.online import materialize, read_online_features
+from tondo.app.data.service.online import land_stream, materialize, read_online_features
+from tondo.app.errors import Unavailable
 from tondo.app.installation.actor_names import stream_actor_name
 from tondo.app.installation.cluster import Cluster, write_cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
+from tondo.app.streams.service import processors
 from tondo.app.streams.service.event_intake import EventWriter
 from tondo.app.streams.service.processors import current_node_id, start_worker
+from tondo.app.streams.service.workers import StreamWorkers, running_workers
 from tondo.features import FeatureView, col, count
 from tondo.features.definitions.library import resolve
 from tondo.features.durations import HOUR
@@ -192,3 +196,43 @@ def test_a_cut_by_a_clock_that_is_ahead_misses_nothing(platform: Platform, worke
         assert told["values"] == {"v__n": 6}
     finally:
         ray.kill(writer, no_restart=True)
+
+
+@pytest.mark.thorough
+def test_a_command_waits_for_a_worker_that_is_moving(
+    platform: Platform, worker: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The control loop stops a worker in one round, and starts it again in the next."""
+    name, address = stream_actor_name("pings", 0), ray.get_runtime_context().gcs_address
+    home, settings = str(platform.home.root), platform.settings.model_dump(mode="json")
+    platform.home.run.mkdir(parents=True)
+    write_cluster(platform.home.cluster, Cluster("moves", address, "", home, settings))
+    answered(worker.node.remote())
+    workers, get_actor = StreamWorkers(platform), ray.get_actor
+    workers.stop(name)
+    wait_until(lambda: name not in running_workers(), 60, "the worker has stopped")
+    platform.event_log("pings", 1).append(0, [{"id": "a", "k": "k0", "x": 1.0, "at": 1}])
+    successors = []
+
+    def start_after_a_miss(*arguments: Any, **options: Any) -> Any:
+        monkeypatch.setattr(ray, "get_actor", get_actor)
+        try:
+            return get_actor(*arguments, **options)
+        except ValueError:
+            successors.append(workers.start(name))
+            raise
+
+    monkeypatch.setattr(ray, "get_actor", start_after_a_miss)
+    try:
+        land_stream(platform, VIEW.source)
+        assert len(successors) == 1
+        assert platform.lake().scan("lake.pings").column("id").to_pylist() == ["a"]
+    finally:
+        workers.stop(name)
+
+
+@pytest.mark.thorough
+def test_a_command_gives_up_on_a_worker_that_never_starts(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(processors, "_START_TIMEOUT_S", 0.3)
+    with pytest.raises(Unavailable, match="tondo:stream:absent:0 is not running"):
+        processors.get_running_actor(ray, stream_actor_name("absent", 0))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import logging
 import shutil
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing
 from functools import partial
@@ -31,6 +32,9 @@ from tondo.serving.logs import add_log_fields, log_as_json
 if TYPE_CHECKING:
     from tondo.features.stream.log import EventLog
     from tondo.features.stream.processor import StreamProcessor
+
+_START_TIMEOUT_S = 30.0
+_POLL_INTERVAL_S = 0.1
 
 
 def source_for_stream(library: Library, stream: str) -> Source:
@@ -202,8 +206,15 @@ def start_worker(
 
 
 def get_running_actor(ray: Any, name: str) -> Any:
-    """Returns a platform actor by name. Raises Unavailable if it is not running."""
-    try:
-        return ray.get_actor(name, namespace=NAMESPACE)
-    except ValueError:
-        raise Unavailable(f"{name} is not running", "Run tondo status.") from None
+    """Returns a platform actor by name. Raises Unavailable if it does not start in time.
+
+    An actor that moves to another node is missing until the control loop's next step.
+    """
+    deadline = time.monotonic() + _START_TIMEOUT_S
+    while True:
+        try:
+            return ray.get_actor(name, namespace=NAMESPACE)
+        except ValueError:
+            if time.monotonic() >= deadline:
+                raise Unavailable(f"{name} is not running", "Run tondo status.") from None
+        time.sleep(_POLL_INTERVAL_S)
