@@ -54,6 +54,10 @@ class Unavailable(FeatureError, Transient):
     """A store or server did not respond, so the outcome is unknown."""
 
 
+class Interrupted(Unavailable):
+    """The process that handled a call has stopped. Its successor may handle the next call."""
+
+
 class ErasureInProgress(Exception):
     """A mixin for refusals that an erasure causes on purpose, and that end with it."""
 

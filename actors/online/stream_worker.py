@@ -27,7 +27,15 @@ from tondo.actors.memory import keep_memory_low
 from tondo.actors.online.feeding import FeedFactory, PlannedWait, format_error_line
 from tondo.actors.online.topic_copier import CopierClient
 from tondo.features.durations import FOREVER, SECOND
-from tondo.features.errors import Conflict, DamagedData, ErasureInProgress, NotFound, Unavailable
+from tondo.features.errors import (
+    Conflict,
+    DamagedData,
+    ErasureInProgress,
+    Interrupted,
+    NotFound,
+    TondoError,
+    Unavailable,
+)
 from tondo.features.online.store import Version
 from tondo.features.stream.classifier import OUTCOMES
 from tondo.features.stream.flush_throttle import JOIN_DELAY, FlushThrottle
@@ -245,7 +253,7 @@ class StreamWorker:
         """Returns the topic's watermark (UTC µs): no earlier messages will be appended."""
         now = self._clock.now()
         self._ensure_open()
-        self._topic_copier.call("settle")
+        self._call_copier("settle")
         return now
 
     def replay(self) -> dict[str, Any]:
@@ -256,7 +264,7 @@ class StreamWorker:
     def resume(self, start: str, dry_run: bool = False) -> list[str]:
         """Resumes consuming a stopped topic at ``start`` and returns the actions taken."""
         self._ensure_open()
-        return list(self._topic_copier.call("resume", start, dry_run))
+        return list(self._call_copier("resume", start, dry_run))
 
     def refresh(self) -> None:
         """Commits events validated under the old definitions, then loads the new definitions."""
@@ -323,7 +331,7 @@ class StreamWorker:
     def close(self) -> None:
         """Finishes the current step, takes a final snapshot and releases the partition.
 
-        Subsequent calls raise Unavailable.
+        Subsequent calls raise Interrupted.
         """
         self._stop_event.set()
         self._wake_event.set()
@@ -383,10 +391,20 @@ class StreamWorker:
         with self._lock:
             self._opened()
 
+    def _check_not_stopping(self) -> None:
+        if self._stop_event.is_set():
+            raise Interrupted(f"{self._thread.name} is moving to another node", "Try again.")
+
+    def _call_copier(self, method: str, *arguments: Any) -> Any:
+        try:
+            return self._topic_copier.call(method, *arguments)
+        except TondoError:
+            self._check_not_stopping()  # the copier stops before the processor does
+            raise
+
     def _opened(self) -> StreamProcessor:
         if self._processor is None:
-            if self._stop_event.is_set():
-                raise Unavailable(f"{self._thread.name} is moving to another node", "Try again.")
+            self._check_not_stopping()
             self._processor = self._build_processor()
             self._health.begin(self._processor.stats())
             self._topic_copier.follow(self._processor.source)
@@ -422,7 +440,7 @@ class StreamWorker:
 
     def _replay(self, start_offset: int) -> dict[str, Any]:
         self.land()  # dead letters are replayed from the lake
-        result = dict(self._topic_copier.call("replay", start_offset))
+        result = dict(self._call_copier("replay", start_offset))
         self.land()
         return result
 

@@ -11,9 +11,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import timedelta
 
-from tondo.app.errors import BadInput, Unavailable
+from tondo.app.errors import BadInput
+from tondo.app.installation.actor_calls import ActorCaller, remote_call
 from tondo.app.installation.actor_names import stream_actor_name
-from tondo.app.installation.cluster import NAMESPACE, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.times import format_time
 from tondo.examples.demo.report import DemoStepResult
@@ -155,7 +155,7 @@ def replay(stage: DemoContext, period: ReplayPeriod) -> ReplayStepResult:
         _open_logs(stage.platform, clock) as logs,
         open_prediction_client(stage.platform, FAMILY) as predict,
     ):
-        catch_up = _create_catch_up(stage, logs)
+        catch_up = _create_catch_up(stage)
         return play_turns(
             _load_turns(stage, period), logs, clock, period, catch_up, predict, stage.advance
         )
@@ -199,29 +199,19 @@ def append_events(events: Sequence[Event], logs: EventLogs, clock: ReplayClock) 
         logs[stream].append(0, [event.row for event in group])
 
 
-def _create_catch_up(context: DemoContext, logs: EventLogs) -> CatchUpCallback:
+def _create_catch_up(context: DemoContext) -> CatchUpCallback:
     """Returns a function that waits for the stream workers to catch up.
 
     Assumes one partition per stream. Raises Unavailable if a worker is not running or times out.
     """
-    ray = connect(context.cluster())
-    from ray.exceptions import GetTimeoutError
-
-    actors = {}
-    for stream in logs:
-        name = stream_actor_name(stream, 0)
-        try:
-            actors[stream] = ray.get_actor(name, namespace=NAMESPACE)
-        except ValueError:
-            raise Unavailable(f"{name} is not running", "Run tondo status.") from None
+    actors = ActorCaller(context.platform, context.cluster(), timeout_s=_TIMEOUT_S)
 
     def catch_up(offsets: Mapping[str, int], through: int) -> None:
-        calls = [actors[s].catch_up.remote(offset, through) for s, offset in offsets.items()]
-        try:
-            ray.get(calls, timeout=_TIMEOUT_S)
-        except GetTimeoutError:
-            raise Unavailable(
-                f"the stream workers did not respond within {_TIMEOUT_S:g} s", "Run tondo status."
-            ) from None
+        actors.call_each(
+            {
+                stream_actor_name(stream, 0): remote_call("catch_up", offset, through)
+                for stream, offset in offsets.items()
+            }
+        )
 
     return catch_up

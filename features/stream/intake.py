@@ -10,6 +10,7 @@ import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
+from itertools import accumulate
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +20,7 @@ import pyarrow as pa
 
 from tondo.features.algebra.view import event_ids
 from tondo.features.definitions.sources import Source
-from tondo.features.errors import Conflict
+from tondo.features.errors import Conflict, Interrupted
 from tondo.features.findings import Finding
 from tondo.features.offline.ingest import compute_load_digest
 from tondo.features.offline.shuffle.buckets import assign_buckets
@@ -34,6 +35,7 @@ from tondo.features.system.progress import ProgressCallback
 ORIGIN_FIELD = "__origin"
 """The log column that records each row's source file and row number."""
 _ROWS = 10_000
+_MAX_RESUMPTIONS = 5
 _PARTITION_KEY_TYPES = ("str", "int", "bool", "time")
 
 
@@ -105,8 +107,9 @@ def append_files(
         appended_count = 0
         for rows, last_attempt in pending_files.values():
             attempt = _start_attempt(folder, log, last_attempt)
-            for count in _append_missing_rows(log, source, rows, attempt):
-                appended_count += count
+            earlier_count = appended_count
+            for count in _append_file(log, source, rows, attempt):
+                appended_count = max(appended_count, earlier_count + count)
                 if progress is not None:
                     progress(
                         f"append {source.stream}", appended_count, max(appended_count, total_rows)
@@ -156,6 +159,19 @@ def partition_log_rows(
         partition: to_log_rows(rows.filter(pa.array(buckets == partition)))
         for partition in np.unique(buckets).tolist()
     }
+
+
+def _append_file(
+    log: EventLog, source: Source, file: TypedRows, attempt: _FileAttempt
+) -> Iterator[int]:
+    """Appends a file, resuming if the log's writer stops. Yields how many rows it has read."""
+    for _ in range(_MAX_RESUMPTIONS):
+        try:
+            yield from accumulate(_append_missing_rows(log, source, file, attempt))
+        except Interrupted:
+            continue
+        return
+    yield from accumulate(_append_missing_rows(log, source, file, attempt))
 
 
 def _append_missing_rows(

@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 import signal
 from collections.abc import Iterator
+from contextlib import closing, suppress
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -18,21 +20,23 @@ from tondo.actors.online.event_writer import start_event_writer
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.data.service.online import land_stream, materialize, read_online_features
+from tondo.app.data.service.stream_ingest import ingest_stream
 from tondo.app.errors import Unavailable
-from tondo.app.installation.actor_names import stream_actor_name
-from tondo.app.installation.cluster import Cluster, write_cluster
+from tondo.app.installation import actor_calls
+from tondo.app.installation.actor_names import EVENT_WRITER_NAME, stream_actor_name
+from tondo.app.installation.cluster import Cluster, actor_names, write_cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.app.streams.service import processors
 from tondo.app.streams.service.event_intake import EventWriter
 from tondo.app.streams.service.processors import current_node_id, start_worker
-from tondo.app.streams.service.workers import StreamWorkers, running_workers
+from tondo.app.streams.service.workers import StreamWorkers
 from tondo.features import FeatureView, col, count
 from tondo.features.definitions.library import resolve
 from tondo.features.durations import HOUR
 from tondo.features.offline.lake import OFFSET_COLUMN
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
+from tondo.features.stream import intake
 from tondo.features.testing import ManualClock
 from tondo.features.values.keys import key_bytes
 
@@ -40,6 +44,7 @@ pytestmark = pytest.mark.usefixtures("ray_session")
 
 VIEW = ping_view(1)
 LATER = FeatureView("w", entity=VIEW.entity, source=VIEW.source, features={"n": count(col("x"))})
+WORKER = stream_actor_name("pings", 0)
 VERSION = Version(view_id(VIEW), 1, 0, 1, 0)
 
 
@@ -198,41 +203,100 @@ def test_a_cut_by_a_clock_that_is_ahead_misses_nothing(platform: Platform, worke
         ray.kill(writer, no_restart=True)
 
 
-@pytest.mark.thorough
-def test_a_command_waits_for_a_worker_that_is_moving(
-    platform: Platform, worker: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The control loop stops a worker in one round, and starts it again in the next."""
-    name, address = stream_actor_name("pings", 0), ray.get_runtime_context().gcs_address
+@pytest.fixture
+def workers(platform):
+    """The worker and the event writer of a platform that commands find running."""
     home, settings = str(platform.home.root), platform.settings.model_dump(mode="json")
+    address = ray.get_runtime_context().gcs_address
     platform.home.run.mkdir(parents=True)
     write_cluster(platform.home.cluster, Cluster("moves", address, "", home, settings))
-    answered(worker.node.remote())
-    workers, get_actor = StreamWorkers(platform), ray.get_actor
-    workers.stop(name)
-    wait_until(lambda: name not in running_workers(), 60, "the worker has stopped")
-    platform.event_log("pings", 1).append(0, [{"id": "a", "k": "k0", "x": 1.0, "at": 1}])
-    successors = []
+    workers = StreamWorkers(platform)
+    answered(workers.start(WORKER).node.remote())
+    answered(start_event_writer(EventWriter, home).node.remote())
+    yield workers
+    workers.stop(WORKER)
+    ray.kill(ray.get_actor(EVENT_WRITER_NAME, namespace="tondo"), no_restart=True)
+    wait_until(lambda: not {WORKER, EVENT_WRITER_NAME} & set(actor_names(ray)), 60, "both stop")
 
-    def start_after_a_miss(*arguments: Any, **options: Any) -> Any:
-        monkeypatch.setattr(ray, "get_actor", get_actor)
-        try:
-            return get_actor(*arguments, **options)
-        except ValueError:
-            successors.append(workers.start(name))
-            raise
 
-    monkeypatch.setattr(ray, "get_actor", start_after_a_miss)
+def move_during_lookup(monkeypatch, name, nth, interrupt, start):
+    """Interrupts an actor once its nth lookup has found it, and replaces it two lookups later.
+
+    Returns the list that will hold the successor.
+    """
+    get_actor, lookups, successors = ray.get_actor, [], []
+
+    def lookup(wanted, **options):
+        if wanted != name or successors:
+            return get_actor(wanted, **options)
+        lookups.append(wanted)
+        if len(lookups) == nth + 2:
+            successors.append(start())
+        elif len(lookups) == nth + 1:
+            with suppress(ValueError):
+                ray.kill(get_actor(name, **options), no_restart=True)
+            wait_until(lambda: name not in actor_names(ray), 60, "the actor has stopped")
+        actor = get_actor(name, **options)
+        if len(lookups) == nth:
+            interrupt(actor)
+        return actor
+
+    monkeypatch.setattr(ray, "get_actor", lookup)
+    return successors
+
+
+def close(worker):
+    answered(worker.close.remote())
+
+
+def kill(actor):
+    ray.kill(actor, no_restart=True)
+    wait_until(lambda: is_dead(actor), 60, "the actor is dead")
+
+
+def is_dead(actor):
     try:
-        land_stream(platform, VIEW.source)
-        assert len(successors) == 1
-        assert platform.lake().scan("lake.pings").column("id").to_pylist() == ["a"]
-    finally:
-        workers.stop(name)
+        answered(actor.node.remote())
+    except ray.exceptions.RayActorError:
+        return True
+    return False
 
 
 @pytest.mark.thorough
-def test_a_command_gives_up_on_a_worker_that_never_starts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(processors, "_START_TIMEOUT_S", 0.3)
-    with pytest.raises(Unavailable, match="tondo:stream:absent:0 is not running"):
-        processors.get_running_actor(ray, stream_actor_name("absent", 0))
+@pytest.mark.parametrize("interrupt", [close, kill])
+def test_a_command_follows_a_worker_that_moves(platform, workers, monkeypatch, interrupt):
+    """The control loop stops a worker in one round, and starts it again in the next."""
+
+    def append_after(worker):
+        interrupt(worker)
+        with closing(platform.event_log("pings", 1)) as log:
+            log.append(0, [{"id": "a", "k": "k0", "x": 1.0, "at": 1}])
+
+    start = partial(workers.start, WORKER)
+    successors = move_during_lookup(monkeypatch, WORKER, 1, append_after, start)
+    land_stream(platform, VIEW.source)
+    assert len(successors) == 1
+    assert platform.lake().scan("lake.pings").column("id").to_pylist() == ["a"]
+
+
+@pytest.mark.thorough
+def test_a_command_follows_an_event_writer_that_moves(platform, workers, monkeypatch, tmp_path):
+    """The third append, of the second batch, reaches a writer that has stopped."""
+    path, ids = tmp_path / "pings.csv", [f"i{number}" for number in range(30)]
+    lines = [f"{id},k0,1,2024-01-01T00:00:00Z," for id in ids]
+    path.write_text("\n".join(["id,k,x,at,known", *lines]))
+    monkeypatch.setattr(intake, "_ROWS", 10)
+    start = partial(start_event_writer, EventWriter, str(platform.home.root))
+    successors = move_during_lookup(monkeypatch, EVENT_WRITER_NAME, 3, kill, start)
+    result = ingest_stream(platform, VIEW.source, [path], False, lambda *_: None)
+    assert len(successors) == 1
+    assert (result["rows"], result["duplicates"]) == (30, 0)
+    assert sorted(platform.lake().scan("lake.pings").column("id").to_pylist()) == sorted(ids)
+
+
+@pytest.mark.thorough
+def test_a_command_gives_up_on_a_worker_that_never_starts(platform, workers, monkeypatch):
+    monkeypatch.setattr(actor_calls, "_MOVE_TIMEOUT_S", 0.0)
+    workers.stop(WORKER)
+    with pytest.raises(Unavailable, match="tondo:stream:pings:0 is not running"):
+        land_stream(platform, VIEW.source)

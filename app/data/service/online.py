@@ -16,7 +16,8 @@ from tondo.app.data.results.online import MaterializeResult, OnlineValues
 from tondo.app.data.service.newest_events import NewestEvents
 from tondo.app.data.service.old_data import stale_data_warnings
 from tondo.app.data.service.placement import guard_move
-from tondo.app.errors import Conflict, NotFound, TondoError, Unavailable
+from tondo.app.errors import Conflict, NotFound, Unavailable
+from tondo.app.installation.actor_calls import ActorCaller, remote_call
 from tondo.app.installation.actor_names import (
     EVENT_WRITER_NAME,
     PREDICTION_WRITER_NAME,
@@ -27,7 +28,7 @@ from tondo.app.installation.cluster import Cluster, actor_names, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import read_pending, wait_for_erasures
 from tondo.app.installation.store_owner import check_online_stores
-from tondo.app.streams.service.processors import get_running_actor, open_local_processors
+from tondo.app.streams.service.processors import open_local_processors
 from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
@@ -55,7 +56,6 @@ if TYPE_CHECKING:
     from tondo.features.online.store import OnlineStore
     from tondo.features.stream.processor import StreamProcessor
 
-_WORKER_TIMEOUT_S = 300.0
 _LOCAL_STREAMS_LOCK = threading.Lock()
 """Concurrent loads take turns with local stream processors: a checkpoint has a single user."""
 
@@ -136,11 +136,12 @@ def _materialize(
             _flush_stream_locally(platform, source)
         start_heads = partial(_start_heads_locally, platform, view.source)
     else:
-        watermarks = [_flush_stream(cluster, source) for source in sources]
+        actors = ActorCaller(platform, cluster)
+        watermarks = [_flush_stream(actors, source) for source in sources]
         watermark = min((time for time in watermarks if time is not None), default=cutoff)
         if cutoff <= platform.clock.now():
             cutoff = min(cutoff, watermark)
-        start_heads = partial(_start_heads_on_cluster, cluster, view)
+        start_heads = partial(_start_heads_on_cluster, actors, view)
     report = materialize_view(
         view,
         platform.lake(),
@@ -303,14 +304,11 @@ def flush_to_lake(platform: Platform, library: Library) -> dict[str, int]:
     ray = connect(cluster)
     quiet_serve_logs()
     flush_predictions(platform.settings.serving.places)
-    workers = dict.fromkeys(name for each in library.sources() for name in stream_actor_names(each))
-    writers = prediction_writers(ray)
-    result_refs = [get_running_actor(ray, name).commit.remote() for name in writers]
-    result_refs += [get_running_actor(ray, name).land.remote() for name in workers]
-    return {
-        n: _row_count(result)
-        for n, result in zip([*writers, *workers], wait_for_actors(ray, result_refs), strict=True)
-    }
+    calls = dict.fromkeys(prediction_writers(ray), remote_call("commit"))
+    for source in library.sources():
+        calls |= dict.fromkeys(stream_actor_names(source), remote_call("land"))
+    results = ActorCaller(platform, cluster).call_each(calls)
+    return {name: _row_count(result) for name, result in zip(calls, results, strict=True)}
 
 
 def prediction_writers(ray: Any) -> list[str]:
@@ -323,54 +321,31 @@ def prediction_writers(ray: Any) -> list[str]:
     )
 
 
-def wait_for_actors(ray: Any, result_refs: list[Any]) -> list[Any]:
-    """Waits for the results of Ray actor calls. Raises Unavailable on timeout."""
-    from ray.exceptions import GetTimeoutError, RayTaskError
-
-    try:
-        return list(ray.get(result_refs, timeout=_WORKER_TIMEOUT_S))
-    except RayTaskError as error:
-        if isinstance(error.cause, TondoError):  # without the actor's traceback in its message
-            raise error.cause from None
-        raise
-    except GetTimeoutError:
-        raise Unavailable(
-            f"a worker did not respond within {_WORKER_TIMEOUT_S:g} s", "Run tondo status."
-        ) from None
-
-
 def land_stream(platform: Platform, source: Source) -> None:
     """Commits the events in a source's log to the lake, if the source has a stream."""
     cluster = platform.cluster()
     if cluster is None:
         _flush_stream_locally(platform, source)
     elif source.stream is not None:
-        ray = connect(cluster)
-        workers = [get_running_actor(ray, name) for name in stream_actor_names(source)]
-        wait_for_actors(ray, [worker.land.remote() for worker in workers])
+        ActorCaller(platform, cluster).call_all(stream_actor_names(source), "land")
 
 
-def _flush_stream(cluster: Cluster, source: Source) -> int | None:
+def _flush_stream(actors: ActorCaller, source: Source) -> int | None:
     """Flushes a source's stream to the lake and returns its watermark (UTC µs)."""
     if source.stream is None:
         return None
-    ray = connect(cluster)
-    workers = [get_running_actor(ray, name) for name in stream_actor_names(source)]
+    workers = stream_actor_names(source)
     if source.topic is None:
-        result_refs = [get_running_actor(ray, EVENT_WRITER_NAME).settled.remote(source.name)]
+        watermarks = actors.call_all([EVENT_WRITER_NAME], "settled", source.name)
     else:
-        result_refs = [worker.settled.remote() for worker in workers]
-    watermark = min(wait_for_actors(ray, result_refs))
-    wait_for_actors(ray, [worker.land.remote() for worker in workers])
-    return int(watermark)
+        watermarks = actors.call_all(workers, "settled")
+    actors.call_all(workers, "land")
+    return int(min(watermarks))
 
 
-def _start_heads_on_cluster(cluster: Cluster, view: FeatureView, version: Version) -> None:
-    ray = connect(cluster)
+def _start_heads_on_cluster(actors: ActorCaller, view: FeatureView, version: Version) -> None:
     names = [stream_actor_name(str(view.source.stream), p) for p in range(version.partitions)]
-    wait_for_actors(
-        ray, [get_running_actor(ray, n).start_head.remote(asdict(version)) for n in names]
-    )
+    actors.call_all(names, "start_head", asdict(version))
 
 
 def _local_processors(

@@ -12,18 +12,15 @@ from typing import Any
 import pyarrow as pa
 
 from tondo.app.data.results.loading import IngestResult
-from tondo.app.data.service.online import wait_for_actors
 from tondo.app.errors import BadInput
+from tondo.app.installation.actor_calls import ActorCaller, remote_call
 from tondo.app.installation.actor_names import EVENT_WRITER_NAME, stream_actor_names
-from tondo.app.installation.cluster import Cluster, connect
+from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.app.streams.service.event_sources import check_no_topic
 from tondo.app.streams.service.held_views import describe_lagging_views
-from tondo.app.streams.service.processors import (
-    get_running_actor,
-    open_local_processors,
-)
+from tondo.app.streams.service.processors import open_local_processors
 from tondo.features.definitions.sources import Source
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
@@ -79,7 +76,7 @@ def ingest_stream(
     dead_letter_snapshot = _dead_letter_snapshot(lake, source)
     conflict_warnings = [*_conflict_warnings(lake, source, typed_files)]
     with closing(_open_log(platform, source)) as log:
-        writer: Any = log if cluster is None else ForwardedLog(log, cluster, source.name)
+        writer: Any = log if cluster is None else ForwardedLog(log, platform, cluster, source.name)
         report = append_files(
             writer,
             source,
@@ -175,14 +172,16 @@ def _count_rule_violations(lake: Lake, source: Source, since: int | None) -> dic
 class ForwardedLog:
     """An event log proxy that reads directly and forwards appends to the cluster's writer."""
 
-    def __init__(self, log: EventLog, cluster: Cluster, source: str) -> None:
+    def __init__(self, log: EventLog, platform: Platform, cluster: Cluster, source: str) -> None:
         self._log, self._source = log, source
-        self._ray = connect(cluster)
+        self._actors = ActorCaller(platform, cluster, repeat=False)
 
     def append(self, partition: int, rows: Sequence[Mapping[str, Any]]) -> int:
-        """Durably appends rows in order, and returns the partition's new end offset."""
-        writer = get_running_actor(self._ray, EVENT_WRITER_NAME)
-        (end,) = wait_for_actors(self._ray, [writer.append.remote(self._source, partition, rows)])
+        """Durably appends rows in order, and returns the partition's new end offset.
+
+        Raises Interrupted if the writer stops, which leaves open whether it appended the rows.
+        """
+        (end,) = self._actors.call_all([EVENT_WRITER_NAME], "append", self._source, partition, rows)
         return int(end)
 
     def __getattr__(self, name: str) -> Any:
@@ -200,14 +199,10 @@ def _flush_and_count(platform: Platform, source: Source) -> dict[str, int]:
     else:
         with closing(_open_log(platform, source)) as log:
             end_offsets = [log.end(partition) for partition in range(source.partitions)]
-        ray = connect(cluster)
-        workers = [get_running_actor(ray, name) for name in stream_actor_names(source)]
-        result_refs = [
-            w.catch_up.remote(end, 0, wait=False)
-            for w, end in zip(workers, end_offsets, strict=True)
-        ]
-        stats = wait_for_actors(ray, result_refs)
-        wait_for_actors(ray, [worker.land.remote() for worker in workers])
+        actors, workers = ActorCaller(platform, cluster), stream_actor_names(source)
+        calls = [remote_call("catch_up", end, 0, wait=False) for end in end_offsets]
+        stats = actors.call_each(dict(zip(workers, calls, strict=True)))
+        actors.call_all(workers, "land")
     return {outcome: sum(each[outcome] for each in stats) for outcome in OUTCOMES}
 
 
@@ -220,9 +215,8 @@ def _wait_for_functions(platform: Platform, source: Source) -> list[Finding]:
             processor.wait_for_functions()
             stats.append(processor.stats())
     else:
-        ray, hint = connect(cluster), "To see its progress, run: tondo status"
-        workers = [get_running_actor(ray, name) for name in stream_actor_names(source)]
-        stats = wait_for_actors(ray, [worker.catch_up.remote(0, 0) for worker in workers])
+        hint, workers = "To see its progress, run: tondo status", stream_actor_names(source)
+        stats = ActorCaller(platform, cluster).call_all(workers, "catch_up", 0, 0)
     causes = {lag["view"]: lag["cause"] for each in stats for lag in each.get("lagging_views", ())}
     messages = describe_lagging_views(platform, source.name, causes, "behind its stream")
     return [Finding("not-online", message, hint, subject=source.name) for message in messages]

@@ -10,7 +10,8 @@ from typing import Any
 
 from tondo.app.data.service.online import materialization_lock, prediction_writers
 from tondo.app.erasure.service.runtime import LOCK_TIMEOUT_S, ErasureRuntime, T, retry
-from tondo.app.errors import Conflict, TondoError, Unavailable
+from tondo.app.errors import Conflict, Unavailable
+from tondo.app.installation.actor_calls import ActorCaller
 from tondo.app.installation.actor_names import (
     EVENT_WRITER_NAME,
     cache_actor_names,
@@ -20,7 +21,7 @@ from tondo.app.installation.cluster import Cluster, actor_names, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.other_nodes import HomePublisher
 from tondo.app.installation.pending_erasures import edit_pending, read_pending
-from tondo.app.streams.service.processors import current_node_id, get_running_actor
+from tondo.app.streams.service.processors import current_node_id
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import StreamPaused
@@ -38,7 +39,7 @@ class ClusterErasureRuntime(ErasureRuntime):
     is_live = True
 
     def __init__(self, platform: Platform, cluster: Cluster) -> None:
-        self._platform, self._ray = platform, connect(cluster)
+        self._platform, self._cluster, self._ray = platform, cluster, connect(cluster)
 
     def sync(self) -> None:
         retry(self._sync, Unavailable, _RECOVERY_TIMEOUT_S)
@@ -134,14 +135,16 @@ class ClusterErasureRuntime(ErasureRuntime):
     def _call(
         self, name: str, method: str, *arguments: Any, timeout_s: float | None = _CALL_TIMEOUT_S
     ) -> Any:
-        actor = get_running_actor(self._ray, name)
-        if not hasattr(actor, method):
-            raise Conflict(f"{name} was started by an earlier release", "Run tondo restart.")
+        def submit(actor: Any) -> Any:
+            if not hasattr(actor, method):
+                raise Conflict(f"{name} was started by an earlier release", "Run tondo restart.")
+            return getattr(actor, method).remote(*arguments)
+
+        actors = ActorCaller(self._platform, self._cluster, timeout_s=timeout_s)
         try:
-            return self._ray.get(getattr(actor, method).remote(*arguments), timeout=timeout_s)
+            return actors.call_each({name: submit})[0]
         except self._ray.exceptions.RayError as error:
-            if isinstance(cause := getattr(error, "cause", None), TondoError):
-                raise cause from None
+            cause = getattr(error, "cause", None)
             message = f"{name} failed: {type(cause or error).__name__}"
             raise Unavailable(message, "Run tondo status.") from error
 

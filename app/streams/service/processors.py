@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import logging
 import shutil
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing
 from functools import partial
@@ -16,9 +15,8 @@ from tondo.app.catalog.definitions import build_library
 from tondo.app.catalog.documents import deserialize_resource
 from tondo.app.catalog.view_versions import ActiveDefinitions
 from tondo.app.control.client import ActorControl
-from tondo.app.errors import Conflict, NotFound, Unavailable
+from tondo.app.errors import Conflict, NotFound
 from tondo.app.installation.actor_names import stream_actor_name
-from tondo.app.installation.cluster import NAMESPACE
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.pending_erasures import check_not_paused, read_pending
 from tondo.app.installation.settings import single_node_settings
@@ -32,9 +30,6 @@ from tondo.serving.logs import add_log_fields, log_as_json
 if TYPE_CHECKING:
     from tondo.features.stream.log import EventLog
     from tondo.features.stream.processor import StreamProcessor
-
-_START_TIMEOUT_S = 30.0
-_POLL_INTERVAL_S = 0.1
 
 
 def source_for_stream(library: Library, stream: str) -> Source:
@@ -203,18 +198,3 @@ def start_worker(
         node=node,
         tied=tied,
     )
-
-
-def get_running_actor(ray: Any, name: str) -> Any:
-    """Returns a platform actor by name. Raises Unavailable if it does not start in time.
-
-    An actor that moves to another node is missing until the control loop's next step.
-    """
-    deadline = time.monotonic() + _START_TIMEOUT_S
-    while True:
-        try:
-            return ray.get_actor(name, namespace=NAMESPACE)
-        except ValueError:
-            if time.monotonic() >= deadline:
-                raise Unavailable(f"{name} is not running", "Run tondo status.") from None
-        time.sleep(_POLL_INTERVAL_S)

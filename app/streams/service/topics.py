@@ -6,11 +6,10 @@ from collections import Counter
 from typing import Any
 
 from tondo.app.errors import BadInput, Conflict, Unavailable
+from tondo.app.installation.actor_calls import ActorCaller
 from tondo.app.installation.actor_names import stream_actor_names
-from tondo.app.installation.cluster import connect
 from tondo.app.installation.compose import Platform
 from tondo.app.streams.results import ReplayedTopic, ResumedTopic
-from tondo.app.streams.service.processors import get_running_actor
 from tondo.features.definitions.sources import Source
 
 
@@ -50,13 +49,5 @@ def _call_workers(
     cluster = platform.cluster()
     if cluster is None or not cluster.is_alive():
         raise Unavailable("the platform is not running", "Start it: tondo up")
-    ray = connect(cluster)
-    workers = [get_running_actor(ray, actor) for actor in stream_actor_names(source)]
-    try:
-        return list(
-            ray.get([getattr(worker, method).remote(*arguments, **options) for worker in workers])
-        )
-    except ray.exceptions.RayTaskError as error:
-        raise error.cause from None
-    except ray.exceptions.RayActorError:
-        raise Unavailable(f"a worker for {name} has stopped", "Run the command again.") from None
+    actors = ActorCaller(platform, cluster, timeout_s=None)
+    return actors.call_all(stream_actor_names(source), method, *arguments, **options)

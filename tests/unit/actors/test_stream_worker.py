@@ -14,7 +14,14 @@ from tests.support.app.installation import wait_until
 from tondo.actors.online.stream_worker import StreamWorker, TracedEvents
 from tondo.features import Source
 from tondo.features.durations import FOREVER, MINUTE, SECOND
-from tondo.features.errors import Conflict, StreamPaused, TablePaused, Unavailable
+from tondo.features.errors import (
+    BadInput,
+    Conflict,
+    Interrupted,
+    StreamPaused,
+    TablePaused,
+    Unavailable,
+)
 from tondo.features.stream.classifier import OUTCOMES
 from tondo.features.testing import ManualClock
 from tondo.serving.tracing.tracer import create_tracer
@@ -118,6 +125,25 @@ def test_new_events_wait_only_if_they_depend_on_other_appends(waits, cutoff, mon
     with closing(StreamWorker(name, lambda: partition, no_topic, 0.001, clock=clock)):
         wait_until(lambda: partition.heard, 30, "a first round")
         partition.step.assert_called_with(before=cutoff)
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+def test_a_stopping_worker_does_not_blame_the_call_for_its_closed_copier(monkeypatch):
+    """Its last snapshot comes after the copier has stopped, and before the processor does."""
+    partition, errors = Partition(), []
+
+    def settle():
+        try:
+            worker.settled()
+        except (BadInput, Interrupted) as error:
+            errors.append(type(error))
+        return 0
+
+    partition.snapshot = settle
+    monkeypatch.setattr(gc, "set_threshold", lambda _: None)
+    with closing(StreamWorker("tondo:stream:taps:0", lambda: partition, no_topic)) as worker:
+        settle()
+    assert errors == [BadInput, Interrupted]
 
 
 def test_the_span_of_an_event_lasts_until_it_is_online() -> None:

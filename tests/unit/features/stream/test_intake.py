@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from tests.support.features.memory_log import MemoryLog
 from tondo.features import Source
-from tondo.features.errors import BadInput, Conflict, Unavailable
+from tondo.features.errors import BadInput, Conflict, Interrupted, Unavailable
 from tondo.features.offline.ingest import open_rows
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.shuffle.buckets import assign_buckets
@@ -36,18 +36,18 @@ def append_files(log: MemoryLog, files: Sequence[Path], folder: Path, **more: An
 class TornLog(MemoryLog):
     """Fails at the n-th append, before or after the rows are in."""
 
-    def __init__(self, fails_at: int, is_after: bool) -> None:
+    def __init__(self, fails_at: int, is_after: bool, error=Unavailable) -> None:
         super().__init__(3, ManualClock())
-        self.left, self.is_after = fails_at, is_after
+        self.left, self.is_after, self.error = fails_at, is_after, error
 
     def append(self, partition: int, rows: Sequence[Mapping[str, Any]]) -> int:
         """Appends, unless it is time to fail."""
         self.left -= 1
         if self.left == 0 and not self.is_after:
-            raise Unavailable("torn")
+            raise self.error("torn")
         end = super().append(partition, rows)
         if self.left == 0:
-            raise Unavailable("torn")
+            raise self.error("torn")
         return end
 
 
@@ -125,6 +125,34 @@ def test_an_interrupted_file_is_finished_and_not_repeated(
     mine = [[row for row in rows if row[0] != "other"] for rows in rows_of(torn)]
     times = len(mine[0]) // len(rows_of(calm)[0])
     assert mine == [rows * times for rows in rows_of(calm)]
+
+
+@given(fails_at=st.integers(1, 24), is_after=st.booleans())
+def test_a_load_continues_when_the_writer_moves(tmp_path_factory, fails_at, is_after):
+    folder = tmp_path_factory.mktemp("files")
+    paths = [write(folder / "a.parquet", 60), write(folder / "b.parquet", 40, 100)]
+    calm, torn = MemoryLog(3, ManualClock()), TornLog(fails_at, is_after, Interrupted)
+    counts = []
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(intake, "_ROWS", 16)
+        append_files(calm, paths, folder / "calm")
+        result = append_files(
+            torn, paths, folder / "torn", progress=lambda _, done, __: counts.append(done)
+        )
+    assert torn.left <= 0
+    assert rows_of(torn) == rows_of(calm)
+    assert result.rows == counts[-1] == 100
+    assert counts == sorted(counts)
+
+
+def test_a_load_gives_up_on_a_writer_that_keeps_stopping(tmp_path, monkeypatch):
+    def stop(*_):
+        raise Interrupted("stopped")
+
+    log = MemoryLog(3, ManualClock())
+    monkeypatch.setattr(log, "append", stop)
+    with pytest.raises(Interrupted):
+        append_files(log, [write(tmp_path / "a.parquet", 5)], tmp_path / "files")
 
 
 def test_a_bad_file_keeps_all_out(tmp_path: Path) -> None:
