@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 
 import pytest
 
-from tests.scenarios.support import RECOVERY_S, change_deployment, haproxy_rows, wait_for
+from tests.scenarios.support import RECOVERY_S, change_deployment, haproxy_rows, running, wait_for
 from tests.support.app.installation import Installation, wait_until
 from tests.support.app.shop import DEPLOYMENT, FAMILY, Body
 from tests.support.app.traffic import Traffic
@@ -52,8 +52,9 @@ def test_a_model_gets_own_replicas_and_gives_them_back(
         change_deployment(platform, replicas="own")
         wait_for(platform, DEPLOYMENT, "Apart", RECOVERY_S)
         led_to(platform, traffic, OWN)
-        rows = {row["process"]: row["running"] for row in platform.api.status()}
-        assert rows[f"predictor replicas, {FAMILY}"] == "2"
+        # When the route changes, Serve takes each replica out for a moment to reconfigure it.
+        row = f"predictor replicas, {FAMILY}"
+        wait_until(lambda: running(platform)[row][1] == "2", 10, "both replicas run")
         assert traffic.failures == {}, "on the way there"
         for pid in platform.pids(f"ServeReplica:{OWN}:Predictor"):
             os.kill(pid, signal.SIGKILL)
