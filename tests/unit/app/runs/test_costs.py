@@ -45,9 +45,10 @@ def test_children_and_workers_count() -> None:
     The differences of sums are off by a rounding error.
     """
     meter = ComputeMeter()
-    subprocess.run([sys.executable, "-c", "sum(range(3_000_000))"], check=True)
+    spin = "import time\nwhile time.process_time() < 0.2: pass"
+    subprocess.run([sys.executable, "-c", spin], check=True)
     child = meter.elapsed()
-    assert (child.cpu > 0.01, child.gpu) == (True, 0)
+    assert (child.cpu > 0.15, child.gpu) == (True, 0)
     answer, taken = with_compute_time(
         lambda: count(ComputeTime(cpu=50, gpu=3)) or "done", gpus=0.5
     )()
