@@ -27,13 +27,15 @@ ROOT = RELEASED.parents[1]
 SINGLE_THREADED = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1"}
 """The tables are tiny, so more threads would only spin."""
 REPLAY = """
-import runpy, types
+import pathlib, runpy, types
 from tondo.features.online.loading import incremental
-incremental.metadata = types.SimpleNamespace(version=lambda name: "0.2.0")
+release = pathlib.Path("../release")
+incremental.metadata = types.SimpleNamespace(version=lambda name: release.read_text())
 runpy.run_module("tests.released.replay", run_name="__main__")
 """
 """Refreshes see the releases' version. Another one would load in full, and read no stored layer."""
-VERSIONS = (2, 3, 4)
+RELEASES = {2: "0.2.0", 3: "0.2.0", 4: "0.2.0", 5: "1.0.0.post20270104223451+3165.g8c11a89f"}
+VERSIONS = tuple(RELEASES)
 STEPS = {
     version: json.loads((RELEASED / f"home-v{version}.json").read_text())["steps"]
     for version in VERSIONS
@@ -63,8 +65,19 @@ ACCEPTED_CHANGES = {
         # Cached steps are reused only by the same code and libraries.
         "tondo train cafe.tea": ("answer.cached[] was", "answer.result.cached[] was"),
     },
+    5: {
+        # A model without a policy had no guardrails.
+        "tondo llm routes": tuple(f"answer[{n}].policy was '', and is 'default'" for n in (0, 1)),
+        # Cached steps are reused only by the same code and libraries.
+        "tondo train cafe.tea": ("answer.cached[] was", "answer.result.cached[] was"),
+    },
 }
 """Differences that lose neither a key nor stored data, by format and start of the step."""
+ACCEPTED_IN_ALL = {
+    # Among several projects, a new key must name one, or ask for all of them.
+    "api POST /keys": ("status 400:",),
+    "api DELETE /keys/temporary": ("status 404:",),
+}
 STORED_GUESTS = [
     ({"espresso": 18, "latte": 2}, 1_140, 44),
     ({"latte": 18, "tea": 4}, 6_400, 84),
@@ -82,6 +95,7 @@ def outcomes(tmp_path_factory: pytest.TempPathFactory) -> Outcomes:
     paths = []
     for version, file in files.items():
         paths += [unpacked(file.parent, version), RELEASED / f"home-v{version}.json", file]
+        file.with_name("release").write_text(RELEASES[version])
     process = subprocess.run(
         [sys.executable, "-c", REPLAY, *map(str, paths)],
         cwd=ROOT,
@@ -117,7 +131,7 @@ def test_every_step_answers_as_in_the_release(outcomes: Outcomes, version: int) 
             if step == "tondo audit -o json":  # later releases audit more of the earlier steps
                 answer = answer[: len(recorded["answer"])]
             changes = list(differences(recorded["answer"], answer))
-        for start, accepted in ACCEPTED_CHANGES.get(version, {}).items():
+        for start, accepted in (ACCEPTED_IN_ALL | ACCEPTED_CHANGES.get(version, {})).items():
             if step.startswith(start):
                 changes = [change for change in changes if not change.startswith(accepted)]
         problems += [f"{step}: {change}" for change in changes]
@@ -130,7 +144,7 @@ def test_training_continues_the_version_numbers(outcomes: Outcomes, version: int
     assert last_answer(outcomes, version, "tondo train shop.returned")["version"] == 3
 
 
-@pytest.mark.parametrize(("version", "start"), [(3, 6), (4, 5)])
+@pytest.mark.parametrize(("version", "start"), [(3, 6), (4, 5), (5, 5)])
 def test_a_kafka_topic_resumes_at_the_stored_offset(
     outcomes: Outcomes, version: int, start: int
 ) -> None:
@@ -196,6 +210,25 @@ def test_stored_exports_are_imported_as_the_same_versions(outcomes: Outcomes) ->
     for family in ("shop.returned", "cafe.tea"):
         answer = last_answer(outcomes, 4, f"tondo models import {family} ../cafe/")
         assert answer["version"] == f"{family}:1"
+
+
+def test_an_erased_key_stays_hidden_in_external_tables(outcomes: Outcomes) -> None:
+    """The release had erased ``r7``, whose fines and fares are still in the external tables."""
+    kept, erased = last_answer(outcomes, 5, "cat accounts.csv")
+    assert (kept["rider"], kept["fined__total"], kept["charged__total"]) == ("r1", 60, 106)
+    assert (erased["rider"], erased["fined__total"], erased["charged__total"]) == ("r7", "", "")
+
+
+def test_a_hybrid_source_adds_new_events_to_its_table_and_stream(outcomes: Outcomes) -> None:
+    """The table has fares of 6, the stored stream one of 100, and the new event is one of 1,000."""
+    answer = last_answer(outcomes, 5, "tondo features get charged")
+    assert answer["values"] == {"charged__total": 1_106}
+
+
+def test_stored_code_with_short_import_names_is_served(outcomes: Outcomes) -> None:
+    """The class computes its scale of 300 minutes with ``features``; the rider has 310."""
+    answer = last_answer(outcomes, 5, "service POST /v1/models/long")
+    assert answer["predictions"] == pytest.approx([310 / 610])
 
 
 @pytest.mark.parametrize(

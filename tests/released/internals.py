@@ -50,16 +50,22 @@ def remote_class() -> type[Any]:
 
 def unexported_classes() -> dict[str, type[Any]]:
     """The classes of objects that programs receive but never import, by their usual name."""
+    from tondo.app.client.display import Listing
+    from tondo.app.client.summarized import ComparisonListing, SummarizedBacktest, SummarizedRun
     from tondo.app.projects.client import PendingChange
     from tondo.training.dataset import Dataset, Split, TrainingFrame
     from tondo.training.steps import RunContext
 
     return {
+        "backtest": SummarizedBacktest,
         "change": PendingChange,
+        "comparison": ComparisonListing,
         "context": RunContext,
         "context.frame": TrainingFrame,
         "dataset": Dataset,
         "dataset.test": Split,
+        "listing": Listing,
+        "run": SummarizedRun,
     }
 
 

@@ -17,7 +17,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from tests.released import cafe_project, write_home_v2
+from tests.released import cafe_project, fleet_project, write_home_v2
 from tests.released.answers import common_part, shape_of
 from tests.released.write_home_v2 import GUESTS, MESSAGES, SPINE, predict
 
@@ -54,6 +54,8 @@ TEA = f"POST /v1/models/tea/predict?explain=1 {GUESTS}"
 DRINKS = json.dumps({"rows": [{"request": {"drink": drink}} for drink in cafe_project.SIZES]})
 CAFE_SPINE = "--spine ../cafe/questions.csv"
 LABEL = "--label has_tea --project ../cafe"
+RIDER = '{"entities": {"rider": "r1"}}'
+RIDERS = "--spine ../fleet/questions.csv"
 NEWLINE = "\n"
 
 # "=" pins the values of an answer, "~" only its keys and their types, "!" the keys of an error,
@@ -142,6 +144,25 @@ STEPS = f"""
 = cat habits.parquet
 ~ tondo models predict cafe.tea:1 {CAFE_SPINE} --out tea.csv
 = cat tea.csv
+
+= tondo features get accounts --key rider=r1 {AT}
+= tondo features get accounts --key rider=r7 {AT}
+= tondo features get accounts --key rider=r1
+= tondo features get accounts --key rider=r7
+~ tondo features join {RIDERS} --features accounts --out accounts.csv
+= cat accounts.csv
+= service POST /v1/models/active/predict?explain=1 {RIDER}
+= service POST /v1/models/long/predict {RIDER}
+= service POST /v1/models/nearby/predict {RIDER[:-1]}, "k": 3}}
+{NEWLINE.join(f"= tondo models show fleet.{name}:1" for name in ("active", "nearby", "sketch"))}
+~ tondo models predict fleet.sketch:1 {RIDERS} --out sketch.csv
+= cat sketch.csv
+~ tondo models predict fleet.nearby {RIDERS} --k 3 --out nearby.parquet
+= cat nearby.parquet
+~ tondo features describe fares
+= tondo llm prompts show cafe/regular
+= tondo features ingest fares ../fleet/later-fares.csv --stream
+= tondo features get charged:* --key rider=r1
 
 ~ tondo status
 ~ tondo doctor
@@ -422,7 +443,7 @@ def expectation(mark: str, step: str, first: Any, second: Any) -> dict[str, Any]
     answers = [first["answer"], second["answer"]]
     if mark != "=":
         answers = [shape_of([None if mark == "." else answer]) for answer in answers]
-    user_texts = inspect.getsource(write_home_v2) + inspect.getsource(cafe_project)
+    user_texts = "".join(map(inspect.getsource, (write_home_v2, cafe_project, fleet_project)))
     # The exit code of doctor depends on the machine.
     status = "<number>" if step.startswith("tondo doctor") else first["status"]
     return {

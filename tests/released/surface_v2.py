@@ -27,19 +27,28 @@ PACKAGES = (
     *("tondo.genai_gateway", "tondo.serving", "tondo.training"),
 )
 DOCUMENTED = {
+    "tondo.features.durations": ("DAY",),
+    "tondo.features.findings": ("Finding", "FindingError"),
     "tondo.training.canvas": ("CanvasModel", "Gates", "Resources", "Spine", "TimeSplit"),
     "tondo.training.gallery": ("Metric",),
     "tondo.training.steps": ("assemble", "evaluate", "fit", "prepare", "train"),
 }
 """Names outside those packages' ``__all__`` that the documentation or the examples use."""
 DOCUMENTED_MEMBERS = {
+    "backtest": ("periods", "predictions"),
     "change": ("apply", "is_empty", "planned"),
+    "comparison": ("to_pandas",),
     "context": ("folder", "frame", "model"),
     "context.frame": ("is_refit",),
     "dataset": ("frame", "test", "train", "validate"),
     "dataset.test": ("label", "matrix"),
+    "listing": ("to_arrow", "to_pandas"),
+    "run": (
+        *("explanations", "fitted_model", "importances", "inputs", "predictions", "segments"),
+        "trials",
+    ),
 }
-"""Members of what ``Store.change`` returns, and of the arguments of a custom training step."""
+"""Members of what the methods of ``Store`` return, and of the arguments of a training step."""
 GATEWAY_CONFIG = {
     "providers": {"NAME": {"schema": "echo"}},
     "models": {"NAME": {"targets": [{"provider": "NAME", "model": "echo"}]}},

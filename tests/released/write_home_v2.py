@@ -11,7 +11,8 @@ import sys
 from contextlib import chdir
 from pathlib import Path
 
-from tests.released import cafe_project, internals
+import tondo
+from tests.released import cafe_project, fleet_project, internals
 from tests.released.replay import enter, run_steps, set_clock
 
 WRITTEN_AT = "2026-12-26T09:00:00Z"
@@ -194,6 +195,28 @@ policies:
       - {step: secrets, action: refuse}
       - {step: pii, action: replace}
 """
+MODELS_V5 = """models:
+  unguarded: {targets: [{provider: echo, model: echo}]}
+  head-waiter: {targets: [{provider: cluster, model: waiter}]}
+"""
+FEATURE_PROMPT = """model: echo
+messages: [{role: user, content: "Thank {{guest}} for {{bills}} visits."}]
+variables: {guest: {}, bills: {type: integer, feature: "paying:bills"}}
+features: {service: regulars, entities: [guest]}
+"""
+KEYS_V5 = {
+    "scoring": "keys create scoring --only models/returned",
+    "lookup": "keys create lookup --only features/regulars",
+    "sending": "keys create sending --only sources/orders",
+    "viewer": "keys create viewer --role viewer",
+    "developer": "keys create developer --role developer",
+    "gardener": "keys create gardener --role developer --project garden",
+    "cafe-owner": "keys create cafe-owner --role owner --project cafe",
+    "cafe/till": "keys create cafe/till",
+    "gateway-default": "llm keys create anyone",
+    "gateway-cafe": "llm keys create barista --project cafe",
+}
+"""The command that creates each key, by the name under which the recording has its secret."""
 QUESTIONS = "customer,amount,asked_at\n" + "".join(
     f"c{number % 8},{10 * number},2026-11-{number + 1:02d}T00:00:00Z\n" for number in range(12)
 )
@@ -402,6 +425,41 @@ def start_follower(keys: dict[str, str]) -> None:
     run("sync", f"follower POST /v1/models/tea/predict {GUESTS}", keys=keys, request_prefix="kiosk")
 
 
+def fill_fleet() -> None:
+    """Leaves an erasure that external tables keep incomplete, three served models and a draft."""
+    for name, text in fleet_project.files().items():
+        write(name, text)
+    fleet_project.write_tables()
+    write("project.yaml", documents(*fleet_project.RESOURCES))
+    run(
+        "tondo apply . --yes",
+        "tondo features ingest rides rides.parquet",
+        "tondo features ingest docks docks.parquet",
+        "tondo features ingest fares fares.csv --stream",
+        "tondo features materialize riding docking fined charged",
+    )
+    erase = f"tondo features erase rider --key rider={fleet_project.ERASED_RIDER} --yes -o json"
+    (outcome,) = run_steps([erase], {}, "")
+    if outcome["status"] != 1 or not isinstance(outcome["answer"], dict):
+        raise SystemExit(f"{erase}: {outcome}")
+    for name in ("active", "nearby", "long"):
+        run(
+            f"tondo train fleet.{name} --local",
+            f"tondo models promote fleet.{name}:1 --force --reason first",
+        )
+    run("reconcile", "tondo features materialize riding docking fined charged", "reconcile")
+    tondo.open(project="fleet").train(fleet_project.draft_model(), local=True)
+
+
+def grant_access() -> dict[str, str]:
+    """Stores keys of each kind, and prompts and gateway models that reach the cafe's data."""
+    write(".tondo/llm/gateway.yaml", GATEWAY.replace("models:\n", MODELS_V5))
+    write("prompts/regular.yaml", FEATURE_PROMPT)
+    for name in ("regular", "cafe/regular", "garden/regular"):
+        run(f"tondo llm prompts add {name} prompts/regular.yaml")
+    return {name: run(f"tondo {command}") for name, command in KEYS_V5.items()}
+
+
 def main(version: int, folder: Path) -> None:
     """Writes ``shop`` with the home inside, the other projects, and the keys that were created."""
     (folder / "shop").mkdir(parents=True)
@@ -428,6 +486,11 @@ def main(version: int, folder: Path) -> None:
             export_models()
         start_follower(keys)
         run("uptime 0", "uptime 3")
+    if version >= 5:
+        (folder / "fleet").mkdir()
+        with chdir(folder / "fleet"):
+            fill_fleet()
+        keys |= grant_access()
     run(predict("pipeline", 1), keys=keys, request_prefix="spooled")
     write("../keys.json", json.dumps(keys))
 
