@@ -57,7 +57,7 @@ setup_commands:
   - |
     cat > ~/tondo.yaml <<'END'
     home: ~/tondo-home
-    http: {host: 0.0.0.0}
+    http: {host: 0.0.0.0} # with TLS; clients trust /var/tmp/tondo/tls/ca.crt (docs/operate/tls.md)
     state: {url: "postgresql://tondo@db.example.com/tondo"}
     storage: {url: "s3://company-tondo/production"}
     online: {store: cassandra, cassandra_contact_points: cassandra.example.com}

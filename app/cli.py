@@ -8,13 +8,14 @@ import sys
 import traceback
 from collections.abc import Sequence
 from functools import cache
+from pathlib import Path
 from typing import Any
 
 import typer
 
-from tondo.app.client.session import new_session
+from tondo.app.client.session import new_session, platform
 from tondo.app.command_tree import COMMAND_NAMES, build_app
-from tondo.app.errors import SettingsError, Usage
+from tondo.app.errors import SettingsError, TondoError, Usage
 from tondo.app.installation import entry_point
 from tondo.app.terminal.finding_history import FindingHistory
 from tondo.app.terminal.findings import printing_findings
@@ -64,7 +65,7 @@ def run(arguments: Sequence[str]) -> int:
     try:
         tree = _command_tree(*command[:1])
         name = _command_name(tree, command)
-        history = None if entry_point.is_background else FindingHistory(name)
+        history = None if entry_point.is_background else FindingHistory(_findings_folder, name)
         with new_session(name), printing_findings(history):
             for warning in repeated_option_warnings(tree, command):
                 print_note(f"Warning: {warning}")
@@ -80,6 +81,15 @@ def run(arguments: Sequence[str]) -> int:
     except KeyboardInterrupt:
         _print_error("interrupted", "")
         return EXIT_INTERRUPTED
+
+
+def _findings_folder() -> Path | None:
+    """Returns the folder in the command's home, unless that is remote or does not exist yet."""
+    try:
+        home = platform().home
+    except TondoError:
+        return None
+    return home.finding_texts if home.catalog.exists() or home.run.exists() else None
 
 
 def _command_name(tree: Any, arguments: Sequence[str]) -> str:

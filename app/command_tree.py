@@ -79,7 +79,7 @@ SECTIONS = {
         "restart": "app.cluster.commands.lifecycle",
         "doctor": "app.diagnostics.commands.status",
         "backup": "app.backup.commands",
-        "restore": "app.backup.commands",
+        "restore": "app.restore.commands",
         "transfer": "app.backup.commands",
     },
     "Set up a cluster": {

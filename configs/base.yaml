@@ -4,16 +4,18 @@
 home: .tondo                    # all state; relative to the current directory
 
 http:
-  host: 127.0.0.1               # any address but loopback is reachable from outside
+  host: 127.0.0.1               # any address but loopback is reachable from outside, and gets TLS
   port: 8000                    # predictions, events, control API, console and gateway
   auth: "on"                    # whether requests need a key; "off" only on loopback
   api: auto                     # the control API; on loopback, auto collects metrics from first use
 
 tls:
-  certificate_file: ""          # certificate chain (PEM) for HTTP and gRPC; enables TLS
+  certificate_file: ""          # certificate chain (PEM) for HTTP and gRPC; empty: generated beyond loopback
   key_file: ""                  # private key of that certificate
+  names: ""                     # more host names for a generated certificate, comma-separated
+  proxy: false                  # declares that a proxy in front provides TLS, so none is generated
   local_port: 8480              # with a certificate: plain HTTP on loopback, for Tondo's own calls
-  node_ca_file: ""              # certificate of a CA for this cluster alone; enables TLS between nodes
+  node_ca_file: ""              # a CA for TLS between this cluster's nodes; empty: derived from Ray's token
   node_ca_key_file: ""          # private key of that CA, with which each node signs its own certificate
 
 audit:
@@ -76,6 +78,9 @@ control:
   validation_timeout_s: 120.0   # timeout for validating a new model version
   staging_timeout_s: 60.0       # timeout for all replicas to load a new version
   keep_logs_s: 604800           # how long Ray's logs of ended processes are kept; 0: forever
+
+followers:
+  lease_s: 86400                # how long a follower that is cut off keeps serving
 
 alerts:
   webhook_url: ""               # receives every alert as JSON

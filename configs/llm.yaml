@@ -10,6 +10,8 @@ providers:
   echo: {schema: echo}
   local: {schema: minilm}     # a small embedding model in the gateway's own process
 
+# A model without a policy gets `default`, which refuses secrets and replaces personal data.
+# To turn that off, write `policy: none`.
 models:
   echo:
     targets: [{provider: echo, model: echo}]

@@ -3,7 +3,7 @@
 # `make cluster-demo` starts all of these servers on one machine, and runs the flights with this file.
 
 http:
-  host: 0.0.0.0                 # every machine serves predictions, with an API key
+  host: 0.0.0.0                 # every machine serves predictions, with TLS and an API key
 
 # ray:                          # a Redis of its own lets the cluster survive the loss of its head
 #   redis_url: redis://ray-redis.example.com:6379

@@ -26,6 +26,7 @@ from tondo.genai_gateway.money.price_data import PriceTable
 from tondo.genai_gateway.money.prices import Price
 from tondo.genai_gateway.money.tokens import open_tokenizer
 from tondo.genai_gateway.prompts.calling import FeatureServiceClient, StoredPrompts
+from tondo.genai_gateway.prompts.readers import ServiceReadersFile
 from tondo.genai_gateway.prompts.store import PromptStore
 from tondo.genai_gateway.providers.adapter import Adapter
 from tondo.genai_gateway.providers.anthropic import AnthropicAdapter, VertexClaudeAdapter
@@ -47,6 +48,8 @@ class GatewayParts:
 
     ``hosted_models`` is the file that lists those, and ``relay`` reaches their replicas.
     ``secrets`` has values, by reference, for the secrets that this machine lacks.
+    ``service_readers`` is the file that says which projects may read which features. All replicas
+    must have the same ``pseudonym_key``, or their embeddings of personal data would differ.
     """
 
     replica: str
@@ -59,6 +62,8 @@ class GatewayParts:
     hosted_models: Path | None = None
     relay: Relay = no_relay
     secrets: Mapping[str, str] = field(default_factory=dict, repr=False)
+    service_readers: Path | None = None
+    pseudonym_key: bytes = field(default=b"", repr=False)
 
 
 def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
@@ -81,7 +86,9 @@ def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
     allowance = Allowance(parts.ledger, parts.replica, clock)
     dispatcher = Dispatcher(backends, clock)
     cache_layer = CacheLayer(dispatcher, MemoryCache(clock), clock)
-    guardrail_layer = GuardrailLayer(cache_layer, config.policies, cache_layer.evict)
+    guardrail_layer = GuardrailLayer(
+        cache_layer, config.policies, cache_layer.evict, parts.pseudonym_key
+    )
     urls = {p.name: p.base_url for p in config.providers if p.base_url and not p.private}
     prices = PriceTable({config.hosting_provider: Price(), **config.prices}, urls)
 
@@ -121,7 +128,9 @@ def _open_prompts(
         client = FeatureServiceClient(
             upstreams[features.private], url, _find_secret(features.secret, parts)
         )
-    return StoredPrompts(parts.prompts, client, routes.prompt)
+    return StoredPrompts(
+        parts.prompts, client, routes.prompt, ServiceReadersFile(parts.service_readers)
+    )
 
 
 class _BackgroundTasks:

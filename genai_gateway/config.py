@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from tondo.genai_gateway.errors import BadRequest, ConfigurationError
-from tondo.genai_gateway.guardrails.policy import Policy, read_policy
+from tondo.genai_gateway.guardrails.policy import DEFAULT_POLICY, NO_POLICY, Policy, read_policy
 from tondo.genai_gateway.keys import ProjectLimits
 from tondo.genai_gateway.money.prices import Price, read_price
 from tondo.genai_gateway.reading import FieldReader
@@ -95,7 +95,8 @@ def _parse_config(fields: FieldReader) -> GatewayConfig:
     config = GatewayConfig(
         providers=tuple(_parse_provider(name, f) for name, f in fields.named("providers")),
         routes={name: _parse_route(name, f) for name, f in fields.named("models")},
-        policies={name: read_policy(name, f, folder) for name, f in fields.named("policies")},
+        policies={DEFAULT_POLICY.name: DEFAULT_POLICY}
+        | {name: read_policy(name, f, folder) for name, f in fields.named("policies")},
         prices={name: read_price(f) for name, f in fields.named("prices")},
         projects={name: _parse_project_limits(f) for name, f in fields.named("projects")},
         max_body_bytes=fields.integer("max_body_bytes", least=1_000) or 8 * 1024 * 1024,
@@ -178,6 +179,7 @@ def _parse_route(name: str, fields: FieldReader) -> Route:
         cache_by=fields.text("cache_by", "words"),
         max_output_tokens=fields.integer("max_output_tokens", least=1) or 4096,
         allow_unpriced=bool(fields.flag("allow_unpriced")),
+        projects=_parse_projects(fields),
     )
     if not targets:
         raise fields.invalid_value_error("targets", "at least one target", [])
@@ -186,6 +188,15 @@ def _parse_route(name: str, fields: FieldReader) -> Route:
     for section in (fields, timeouts, retries):
         _reject_unknown(section)
     return route
+
+
+def _parse_projects(fields: FieldReader) -> frozenset[str] | None:
+    if fields.data.get("projects") is None:
+        return None
+    names = fields.items("projects")
+    if not all(isinstance(name, str) and name for name in names):
+        raise fields.invalid_value_error("projects", 'a list of projects, or ["*"]', names)
+    return frozenset(names)
 
 
 def _parse_seconds(fields: FieldReader, name: str, default: float) -> float:
@@ -243,7 +254,7 @@ def _check_references(config: GatewayConfig) -> None:
                 raise _undefined_reference_error(
                     route, "provider", target.provider, "providers", providers
                 )
-        if route.policy and route.policy not in config.policies:
+        if route.policy not in ("", NO_POLICY, *config.policies):
             raise _undefined_reference_error(
                 route, "policy", route.policy, "policies", config.policies
             )

@@ -37,6 +37,8 @@ RERANK = "rerank"
 ANTHROPIC = "anthropic"
 GEMINI = "gemini"
 CONVERSE = "converse"
+TOKEN_IDS = "token numbers"
+"""The type of an input that the client has already tokenized."""
 
 Role = Literal["system", "developer", "user", "assistant", "tool"]
 StopReason = Literal["stop", "length", "tools", "filter", "stop_sequence", "pause", "other"]

@@ -19,9 +19,9 @@ from tondo.genai_gateway.errors import Forbidden, NotFound
 from tondo.genai_gateway.exchange import Exchange
 from tondo.genai_gateway.guardrails.layer import GuardrailLayer
 from tondo.genai_gateway.hosting.routes import RouteTable
-from tondo.genai_gateway.keys import Caller
+from tondo.genai_gateway.keys import CALLER_HEADER, Caller
 from tondo.genai_gateway.money.layer import MeteringLayer
-from tondo.genai_gateway.prompts.calling import PromptCall, StoredPrompts
+from tondo.genai_gateway.prompts.calling import StoredPrompts, closed_model_error
 from tondo.genai_gateway.records.record import RecordingLayer
 from tondo.genai_gateway.surfaces.embeddings import (
     format_embedding_response,
@@ -30,7 +30,6 @@ from tondo.genai_gateway.surfaces.embeddings import (
 from tondo.genai_gateway.surfaces.messages import MessagesSurface
 from tondo.genai_gateway.surfaces.registry import Endpoint
 from tondo.genai_gateway.surfaces.rerank import format_rerank_response, parse_rerank_request
-from tondo.genai_gateway.surfaces.surface import Surface
 from tondo.genai_gateway.upstreams.dispatch import Dispatcher
 from tondo.genai_gateway.upstreams.routing import Route
 
@@ -99,12 +98,23 @@ class Gateway:
             )
         return exchange
 
-    def parse_prompt_request(self, surface: Surface, data: Json, caller: Caller) -> PromptCall:
-        """Parses a request that references a stored prompt."""
+    def open_prompt(self, origin: RequestOrigin, data: Json) -> Exchange:
+        """Like ``open``, for a request that references a stored prompt.
+
+        Both the key and the prompt's project must be allowed to use the model.
+        """
+        surface, caller = origin.endpoint.surface, origin.caller
         # In the legacy Completions API, ``prompt`` is literal text, not a stored prompt.
         if self._prompts is None or surface.schema == OPENAI_COMPLETIONS:
-            return PromptCall(surface.read(data), "")
-        return self._prompts.read(surface, data, caller)
+            return self.open(origin, surface.read(data))
+        reader = caller.reader(origin.headers.get(CALLER_HEADER, ""))
+        call = self._prompts.read(surface, data, caller, reader)
+        exchange = self.open(origin, call.request)
+        exchange.prompt, exchange.complete = call.prompt, call.complete
+        if call.project and not exchange.route.is_open_to(call.project):
+            error = closed_model_error(call.prompt, exchange.route.name, call.project)
+            raise self.handler.record_rejection(exchange, error)
+        return exchange
 
     async def embed(self, origin: RequestOrigin, data: Json) -> tuple[Json, Exchange]:
         """Handles an embedding request. Returns the response body and the exchange."""
@@ -162,7 +172,7 @@ class Gateway:
 
     def _resolve_route(self, caller: Caller, model: str) -> Route:
         route = self._routes.get(model)
-        if route is None or not _is_visible(route, caller):
+        if route is None or not route.is_open_to(caller.acts_for):
             names = self._available_models(caller)
             raise NotFound(
                 f"model {model[:100]!r} not found",
@@ -171,12 +181,8 @@ class Gateway:
         return route
 
     def _available_models(self, caller: Caller) -> list[str]:
-        routes = (route for route in self._routes.values() if _is_visible(route, caller))
+        routes = (route for route in self._routes.values() if route.is_open_to(caller.acts_for))
         return sorted(route.name for route in routes if caller.can_use_model(route.name))
-
-
-def _is_visible(route: Route, caller: Caller) -> bool:
-    return caller.is_everywhere or route.project in ("", caller.project)
 
 
 def _forbidden_model_error(caller: Caller, model: str) -> Forbidden:

@@ -16,7 +16,7 @@ from tondo.genai_gateway.errors import BadRequest, GatewayError, Limited, TooLar
 from tondo.genai_gateway.events import Event, NativeEvent, Stream
 from tondo.genai_gateway.exchange import Exchange
 from tondo.genai_gateway.gateway import Gateway, RequestOrigin
-from tondo.genai_gateway.keys import Caller, ExpiredKey, KeyAuthenticator
+from tondo.genai_gateway.keys import CALLER_HEADER, Caller, ExpiredKey, KeyAuthenticator
 from tondo.genai_gateway.money.prices import NANOS_PER_USD
 from tondo.genai_gateway.problems import encode_rate_limit_headers, error_headers, http_status
 from tondo.genai_gateway.reading import parse_object
@@ -44,7 +44,7 @@ _STREAM_HEADERS = [
 # An SSE comment that prevents clients and proxies from timing out while the model is idle.
 _KEEP_ALIVE_COMMENT = b":\n\n"
 # The headers that the layers use.
-_LAYER_HEADERS = ("cache-control", "traceparent")
+_LAYER_HEADERS = ("cache-control", "traceparent", CALLER_HEADER)
 _WATCH_DELAY_S = 0.01
 _MAX_BUFFERED_BODIES = 64
 
@@ -168,13 +168,12 @@ class GatewayApp:
             await _send_json(request, 200, orjson.dumps(body), [])
 
     async def _handle_chat(self, request: RequestState, origin: RequestOrigin, data: Json) -> None:
-        surface, prompt_call = origin.endpoint.surface, None
+        surface = origin.endpoint.surface
         if type(data.get("prompt")) is dict:
-            prompt_call = self._gateway.parse_prompt_request(surface, data, origin.caller)
-        chat_request = prompt_call.request if prompt_call else surface.read(data)
-        exchange = self._gateway.open(origin, chat_request)
-        if prompt_call:
-            exchange.prompt, exchange.complete = prompt_call.prompt, prompt_call.complete
+            exchange = self._gateway.open_prompt(origin, data)
+        else:
+            exchange = self._gateway.open(origin, surface.read(data))
+        chat_request = exchange.request
         reply = await self._gateway.handler(exchange)
         # Responses may echo request fields, so use the original request, not the redacted one.
         if isinstance(reply, Answer):

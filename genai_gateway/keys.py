@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import orjson
 
@@ -17,6 +18,7 @@ from tondo.genai_gateway.clock import SECOND, Clock
 from tondo.genai_gateway.errors import ConfigurationError, Forbidden, Unauthorized
 
 SCOPES = frozenset({"chat", "embeddings", "models"})
+CALLER_HEADER = "x-tondo-caller"
 _LOCALHOST_PATTERN = re.compile(r"(?i:localhost|127\.0\.0\.1|\[::1\])(:\d+)?", re.ASCII)
 _AUTHENTICATION_HINT = (
     "Send Authorization: Bearer KEY or x-api-key: KEY. Get a key with `tondo llm keys create`."
@@ -46,7 +48,8 @@ class Caller:
     """The identity, permissions and limits associated with an API key.
 
     ``models`` lists glob patterns for the allowed models. ``expires_at`` is a UTC timestamp in
-    microseconds, or 0 if the key never expires. ``is_everywhere`` grants access to all projects.
+    microseconds, or 0 if the key never expires. ``project`` is charged. The key has that
+    project's rights if it ``is_member``, and those of all projects if it ``is_everywhere``.
     """
 
     key: str
@@ -57,6 +60,22 @@ class Caller:
     expires_at: int = 0
     limits: Limits = Limits()
     is_everywhere: bool = False
+    is_member: bool = True
+
+    @property
+    def acts_for(self) -> str | None:
+        """The project whose rights the key has: "" for none, and None for all."""
+        if self.is_everywhere:
+            return None
+        return self.project if self.is_member else ""
+
+    def reader(self, represented_user: str = "") -> str:
+        """Returns the percent-encoded name under which the key's reads of features are audited.
+
+        Commands use the operator's key, and name their user. No other key may do that.
+        """
+        name = f"{'key' if self.is_everywhere else 'llm-key'}:{self.key}"
+        return represented_user if represented_user and name == "key:operator" else quote(name)
 
     def may(self, scope: str) -> None:
         """Raises Forbidden if the key lacks a scope."""
@@ -92,11 +111,15 @@ class FileKeyStore:
     """An API key store backed by JSON files. Changes take effect within a second.
 
     A file is a list of objects with ``name``, ``sha256`` and the other fields of ``Caller``. While
-    a file cannot be read, its previous keys remain valid.
+    a file cannot be read, its previous keys remain valid. Only the unrestricted keys in
+    ``platform_keys`` have the rights of all projects.
     """
 
-    def __init__(self, paths: Sequence[Path], clock: Clock) -> None:
-        self._paths = tuple(paths)
+    def __init__(
+        self, paths: Sequence[Path], clock: Clock, platform_keys: Path | None = None
+    ) -> None:
+        self._paths = (*paths, platform_keys) if platform_keys else tuple(paths)
+        self._platform_keys = platform_keys
         self._clock = clock
         self._file_signatures: dict[Path, tuple[int, int]] = {}
         self._keys_by_path: dict[Path, dict[str, Caller]] = {}
@@ -119,7 +142,9 @@ class FileKeyStore:
                 entries = orjson.loads(path.read_bytes())
                 # Keys restricted to specific prediction models have no gateway access.
                 self._keys_by_path[path] = dict(
-                    parse_key_entry(e) for e in entries if not e.get("only")
+                    parse_key_entry(e, is_everywhere=path == self._platform_keys)
+                    for e in entries
+                    if not (e.get("only") or e.get("role"))
                 )
                 self._file_signatures[path] = signature
         except FileNotFoundError:
@@ -129,18 +154,19 @@ class FileKeyStore:
             _log.error("could not read the API keys: %s", error)
 
 
-def parse_key_entry(entry: dict[str, Any]) -> tuple[str, Caller]:
+def parse_key_entry(entry: dict[str, Any], *, is_everywhere: bool = False) -> tuple[str, Caller]:
     """Parses a key file entry into its digest and caller."""
     limits = {name: entry[name] for name in Limits.__slots__ if name in entry}
     caller = Caller(
         key=entry["name"],
-        project=entry.get("project", "default"),
+        project=entry.get("project") or "default",
         user=entry.get("user", ""),
         scopes=frozenset(entry.get("scopes", SCOPES)),
         models=tuple(entry.get("models", ("*",))),
         expires_at=entry.get("expires_at") or 0,
         limits=Limits(**limits),
-        is_everywhere="project" not in entry,  # platform keys cover all projects
+        is_everywhere=is_everywhere,
+        is_member=bool(entry.get("project")),
     )
     unknown_scopes = caller.scopes - SCOPES
     if unknown_scopes:

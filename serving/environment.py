@@ -46,7 +46,7 @@ WITHOUT_HAPROXY_ENV: Mapping[str, str] = {
 TLS_ENV: Mapping[str, str] = {
     "RAY_SERVE_HTTP_PROXY_CALLBACK_IMPORT_PATH": "tondo.serving.front_door.on_ray.prepare_replica",
 }
-"""Overrides for a platform with either kind of TLS."""
+"""Overrides that keep the replicas' ports on loopback, or give them TLS between nodes."""
 
 MULTI_NODE_ENV: Mapping[str, str] = {
     # A lost machine is noticed within fifteen seconds. Ray's own limits add up to a minute.

@@ -156,11 +156,17 @@ class RequestHandler:
             return await (body.await_reply(reply, request) if body and request.is_long else reply)
 
     def check_key(self, call: Call) -> None:
-        """Checks the request's API key, and notes its caller. Raises Unauthorized or Forbidden."""
+        """Checks the request's API key, and notes its caller.
+
+        Raises Unauthorized or Forbidden, and Unavailable if the keys' lease has ended.
+        """
+        if (lease := self.predictor.lease) is not None:
+            lease.check(self.predictor.clock.now())
         if isinstance(self.keys, OpenAccess):
             require_local_host(call.headers.get(b"host", b""))
         authorization = call.headers.get(b"authorization", b"")
         require_api_key(self.keys, authorization, call.path)
+        call.keys = self.keys
         if self.predictor.reads is not None:
             CALLER.set(self._cached_caller(authorization, call.headers.get(_CALLER_HEADER, b"")))
 
@@ -176,8 +182,11 @@ class RequestHandler:
             protocol = "gRPC" if call.operation.name.startswith("grpc_") else "HTTP"
             summary, (reason, _) = f"{protocol}: {title}", error_message_and_hint(error)
             self.refusals.add(RejectedRequest(actor, "serving", call.path, summary, reason))
-        if isinstance(error, NotFound) and not self.keys.allows_path(
-            call.headers.get(b"authorization", b""), ""
+        authorization = call.headers.get(b"authorization", b"")
+        if (
+            isinstance(error, NotFound)
+            and self.keys.allows(authorization)
+            and not self.keys.allows_path(authorization, "")
         ):
             # The original may have the names of models that are not for this key.
             error.hint = "Check the name, or ask its owner to run: tondo status"

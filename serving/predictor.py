@@ -34,6 +34,7 @@ from tondo.serving.inputs.degradation import Degradation, compute_degradation, h
 from tondo.serving.inputs.fields import suggest_names
 from tondo.serving.inputs.plan import RequestShape, provenance
 from tondo.serving.inputs.policy import NO_POLICIES, Policies, ServingPolicy
+from tondo.serving.lease import Lease
 from tondo.serving.logs import REQUEST_ID
 from tondo.serving.models.cache import ModelCache, load_within_deadline
 from tondo.serving.models.chain import CHAIN, Chain, ChainRun
@@ -71,6 +72,9 @@ from tondo.serving.reads import ReadCounter
 T = TypeVar("T")
 RetainedModels = Mapping[str, LoadedModel | Unavailable]
 """The models loaded for one request, or their load errors, by cache key."""
+
+Explain = bool | Callable[[RequestShape], bool]
+"""Whether a prediction includes its features' values. That can depend on which model answers."""
 
 
 class PredictionLog(Protocol):
@@ -133,7 +137,8 @@ class Predictor:
 
     ``swap`` replaces the served models; in-flight requests keep the versions they started with.
     ``degraded`` counts degraded responses per model. If ``reads`` is set, it counts the responses
-    that have feature values, and predictions are logged with their caller.
+    that have feature values, and predictions are logged with their caller. Outside the platform,
+    a ``lease`` limits for how long requests are accepted.
 
     Synchronous methods raise NotLoaded rather than wait for a model to load. The ``answered``
     wrapper loads the model and retries. ``may_wait`` is true only in threads that may block on a
@@ -156,6 +161,7 @@ class Predictor:
         self._forwarded_models = NO_POLICIES
         self.may_wait = False
         self.reads: ReadCounter | None = None
+        self.lease: Lease | None = None
         self.degraded = Counter[str]()
         self.fallback_counts = FallbackCounts()
 
@@ -180,7 +186,7 @@ class Predictor:
         )
 
     def predict(
-        self, name: str, body: object, request_id: str, *, explain: bool = False
+        self, name: str, body: object, request_id: str, *, explain: Explain = False
     ) -> dict[str, object]:
         """Returns predictions for a native request, using the fallback if the model fails.
 
@@ -191,7 +197,7 @@ class Predictor:
         if desired_model is None and name not in loaded_state.refused:
             policy = self.policies.get(name)
             if policy is not None and policy.chain:
-                return self._predict_chain(policy, read_request(body), request_id, explain)
+                return self._predict_chain(policy, read_request(body), request_id)
         try:
             desired_model = desired_model or self._served_version(
                 name
@@ -211,7 +217,7 @@ class Predictor:
         return response
 
     def _predict_chain(
-        self, policy: ServingPolicy, request: Request, request_id: str, explain: bool
+        self, policy: ServingPolicy, request: Request, request_id: str
     ) -> dict[str, object]:
         """Runs a chain against a consistent snapshot of its models."""
         chain = Chain.from_data(policy.chain or {})
@@ -229,9 +235,7 @@ class Predictor:
             indexes, part_request = run.build_part_request(part)
             if indexes:
                 part_request_id = f"{request_id}.{part.name}"
-                response = snapshot.predict(
-                    part.model, part_request, part_request_id, explain=explain
-                )
+                response = snapshot.predict(part.model, part_request, part_request_id)
                 run.note(part, indexes, response)
         now, shape = self.clock.now(), run.shape(policy.model)
         version = RespondingVersion(policy.model, 0, CHAIN)
@@ -324,7 +328,7 @@ class Predictor:
         current_model: DesiredModel,
         body: object,
         request_id: str,
-        explain: bool,
+        explain: Explain,
     ) -> dict[str, object]:
         """Predicts with one arm of a split. The current version validates the body."""
         request, model = read_request(body), self._get_ready_model(current_model)
@@ -350,7 +354,7 @@ class Predictor:
         desired_model: DesiredModel,
         body: object,
         request_id: str,
-        explain: bool,
+        explain: Explain,
         meant_for: RequestShape | None = None,
     ) -> dict[str, object]:
         """Predicts with one model version, from a body that may be ``meant_for`` another one."""
@@ -380,6 +384,7 @@ class Predictor:
             )
             if arm != SHADOW:
                 self._count_states(score_result.served)
+        explain = explain and (explain is True or explain(model.plan))
         if explain and arm != SHADOW:
             self._count_read(model.plan, now)
         return _build_response(
@@ -430,7 +435,7 @@ class Predictor:
         self._metrics.count("tondo_fallbacks_total", reason=score_result.degradation.reason)
 
     def _fallback_response(
-        self, fallback: FallbackPrediction, request_id: str, explain: bool
+        self, fallback: FallbackPrediction, request_id: str, explain: Explain
     ) -> dict[str, object]:
         version, score_result, model = fallback.version, fallback.scored, fallback.model
         if model is None:
@@ -440,6 +445,7 @@ class Predictor:
             self._log.record(
                 PredictionEntry(request_id, version, model.plan, rows, now, score_result, 0)
             )
+        explain = explain and (explain is True or explain(model.plan))
         if explain:
             self._count_read(model.plan, now)
         return _build_response(
@@ -676,6 +682,7 @@ def _inputs(shape: RequestShape) -> dict[str, object]:
 __all__ = [
     "NOTHING_LOADED",
     "Degradation",
+    "Explain",
     "Loaded",
     "Metrics",
     "OnlineFeatures",

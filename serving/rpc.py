@@ -18,7 +18,7 @@ from tondo.features.errors import BadInput, NotFound, Unavailable
 from tondo.serving.admission import headers_of
 from tondo.serving.handler import RequestHandler
 from tondo.serving.inference.request import InferRequest, parse_infer_request
-from tondo.serving.inference.scores import InferResult, get_ready_model, infer
+from tondo.serving.inference.scores import InferResult, check_ready, get_ready_model, infer
 from tondo.serving.inputs.body import MAX_BODY
 from tondo.serving.inputs.call import Call, ServedOperation
 from tondo.serving.inputs.tensors import STRING_DATATYPE, RawBytes, tensor_to_bytes
@@ -55,7 +55,11 @@ def _handle_live(predictor: Predictor, call: Call) -> Any:
 
 
 def _handle_ready(predictor: Predictor, call: Call) -> Any:
-    return messages.ServerReadyResponse(ready=not predictor.loaded.refused)
+    try:
+        check_ready(predictor)
+    except Unavailable:
+        return messages.ServerReadyResponse(ready=False)
+    return messages.ServerReadyResponse(ready=True)
 
 
 def _handle_server_metadata(predictor: Predictor, call: Call) -> Any:
@@ -72,7 +76,7 @@ def _handle_model_ready(predictor: Predictor, call: Call) -> Any:
 
 def _handle_model_metadata(predictor: Predictor, call: Call) -> Any:
     model = get_ready_model(predictor, call.body.name, call.body.version)
-    return metadata_message(model_metadata(call.body.name, model))
+    return metadata_message(model_metadata(call.body.name, model, with_categories=False))
 
 
 def _handle_infer(predictor: Predictor, call: Call) -> Any:

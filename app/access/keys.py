@@ -18,12 +18,12 @@ from tondo.features.system.file_locks import file_lock
 from tondo.features.system.files import write_private_file
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.web.access import FOLLOW_KIND, SCOPE_KINDS
-from tondo.serving.web.project_keys import project_of_key, stored_patterns
+from tondo.serving.web.project_keys import KeyScope, project_of_key, stored_patterns
 
 OPERATOR_KEY_NAME = "operator"
 _KEY_NAME_PATTERN = re.compile(r"([A-Za-z0-9][A-Za-z0-9_.-]*/)?[a-z0-9][a-z0-9_.-]{0,62}")
 _SECRET_PREFIX = "tondo_"
-_CONTROL_API_PATTERN = "control"
+CONTROL_API_PATTERN = "control"
 """The pattern stored for control API keys. It matches no path of any other service."""
 
 
@@ -32,8 +32,8 @@ class Key:
     """A stored API key: its name, the digest of its secret, and its creation time (UTC µs).
 
     ``only`` lists the patterns that restrict the key (``models/fraud*``); empty means unrestricted.
-    A key with a ``role`` is for the control API instead, and applies to ``projects`` (empty means
-    all). A key named ``PROJECT/NAME`` belongs to that project and has no access outside it.
+    A ``role`` is for the control API. Both apply to ``projects`` (empty means all).
+    A key named ``PROJECT/NAME`` belongs to that project and has no access outside it.
     """
 
     name: str
@@ -48,6 +48,11 @@ class Key:
     def project(self) -> str:
         """The project whose owners manage this key, or "" if operators manage it."""
         return project_of_key(self.name)
+
+    @property
+    def scope(self) -> KeyScope:
+        """The models, services, sources and deployments that the key can access."""
+        return KeyScope.of(self.name, self.only, self.projects)
 
     @property
     def identity(self) -> Identity:
@@ -106,10 +111,11 @@ class KeyFile:
         the key's lifetime in µs. See ``Key`` for ``role`` and ``projects``. Raises BadInput for
         invalid options and Conflict if the name is taken.
         """
-        _validate_key_options(name, only, role, projects)
+        validate_key_options(name, only, role, projects)
         secret, now = _SECRET_PREFIX + secrets.token_urlsafe(32), self.clock.now()
         expires_at = None if length is None else now + length
-        allowed_patterns = stored_patterns(name, only) or ((_CONTROL_API_PATTERN,) if role else ())
+        control_only = (CONTROL_API_PATTERN,) if role else ()
+        allowed_patterns = stored_patterns(name, only, projects) or control_only
         key = Key(
             name, _hash_secret(secret), now, allowed_patterns, expires_at, role, tuple(projects)
         )
@@ -167,9 +173,10 @@ def exclusive_file_lock(file: Path) -> AbstractContextManager[object]:
     return file_lock(file)
 
 
-def _validate_key_options(
+def validate_key_options(
     name: str, allowed_patterns: Sequence[str], role: str, projects: Sequence[str]
 ) -> None:
+    """Raises BadInput if the options of a new key are invalid."""
     if not _KEY_NAME_PATTERN.fullmatch(name):
         raise BadInput(
             f"{name!r} is not a valid key name",
@@ -190,10 +197,10 @@ def _validate_key_options(
             "the operator role applies to all projects and cannot be scoped",
             "Remove --project, or use --role owner.",
         )
-    if projects and not role:
-        raise BadInput("a project-scoped key requires a role", f"Choose one of {', '.join(ROLES)}.")
+    if projects and not (role or allowed_patterns):
+        raise BadInput("a key for some projects needs a role or a pattern", "Add --role or --only.")
     project = project_of_key(name)
-    if project and (list(projects) != [project] if role else not allowed_patterns):
+    if project and (list(projects) != [project] if role else projects or not allowed_patterns):
         raise BadInput(
             f"key {name} must be limited to project {project}",
             f"Pass --only, or --role with --project {project}.",

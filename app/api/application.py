@@ -68,6 +68,11 @@ ROUTE_GROUPS = (
 """All routes, in the order of the OpenAPI document."""
 _V1_PREFIX = f"{API_PREFIX}/v1"
 _MOUNTS = (*((_V1_PREFIX, group) for group in ROUTE_GROUPS), (API_PREFIX, ray_jobs.routes))
+ALL_MOUNTS = (
+    *_MOUNTS,
+    *((CONSOLE_PATH, each.routes) for each in (pages, observation_pages, actions)),
+)
+"""Every group of routes with its prefix, including the console's, which OpenAPI omits."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,10 +127,8 @@ async def _lifespan(app: FastAPI) -> AsyncIterator[None]:
 def _routes() -> tuple[BaseRoute, ...]:
     """Returns all routes. They have no state, and FastAPI takes a second to prepare them."""
     router = APIRouter()
-    for prefix, group in _MOUNTS:
-        router.include_router(group, prefix=prefix)
-    for module in (pages, observation_pages, actions):
-        router.include_router(module.routes, prefix=CONSOLE_PATH, include_in_schema=False)
+    for prefix, group in ALL_MOUNTS:
+        router.include_router(group, prefix=prefix, include_in_schema=prefix != CONSOLE_PATH)
     return tuple(router.routes)
 
 

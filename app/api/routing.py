@@ -41,6 +41,7 @@ class RouteAccess:
     role: Role
     scope: Scope
     route: tuple[str, str]
+    reads_data: bool
 
     def check(self, request: Request) -> None:
         """Raises Forbidden if the caller lacks the role, and NotFound for hidden resources."""
@@ -50,7 +51,11 @@ class RouteAccess:
             request.path_params,
         )
         try:
-            path_params.update(check_caller(platform, identity, self.role, self.scope, path_params))
+            path_params.update(
+                check_caller(
+                    platform, identity, self.role, self.scope, path_params, self.reads_data
+                )
+            )
         except Forbidden as error:
             add_role_hint(platform.settings, identity, self.route, error)
             raise
@@ -76,13 +81,15 @@ class RouteGroup(APIRouter):
         scope: Scope = Scope.EVERYWHERE,
         *,
         result: Any = None,
+        reads_data: bool = True,
         **options: Any,
     ) -> Callable[[Handler], Handler]:
         """Returns a decorator that registers a route requiring ``role`` within ``scope``.
 
         If the handler returns a raw ``Response``, pass the type of its JSON body as ``result``.
+        For ``reads_data``, see ``Operation``.
         """
-        access = self.needs[method, path] = RouteAccess(role, scope, (method, path))
+        access = self.needs[method, path] = RouteAccess(role, scope, (method, path), reads_data)
 
         def register(handler: Handler) -> Handler:
             extensions = {"x-role": role.word, "x-scope": scope.name.lower()}
@@ -145,7 +152,8 @@ class RouteGroup(APIRouter):
     def add_operation(self, operation: AnyOperation) -> None:
         """Registers a route for an operation."""
         returns_page = operation.signature.return_annotation is Page
-        options = {"response_class": HTMLResponse} if returns_page else {}
+        options: dict[str, Any] = {"response_class": HTMLResponse} if returns_page else {}
+        options["reads_data"] = operation.reads_data
         register_route = self.add(
             operation.method, operation.path, operation.role, operation.scope, **options
         )

@@ -37,8 +37,8 @@ def backtest_predictions(
     if not path.exists():
         raise NotFound(
             f"predictions of run {run!r} not found",
-            "Run tondo backtest --predictions FILE. They are kept for a day, or until an erasure.",
+            "Run tondo backtest --predictions FILE. They are kept for a day.",
         )
-    with atomic_write(Path(out)) as temp_path:
+    with atomic_write(Path(out), private=True) as temp_path:
         shutil.copyfile(path, temp_path)
     return {"rows": pq.read_metadata(out).num_rows, "out": out}

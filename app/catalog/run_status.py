@@ -93,3 +93,8 @@ def gate_failure_reason(catalog: Catalog, version: ModelVersion) -> str:
     if run.status.phase in (FAILED, CANCELLED):
         return "the training run ended before the gate results were recorded"
     return str(run.status.detail.get("held", ""))
+
+
+def family_from_run_id(run_id: str) -> str:
+    """Extracts the model family from a generated run ID."""
+    return run_id.rsplit("-", 3)[0]

@@ -947,7 +947,7 @@ class LanguageModelSpec(Spec):
         quantization: ``8bit`` or ``none``, for a model that is converted for llama.cpp.
         tool_parser: vLLM's name for the format of the model's tool calls.
         reasoning_parser: vLLM's name for the format of its reasoning. Qwen3's is detected.
-        policy: The gateway's guardrail policy. The default is ``standard``, if that exists.
+        policy: The gateway's guardrail policy. The default is ``standard``; ``none`` turns it off.
     """
 
     model: Annotated[str, Field(max_length=1_000)]
@@ -1006,7 +1006,7 @@ class AdapterSpec(Spec):
     base: Name
     version: Annotated[int | str, BeforeValidator(validate_version)] = CHAMPION
     policy: str = ""
-    caller_features: bool = True
+    caller_features: bool = False
 
     @property
     def reference(self) -> int | str:

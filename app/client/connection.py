@@ -148,7 +148,7 @@ class Connection:
         """Atomically downloads an operation's output file."""
         with (
             atomic_write(
-                output_path, output_path.with_name(f".{output_path.name}.part")
+                output_path, output_path.with_name(f".{output_path.name}.part"), private=True
             ) as temporary_path,
             self._stream_request("GET", f"/files/{file_id}", {}) as response,
             temporary_path.open("wb") as target,

@@ -65,6 +65,6 @@ def prepare_input_files(
 @contextmanager
 def scratch_directory(home: Path) -> Iterator[Path]:
     """Yields a temporary directory inside the Tondo home, protected by the home's permissions."""
-    home.mkdir(parents=True, exist_ok=True)
+    home.mkdir(mode=0o700, parents=True, exist_ok=True)
     with TemporaryDirectory(prefix="scratch-", dir=home) as folder:
         yield Path(folder)

@@ -115,6 +115,8 @@ class Store(Installation):
         for value in arguments.values():
             if isinstance(value, ByValue) and (name := getattr(value, "name", "")):
                 raise BadInput(f"expected a name, not a {type(value).__name__}", f"Pass {name!r}.")
+        if operation.route.method != "GET":  # or a store would create it, with the umask's mode
+            self._platform.home.make()
         return operation.call(self._platform, self._identity, **arguments)
 
     def _start_operation(self, operation: AnyOperation, **arguments: Any) -> Any:

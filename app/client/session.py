@@ -112,7 +112,9 @@ def _cluster_with_api(config: Path | None) -> Cluster | None:
 
     if logging.getLogger("tondo").isEnabledFor(logging.DEBUG):
         return None  # --debug shows the log of the work, so that must happen in this process
-    cluster = running_cluster(Home(load_settings(config, warns=False).home).cluster)
+    home = Home(load_settings(config, warns=False).home)
+    home.protect()
+    cluster = running_cluster(home.cluster)
     has_api = cluster and cluster.http and cluster.settings.get("http", {}).get("api") != "off"
     return cluster if has_api else None
 

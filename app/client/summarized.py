@@ -166,7 +166,7 @@ class SummarizedBacktest(SummarizedResult):
         with client._scratch_directory() as folder:
             path = folder / "predictions.parquet"
             if self._run:
-                with suppress(NotFound):  # they are kept for a day, or until an erasure
+                with suppress(NotFound):  # they are kept for a day
                     client.write_backtest_predictions(self._run, path)
             if not path.exists():
                 run = self._repeat()

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from functools import cache
 
 from tondo.app.access.roles import Identity, Role
+from tondo.app.catalog.automation_rights import check_stored_automation
 from tondo.app.catalog.chains import check_chains
 from tondo.app.catalog.changes import CREATE, DELETE, MEANING, TEXT, UNCHANGED, Delete, Put
 from tondo.app.catalog.default_slo import with_default_slo
@@ -158,6 +159,8 @@ def plan(
         impact=consequences,
         units=unit_check,
     )
+    # One that has lost its rights is refused when it runs, and does not block other changes.
+    check_stored_automation(state.changed, new_resources)
     return Plan(tuple(changes), tuple(writes), tuple(run_checks(PLAN_CHECKS, state)))
 
 

@@ -34,10 +34,10 @@ from tondo.app.deployments.service.rollouts import (
 )
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.http import post_to_service
+from tondo.app.operations.data_access import DataAccess, logged_features_filter
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import (
     check_alias_owner,
-    family_visibility_filter,
     mask_not_found,
     require_visible,
     scope_to_caller,
@@ -121,7 +121,7 @@ def explain_prediction(
     platform: Platform, who: Identity, request: str, of: str = ""
 ) -> PredictionExplanation:
     """Returns each feature's contribution to the prediction with this ``request_id``."""
-    explanation = explain(platform, request, of, family_visibility_filter(platform, who))
+    explanation = explain(platform, request, of, logged_features_filter(platform, who))
     name_data(platform, explanation["model"], "prediction log")
     return explanation
 
@@ -139,6 +139,8 @@ def predict(
     else:
         with mask_not_found(who, "Model", model):
             require_visible(who, platform, {"kind": "Chain", "name": chain.name})
+    if explain:
+        DataAccess(platform, who).require_served(name)
     path = f"/v1/models/{quote(name)}/predict{'?explain=1' if explain else ''}"
     response: PredictionResponse = post_to_service(platform, path, request.model_dump())
     return response
@@ -160,7 +162,7 @@ def example(platform: Platform, who: Identity, model: str) -> PredictionExample:
     spec = _deployment_spec(platform, who, model)
     with platform.gallery() as gallery:
         version = gallery.get(spec.family, spec.reference)
-        request = build_example_request(platform, version, spec.part)
+        request = build_example_request(platform, who, version, spec.part)
     name_data(platform, version.name, "example request")
     result: PredictionExample = {
         "model": spec.served_name,

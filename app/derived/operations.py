@@ -5,9 +5,12 @@ from __future__ import annotations
 from pydantic import BaseModel, ConfigDict
 
 from tondo.app.access.roles import Identity, Role
+from tondo.app.catalog.data_rights import project_identity
 from tondo.app.derived.results import DeriveResult, RepairedView
 from tondo.app.derived.service.deriving import derive_with_upstream
 from tondo.app.derived.service.repairing import repair_views
+from tondo.app.derived.service.table_run import source_project
+from tondo.app.installation import entry_point
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import operation
 from tondo.features.system.progress import ProgressCallback
@@ -34,6 +37,8 @@ def derive(
     advance: ProgressCallback,
 ) -> DeriveResult:
     """Brings a derived table up to date, after any derived tables that it reads."""
+    if entry_point.is_background:  # a schedule, which is always in its source's project
+        who = project_identity(source_project(platform, source))
     return derive_with_upstream(
         platform, who, source, advance, full=request.full, skip_check=request.skip_check
     )

@@ -64,7 +64,9 @@ def serve(
         str | None,
         typer.Option(metavar="SIZE", help="The disk space for unsent predictions. Default: 1GB."),
     ] = None,
-    host: Annotated[str | None, typer.Option(help="Overrides the setting http.host.")] = None,
+    host: Annotated[
+        str | None, typer.Option(help="Overrides http.host. Beyond loopback, it serves TLS.")
+    ] = None,
     port: Annotated[int | None, typer.Option(help="Overrides the setting http.port.")] = None,
     config: Annotated[
         Path | None, typer.Option("--config", help="A settings file; overrides the defaults.")
@@ -85,6 +87,8 @@ def serve(
     with entry_point.fast_command_imports(), ThreadPoolExecutor(1) as background:
         from tondo.app.access.signing import validate_public_key
         from tondo.app.edge.service.model_file import ModelFile
+        from tondo.app.installation.home import Home
+        from tondo.app.installation.private_files import require_private_files
         from tondo.app.installation.settings import load_settings, with_address
         from tondo.app.installation.variables import api_key
 
@@ -92,6 +96,15 @@ def serve(
             settings = with_address(load_settings(config), host, port)
             trusted_keys = {*map(validate_public_key, trust or settings.models.keys)}
             age_limit = parse_duration(max_age or ("1h" if follow else "1d"))
+        require_private_files(settings)
+        if follow or settings.http.auth == "on":  # otherwise it writes nothing there
+            Home(settings.home).make()
+        if settings.requires_tls:
+            from tondo.app.installation.generated_tls import trust_hint, with_machine_certificate
+
+            settings = with_machine_certificate(settings)
+            if hint := trust_hint(settings):
+                print_note(hint)
         # Unpacking the file takes about as long as the remaining imports.
         unpacking = background.submit(ModelFile, file, trusted_keys) if file else None
         from tondo.app.edge.service.serving import ServeOptions, serve_file

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
         ErasureResult,
         ErasureReview,
         ErasureStatus,
+        Readmission,
     )
     from tondo.features.definitions.sources import Entity
     from tondo.features.definitions.subject import Subject
@@ -80,6 +81,15 @@ class RemoteEraser:
         for erasure_id in ids:
             self._wait(erasure_id, on_progress)
         return ids
+
+    def readmit(self, entity: str, read_keys: Callable[[Entity], Subject]) -> Readmission:
+        """Accepts erased keys' rows without times again."""
+        keys = sorted(self.select(entity, read_keys).keys)
+        return self._call(operations.readmit, request={"entity": entity, "keys": keys})
+
+    def forget_lost(self) -> list[str]:
+        """Stops keeping out the keys whose secret has been lost, and returns their entities."""
+        return self._call(operations.forget_lost_keys)
 
     def states(self) -> list[ErasureStatus]:
         """Returns the state of every erasure, newest first."""

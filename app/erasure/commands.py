@@ -1,8 +1,9 @@
-"""The ``tondo features erase`` and ``tondo features erasures`` commands."""
+"""The commands ``erase``, ``erasures`` and ``readmit`` of ``tondo features``."""
 
 from __future__ import annotations
 
 import shlex
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -22,7 +23,7 @@ from tondo.app.terminal.output import (
 )
 from tondo.app.terminal.progress import progress
 from tondo.app.terminal.shared_options import ProjectOption
-from tondo.app.terminal.text import align_columns
+from tondo.app.terminal.text import align_columns, format_count
 
 if TYPE_CHECKING:
     from tondo.app.client.remote import Remote
@@ -32,19 +33,22 @@ if TYPE_CHECKING:
     from tondo.features.system.progress import ProgressCallback
 
 app = typer.Typer()
+_EntityArgument = Annotated[str, typer.Argument(help="The entity name, such as carrier.")]
+_KeyOption = Annotated[
+    list[str] | None,
+    typer.Option(metavar="K=V", help="A key column and value; repeat per column."),
+]
+_KeysOption = Annotated[
+    Path | None,
+    typer.Option(metavar="FILE", help="A table with the key columns; up to 100,000 keys."),
+]
 
 
 @app.command()
 def erase(
-    entity: Annotated[str, typer.Argument(help="The entity name, such as carrier.")],
-    key: Annotated[
-        list[str] | None,
-        typer.Option(metavar="K=V", help="A key column and value; repeat per column."),
-    ] = None,
-    keys: Annotated[
-        Path | None,
-        typer.Option(metavar="FILE", help="A table with the key columns; up to 100,000 keys."),
-    ] = None,
+    entity: _EntityArgument,
+    key: _KeyOption = None,
+    keys: _KeysOption = None,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     across_projects: Annotated[
         bool, typer.Option("--across-projects", help="Erase in all projects using the entity.")
@@ -72,27 +76,14 @@ def erase(
     """Erase all data about one or more entities and write a proof.
 
     Covers lake tables, event and prediction logs, the online store, training sets and caches.
-    Other entities with the same key are not affected. On a running platform, the keys are hidden
-    within seconds, while predictions and event intake continue.
+    The erased rows stay out of later loads. Other entities with the same key are not affected. On
+    a running platform, the keys are hidden within seconds, while predictions and intake continue.
     """
     from tondo.app.erasure.client import RemoteEraser
     from tondo.app.erasure.service.eraser import Eraser
-    from tondo.app.erasure.service.job import parse_key
-    from tondo.app.erasure.service.key_file import read_key_file
 
     key, include, exclude = key or [], include or [], exclude or []
-    if bool(key) == (keys is not None):
-        with usage():
-            raise BadInput(
-                "pass either --key or --keys",
-                "Use --key COLUMN=VALUE for one key, or --keys FILE for many.",
-            )
-
-    def read_keys(definition: Entity) -> Subject:
-        if keys is None:
-            return parse_key(definition, parse_pairs(key, "--key"))
-        return read_key_file(definition, keys)
-
+    read_keys = _key_reader(key, keys)
     eraser: Eraser | RemoteEraser
     if (remote := _remote_client()) is None:
         eraser = Eraser(platform(), include, exclude, across_projects, project)
@@ -130,6 +121,25 @@ def erase(
     _show_finished(result, output)
 
 
+def _key_reader(key: list[str], keys: Path | None) -> Callable[[Entity], Subject]:
+    from tondo.app.erasure.service.job import parse_key
+    from tondo.app.erasure.service.key_file import read_key_file
+
+    if bool(key) == (keys is not None):
+        with usage():
+            raise BadInput(
+                "pass either --key or --keys",
+                "Use --key COLUMN=VALUE for one key, or --keys FILE for many.",
+            )
+
+    def read_keys(definition: Entity) -> Subject:
+        if keys is None:
+            return parse_key(definition, parse_pairs(key, "--key"))
+        return read_key_file(definition, keys)
+
+    return read_keys
+
+
 def _remote_client() -> Remote | None:
     from tondo.app.client.remote import Remote
 
@@ -139,10 +149,12 @@ def _remote_client() -> Remote | None:
 
 def _show_finished(result: ErasureResult, output: Output) -> None:
     show_result(result, output, lambda: _format_result(result))
-    if followers := result.get("unconfirmedFollowers"):
+    from tondo.app.erasure.results import describe_unconfirmed
+
+    if followers := describe_unconfirmed(result):
         print_note(
-            f"Warning: these followers have not confirmed yet, and may still have the data: "
-            f"{', '.join(followers)}. To check again, run: tondo features erasures"
+            f"Warning: followers may still have the data: {'; '.join(followers)}. "
+            "To check again, run: tondo features erasures"
         )
     if not result["complete"]:
         raise typer.Exit(1)
@@ -159,18 +171,55 @@ def _show_accepted(accepted: AcceptedErasure, output: Output) -> None:
 
 
 @app.command()
+def readmit(
+    entity: _EntityArgument,
+    key: _KeyOption = None,
+    keys: _KeysOption = None,
+    output: OutputOption = Output.table,
+) -> None:
+    """Accept an erased key's rows without times again, such as a returning customer's profile.
+
+    Its events from before the erasure still stay out.
+    """
+    from tondo.app.erasure.client import RemoteEraser
+    from tondo.app.erasure.service.eraser import readmit_keys
+
+    read_keys = _key_reader(key or [], keys)
+    if (remote := _remote_client()) is None:
+        result = readmit_keys(platform(), entity, read_keys)
+    else:
+        result = RemoteEraser(remote).readmit(entity, read_keys)
+    next_step = "to load rows that were left out, run: tondo features ingest SOURCE FILE --again"
+    show_result(
+        result, output, lambda: f"readmitted {format_count(result['keys'], 'key')}; {next_step}"
+    )
+
+
+@app.command()
 def erasures(
     resume: Annotated[
         bool, typer.Option("--resume", help="Finish the pending erasures first.")
+    ] = False,
+    forget_lost: Annotated[
+        bool,
+        typer.Option("--forget-lost", help="Stop keeping out the keys whose secret has been lost."),
     ] = False,
     output: OutputOption = Output.table,
 ) -> None:
     """List erasures and their states, newest first."""
     from tondo.app.erasure.client import RemoteEraser
+    from tondo.app.erasure.service.remembering import forget_lost_keys
     from tondo.app.erasure.service.requests import list_erasures
 
     remote = RemoteEraser(client) if (client := _remote_client()) else None
     resumed_ids = []
+    if forget_lost:
+        names = remote.forget_lost() if remote else forget_lost_keys(platform())
+        print_note(
+            f"erase these entities' keys again: {', '.join(names)}"
+            if names
+            else "no secret is missing"
+        )
     if resume:
         with progress("erase") as report_progress:
             resumed_ids = (remote.resume if remote else _resume_here)(report_progress)

@@ -21,10 +21,11 @@ from tondo.app.erasure.results import (
     ErasureProgress,
     ErasureReview,
     ErasureStatus,
+    Readmission,
 )
-from tondo.app.erasure.service import requests
+from tondo.app.erasure.service import remembering, requests
 from tondo.app.erasure.service.audit import audit_failures
-from tondo.app.erasure.service.eraser import Eraser
+from tondo.app.erasure.service.eraser import Eraser, readmit_keys
 from tondo.app.erasure.service.erasing import read_result
 from tondo.app.erasure.service.followers import await_confirmations
 from tondo.app.erasure.service.key_file import MAX_KEYS
@@ -53,13 +54,10 @@ class EntityToErase(BaseModel):
     entity: str
 
 
-class KeysToErase(EntityToErase):
+class EntityKeys(EntityToErase):
     """Each key has one value per key column, in the column's type. Times are in UTC µs."""
 
     keys: list[list[Any]] = Field(min_length=1, max_length=MAX_KEYS, repr=False, exclude=True)
-    include: list[str] = Field([])
-    exclude: list[str] = Field([])
-    across_projects: bool = Field(False, alias="acrossProjects")
 
     def subject(self, entity: Entity) -> Subject:
         """Checks the keys. Nothing is converted, since a misread key would erase someone else."""
@@ -72,6 +70,14 @@ class KeysToErase(EntityToErase):
                     f"Send each key as [{', '.join(types)}].",
                 )
         return Subject.from_keys(entity, self.keys)
+
+
+class KeysToErase(EntityKeys):
+    """Each key has one value per key column, in the column's type. Times are in UTC µs."""
+
+    include: list[str] = Field([])
+    exclude: list[str] = Field([])
+    across_projects: bool = Field(False, alias="acrossProjects")
 
 
 @operation("POST", "/erasures/entity", Role.OPERATOR, changes=False)
@@ -106,6 +112,19 @@ def request_erasure(
 def resume_erasures(platform: Platform) -> list[str]:
     """Retries the failed erasures now, and returns the IDs of all that are pending."""
     return requests.retry_now(platform.home)
+
+
+@operation("POST", "/erasures/readmit", Role.OPERATOR)
+def readmit(platform: Platform, who: Identity, request: EntityKeys) -> Readmission:
+    """Accepts erased keys' rows without times again. Their earlier events still stay out."""
+    with _private_errors(platform):
+        return readmit_keys(scope_to_caller(platform, who), request.entity, request.subject)
+
+
+@operation("POST", "/erasures/forget-lost", Role.OPERATOR)
+def forget_lost_keys(platform: Platform) -> list[str]:
+    """Stops keeping out the keys whose secret has been lost, and returns their entities."""
+    return remembering.forget_lost_keys(platform)
 
 
 @operation("GET", "/erasures/states", Role.OPERATOR)

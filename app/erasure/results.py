@@ -110,6 +110,8 @@ class ErasureFindings(TypedDict):
     ``keysWithoutRows`` counts the keys for which this run found no source row or event.
     ``unconfirmedFollowers`` may still have the data, even if the erasure is ``complete``. Each one
     moves to ``confirmedFollowers``, with the time, when it reports that it no longer does.
+    ``followerLeases`` says by when each stops serving it, or has null for a follower of a release
+    without leases.
     """
 
     state: Literal["incomplete", "done"]
@@ -130,6 +132,17 @@ class ErasureFindings(TypedDict):
     backups: NotRequired[list[ErasedBackup]]
     unconfirmedFollowers: NotRequired[list[str]]
     confirmedFollowers: NotRequired[dict[str, str]]
+    followerLeases: NotRequired[dict[str, str | None]]
+
+
+def describe_unconfirmed(findings: ErasureFindings) -> list[str]:
+    """Returns a line for each follower that has not confirmed, with the end of its lease."""
+    leases = findings.get("followerLeases", {})
+    return [
+        f"follower {name} has not confirmed, and "
+        + (f"serves until {end} at the latest" if (end := leases.get(name)) else "has no lease")
+        for name in findings.get("unconfirmedFollowers", ())
+    ]
 
 
 class ErasureProof(ErasureHeader, ErasureFindings):
@@ -182,3 +195,10 @@ class ErasureProgress(TypedDict):
 
 
 ErasureRecord = ErasureProof | UnfinishedErasure
+
+
+class Readmission(TypedDict):
+    """``keys`` counts those of the given keys that had been erased."""
+
+    entity: str
+    keys: int

@@ -23,6 +23,7 @@ def list_followers(output: OutputOption = Output.table) -> None:
         "NAME": lambda row: row["name"],
         "STATE": lambda row: row["state"],
         "LAST SEEN": lambda row: format_short_time(row["lastSeen"]),
+        "LEASE ENDS": lambda row: format_short_time(row.get("leaseEnds")),
         "SERVES": lambda row: ", ".join(f"{n}:{v}" for n, v in row["models"].items()),
         "MODEL LAG": lambda row: _format_lag(row["modelLag"]),
         "FEATURE LAG": lambda row: _format_lag(row["featureLag"]),
@@ -57,6 +58,8 @@ def _format_lag(seconds: float | None) -> str:
 
 def _problems(row: ListedFollower) -> list[str]:
     problems = list(row["problems"])
+    if not row.get("leaseEnds"):
+        problems.append("has no lease until it is upgraded")
     if count := len(row["unconfirmedErasures"]):
         problems.append(f"has not confirmed {format_count(count, 'erasure')}")
     if count := row["droppedPredictions"]:

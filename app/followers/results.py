@@ -1,6 +1,6 @@
 """The results of operations on followers, and the platform's responses to them."""
 
-from typing import Any, Literal
+from typing import Any, Literal, NotRequired
 
 from typing_extensions import TypedDict
 
@@ -10,6 +10,7 @@ class ListedFollower(TypedDict):
 
     ``models`` has the version that it serves under each name. ``modelLag`` is for how many seconds
     these have differed from the platform's, and ``featureLag`` by how many its features are older.
+    If it is cut off, it stops serving by ``leaseEnds``, which is null if its release has no lease.
     """
 
     name: str
@@ -17,6 +18,7 @@ class ListedFollower(TypedDict):
     key: str
     release: str
     lastSeen: str
+    leaseEnds: str | None
     deployments: list[str]
     models: dict[str, int]
     modelLag: float
@@ -63,6 +65,8 @@ class FollowerState(TypedDict):
         keys: The hashes of the API keys that may request predictions.
         pending: The unfinished erasures, in the format of their file.
         erasures: Tokens of the finished erasures that the follower must confirm.
+        lease: For how long (µs) after its request it may serve with this state. Platforms of
+            earlier releases omit it.
     """
 
     removed: bool
@@ -73,6 +77,7 @@ class FollowerState(TypedDict):
     keys: list[dict[str, Any]]
     pending: str
     erasures: list[str]
+    lease: NotRequired[int]
 
 
 class LogReceipt(TypedDict):

@@ -30,6 +30,7 @@ from tondo.app.installation.cluster import Cluster, running_cluster
 from tondo.app.installation.disks import is_shared
 from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import home_placement, sync_home
+from tondo.app.installation.private_files import protect_installation
 from tondo.app.installation.settings import (
     OnlineSettings,
     Settings,
@@ -47,6 +48,7 @@ from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.errors import Conflict, DamagedData, Unavailable
 from tondo.features.offline.tables.lake_location import LakeLocation, previous_locations
 from tondo.features.system.clock import Clock, SystemClock
+from tondo.features.system.keyring import Keyring
 from tondo.features.system.ray_internals import refresh_auth_mode
 from tondo.features.user_code.locations import register_store
 from tondo.serving.models.desired import load_state, save_state
@@ -130,6 +132,7 @@ class Platform:
             storage_url and f"{storage_url}/lake",
             state_uri,
             functools.partial(_require_primary, self.settings.online),
+            Keyring(self.home.erasure_secrets.absolute()),
         )
 
     @property
@@ -145,6 +148,7 @@ class Platform:
         """Opens the lake for work that writes its files directly."""
         from tondo.features.offline.iceberg import IcebergLake
 
+        self.home.make()
         return IcebergLake(self.lake_location, self.clock)
 
     def table_publisher(self) -> CatalogPublisher:
@@ -314,6 +318,7 @@ class Platform:
         Raises Conflict if the stream's existing log has a different partition count or backend.
         """
         settings = self.settings.stream
+        self.home.make()
         _pin_log_backend(self.home.log / stream, settings)
         if settings.log == "kafka":
             return open_kafka_log(settings, stream, partitions, self.clock)
@@ -751,12 +756,15 @@ def open_platform(config: Path | None = None, home: Path | None = None) -> Platf
     """
     environ = os.environ if home is None else {**os.environ, "TONDO_HOME": str(home)}
     settings, file = load_settings(config, environ), config_file(config, environ)
+    protect_installation(settings)
     cluster = running_cluster(Home(settings.home).cluster)
     if cluster is None:
         return _relocate_if_moved(Platform(settings, config=file))
     os.environ.update(cluster.environment)
     refresh_auth_mode()
-    cluster_settings = parse_saved_settings(cluster.settings, cluster.home)
+    # A record without this setting must not keep the operator from declaring a proxy.
+    tls = {"proxy": settings.tls.proxy, **cluster.settings.get("tls", {})}
+    cluster_settings = parse_saved_settings({**cluster.settings, "tls": tls}, cluster.home)
     return Platform(
         cluster_settings.model_copy(update={"bench": settings.bench}), config=file or cluster.config
     )
@@ -764,6 +772,7 @@ def open_platform(config: Path | None = None, home: Path | None = None) -> Platf
 
 def platform_at(home: Path) -> Platform:
     """Opens the installation at ``home`` from a cluster process on any node."""
+    Home(home).protect()
     sync_home(Home(home))
     cluster = running_cluster(Home(home).cluster)
     if cluster is None:

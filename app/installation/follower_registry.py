@@ -35,6 +35,7 @@ class Follower:
         report: Its latest heartbeat.
         behind_since: Since when it has served other versions than the platform, if it does.
         feature_lag: How much older its features are than the platform's, if that is known.
+        lease_ends_at: When it stops serving at the latest if it is cut off, if it obeys a lease.
         digests: The packages that it may download, along with their features.
         tables: The prediction logs that it may write to.
         abandoned_proofs: The erasures that it had not confirmed when it was removed.
@@ -48,6 +49,7 @@ class Follower:
     behind_since: int | None = None
     failing_since: int | None = None
     feature_lag: int | None = None
+    lease_ends_at: int | None = None
     digests: list[str] = field(default_factory=list)
     tables: list[str] = field(default_factory=list)
     is_removed: bool = False
@@ -122,10 +124,13 @@ class FollowerRegistry:
                     waiting = [(follower.id, token) for follower in followers]
                     db.executemany("INSERT INTO unconfirmed VALUES (?, ?)", waiting)
                     db.execute("INSERT OR REPLACE INTO epoch VALUES (0, ?)", (token,))
+        return sorted(follower.name for follower in (*followers, *self.abandoning(proofs)))
+
+    def abandoning(self, proofs: Collection[str]) -> list[Follower]:
+        """Returns the followers that were removed before they confirmed one of these erasures."""
         records = self._query("SELECT record FROM followers WHERE name IS NULL")
         removed = (Follower(**orjson.loads(record)) for (record,) in records)
-        followers += [each for each in removed if {*each.abandoned_proofs} & {*proofs}]
-        return sorted(follower.name for follower in followers)
+        return [each for each in removed if {*each.abandoned_proofs} & {*proofs}]
 
     def erasure_epoch(self) -> str:
         """Returns a string that changes whenever an erasure has finished."""

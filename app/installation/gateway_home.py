@@ -15,6 +15,8 @@ class LlmHome:
         self.root = root
         self.config = root / "gateway.yaml"
         self.hosted_models = root / "hosted.json"
+        self.service_readers = root / "readers.json"
+        self.pseudonym_key = root / "pseudonym.key"
         self.keys = root / "keys.json"
         # If the ledger is on a server, this has only the spending from before.
         self.ledger = root / "ledger.db"

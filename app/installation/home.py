@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import re
 from dataclasses import dataclass
 from pathlib import Path
+
+from tondo.features.system.privacy import create_private_folder, make_private
 
 MIN_FREE_BYTES = 2 * 2**30
 """The recommended minimum free space on the home's disk, in bytes."""
@@ -32,9 +35,19 @@ class Home:
         return re.search(r"\.before-\d", self.root.resolve().name) is not None
 
     def make(self) -> Path:
-        """Creates the home if needed, with owner-only access because it holds keys and data."""
-        self.root.mkdir(mode=0o700, parents=True, exist_ok=True)
-        return self.root
+        """Creates the home if needed, and makes it private. Raises BadInput if it cannot."""
+        return create_private_folder(self.root)
+
+    def protect(self) -> None:
+        """Makes an existing home private, with its folders that are links to another disk.
+
+        Raises BadInput if other users would keep access.
+        """
+        make_private(self.root)
+        paths = (each.path for each in vars(Home).values() if isinstance(each, _HomePath))
+        for name in {path.partition("/")[0] for path in paths}:
+            if os.path.islink(self.root / name):
+                make_private(self.root / name)
 
     lake = _HomePath("lake")
     """Iceberg warehouse and its catalog."""
@@ -88,6 +101,10 @@ class Home:
     """The number by which this installation recognizes its online stores on servers."""
     signing_key = _HomePath("keys/signing")
     """The private key that signs exported model versions, mode 0600."""
+    tls = _HomePath("tls")
+    """The CA and the certificate that Tondo generates to listen beyond loopback."""
+    erasure_secrets = _HomePath("keys/erasure")
+    """The secrets of the hashes by which the lake remembers erased keys, mode 0600."""
     run = _HomePath("run")
     """Runtime state: pids, locks, the cluster record, logs."""
     copied = _HomePath("run/copied")
@@ -108,6 +125,8 @@ class Home:
     """This node's copies of the item indexes, which its replicas map into memory."""
     spool = _HomePath("run/predictions")
     """Logged predictions waiting to be written to the lake."""
+    finding_texts = _HomePath("run/findings")
+    """The messages of recent findings. They can quote rows, so an erasure removes them."""
     work = _HomePath("run/work")
     """Uploads and results for the control API's background operations."""
     training = _HomePath("runs")

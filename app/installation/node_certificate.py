@@ -1,10 +1,11 @@
-"""Issues the certificate with which a node authenticates to the other nodes of its cluster."""
+"""Issues the certificate with which a node authenticates to other nodes, or to its clients."""
 
 from __future__ import annotations
 
 import socket
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from datetime import datetime
 from ipaddress import ip_address
 from pathlib import Path
 
@@ -33,8 +34,8 @@ def issue_node_certificate(
 ) -> dict[str, str]:
     """Writes this node's certificate to ``folder``, and returns the variables that Ray needs.
 
-    It is for the machine's addresses, its host name and ``names``. Without a CA in the settings,
-    there are no variables. Raises BadInput if the CA cannot be used.
+    It is for the machine's addresses, its host name, ``tls.names`` and ``names``. Without a CA in
+    the settings, there are no variables. Raises BadInput if the CA cannot be used.
     """
     if not tls.node_ca_file:
         return {}
@@ -42,7 +43,7 @@ def issue_node_certificate(
     authority = read_authority(tls, now)
     files = node_files(folder)
     key: PrivateKey = ec.generate_private_key(ec.SECP256R1())
-    subjects = [_to_subject(name) for name in (*_machine_names(), *names)]
+    subjects = [_to_subject(name) for name in (*_machine_names(), *tls.host_names, *names)]
     # Ray may be running, and its new processes read these files. So the key and the names stay.
     with suppress(BadInput, ValueError, TypeError, InvalidSignature):
         previous = read_key_pair(files.certificate, files.key, now)
@@ -73,6 +74,35 @@ def read_authority(tls: TlsSettings, now: int) -> KeyPair:
     if not is_ca or certificate.issuer != certificate.subject:
         raise BadInput(f"{tls.node_ca_file} is not the certificate of a root CA", _CA_HINT)
     return authority
+
+
+def create_authority(seed: bytes, start: datetime, end: datetime) -> KeyPair:
+    """Creates a root CA. Those from the same secret 32 bytes accept each other's certificates."""
+    key = ec.derive_private_key(int.from_bytes(seed) // 2 + 1, ec.SECP256R1())  # below its order
+    key_id = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
+    # The name is unique, so that a client can trust several installations.
+    common_name = f"Tondo {key_id.digest.hex()[:16]}"
+    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
+    usage = x509.KeyUsage(
+        digital_signature=False,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        key_cert_sign=True,
+        crl_sign=True,
+        encipher_only=False,
+        decipher_only=False,
+    )
+    builder = (
+        x509.CertificateBuilder(
+            name, name, key.public_key(), x509.random_serial_number(), start, end
+        )
+        .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+        .add_extension(usage, critical=True)
+        .add_extension(key_id, critical=False)
+    )
+    return KeyPair(builder.sign(key, SHA256()), key)
 
 
 def _machine_names() -> list[str]:

@@ -9,9 +9,12 @@ from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 from tondo.app.errors import SettingsError
+from tondo.app.installation.private_files import require_private_files
 from tondo.app.installation.settings import Settings
 from tondo.app.installation.tls import tls_environment
 from tondo.app.installation.variables import CONFIG_VARIABLE
+from tondo.features.system.privacy import make_private
+from tondo.features.system.ray_internals import PRIVATE_FILES_ENV
 from tondo.features.system.telemetry import NO_RAY_REPORTS_ENV, NO_TELEMETRY_ENV
 
 LOCAL = "/var/tmp/tondo"
@@ -32,8 +35,16 @@ def node_environment(settings: Settings) -> dict[str, str]:
         threads=serving_settings.haproxy_threads,
         ports=(serving_settings.first_replica_port, serving_settings.last_replica_port),
     )
-    serve_variables |= tls_environment(settings.tls, LOCAL)
-    return {**MULTI_NODE_ENV, **serve_variables, **NO_TELEMETRY_ENV, **NO_RAY_REPORTS_ENV}
+    serve_variables |= tls_environment(with_node_tls(settings).tls, LOCAL)
+    no_reports = {**NO_TELEMETRY_ENV, **NO_RAY_REPORTS_ENV}
+    return {**MULTI_NODE_ENV, **serve_variables, **PRIVATE_FILES_ENV, **no_reports}
+
+
+def with_node_tls(settings: Settings) -> Settings:
+    """Adds the files that ``tondo env`` generates, if the settings need TLS and name none."""
+    from tondo.app.installation.generated_tls import with_generated_files
+
+    return with_generated_files(settings, Path(LOCAL, "tls"))
 
 
 def machine_environment(
@@ -42,8 +53,9 @@ def machine_environment(
     """Returns this machine's environment variables, and creates its sockets' folder.
 
     With TLS between nodes, it also issues the node's certificate, which includes the DNS ``names``.
-    Raises SettingsError if the folder belongs to another user.
+    Raises SettingsError if the folder belongs to another user, and BadInput if a secret is exposed.
     """
+    from tondo.app.installation.generated_tls import derive_authority
     from tondo.app.installation.node_certificate import issue_node_certificate
 
     folder = Path(LOCAL)
@@ -51,8 +63,12 @@ def machine_environment(
     if folder.stat().st_uid != os.getuid():
         message = f"folder {LOCAL} belongs to another user"
         raise SettingsError(message, "Start Ray as that user, or remove the folder.")
+    make_private(folder)
+    require_private_files(settings)
     variables = node_environment(settings)
-    variables |= issue_node_certificate(settings.tls, folder / "tls", names)
+    if settings.requires_tls and not settings.tls.node_ca_file:
+        derive_authority(folder / "tls")
+    variables |= issue_node_certificate(with_node_tls(settings).tls, folder / "tls", names)
     if not settings.ray.redis_url:  # no new head could recover the workers, so they need not wait
         del variables[_RECONNECT_TIMEOUT_VARIABLE]
     variables["RAY_AUTH_MODE"] = os.environ.get("RAY_AUTH_MODE", "token")

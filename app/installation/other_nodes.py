@@ -30,6 +30,7 @@ _POLL_INTERVAL_S = 0.5
 _GATEWAY_CONFIG = "llm/gateway.yaml"
 _GATEWAY_PATTERNS = (
     *(_GATEWAY_CONFIG, "llm/keys.json", "llm/hosted.json"),
+    *("llm/readers.json", "llm/pseudonym.key"),
     *("llm/prompts/*/*.json", "llm/prompts/*/labels"),
 )
 HEAD_RESOURCE = "node:__internal_head__"
@@ -131,8 +132,7 @@ def _copy_published_files(home: Home) -> bytes | None:
 def _write_copy(file: Path, content: bytes | None) -> None:
     if content is not None and (not file.exists() or file.read_bytes() != content):
         file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        with atomic_write(file, unique_temp_path(file), sync=True) as temporary_path:
-            temporary_path.touch(mode=0o600)
+        with atomic_write(file, unique_temp_path(file), sync=True, private=True) as temporary_path:
             temporary_path.write_bytes(content)
 
 
@@ -204,7 +204,8 @@ def sync_home(home: Home) -> None:
 @contextmanager
 def home_ownership_lock(home: Home) -> Iterator[None]:
     """Acquires the lock that guards whether this node's home is the primary or a copy."""
-    home.run.mkdir(parents=True, exist_ok=True)
+    home.make()
+    home.run.mkdir(exist_ok=True)
     with exclusive_file_lock(home.run / "copied.lock"):
         yield
 

@@ -122,9 +122,16 @@ class TlsSettings(_SettingsGroup):
 
     certificate_file: _AbsolutePath
     key_file: _AbsolutePath
+    names: Annotated[str, BeforeValidator(_to_comma_separated)] = ""
+    proxy: bool = False
     local_port: Port
     node_ca_file: _AbsolutePath
     node_ca_key_file: _AbsolutePath
+
+    @property
+    def host_names(self) -> list[str]:
+        """The parsed ``names``."""
+        return _split_commas(self.names)
 
     @model_validator(mode="after")
     def _require_pairs(self) -> TlsSettings:
@@ -286,6 +293,12 @@ class ControlSettings(_SettingsGroup):
     validation_timeout_s: Seconds
     staging_timeout_s: Seconds
     keep_logs_s: Annotated[int, Field(ge=0)]
+
+
+class FollowerSettings(_SettingsGroup):
+    """Settings for followers, such as the length of their lease."""
+
+    lease_s: Annotated[int, Field(ge=10, le=10 * 365 * 86_400)]
 
 
 class AlertSettings(_SettingsGroup):
@@ -481,6 +494,7 @@ class Settings(_SettingsGroup):
     metrics: MetricsSettings
     serving: ServingSettings
     control: ControlSettings
+    followers: FollowerSettings
     alerts: AlertSettings
     traces: TraceSettings
     stream: StreamSettings
@@ -496,6 +510,17 @@ class Settings(_SettingsGroup):
         """The minimum replica count for a pool with no tier 1 or 2 model."""
         is_on_demand = self.serving.replicas == "auto" and self.http.is_local
         return 1 if is_on_demand else self.serving.redundant_replicas
+
+    @property
+    def requires_tls(self) -> bool:
+        """Whether keys arrive from other machines, and no proxy is declared to encrypt them."""
+        is_loopback = self.http.is_local or re.fullmatch(r"127(\.\d+){3}", self.http.host)
+        return not is_loopback and not self.tls.proxy
+
+    @property
+    def serves_tls(self) -> bool:
+        """Whether the HTTP and gRPC ports use TLS, with a given or a generated certificate."""
+        return self.requires_tls or bool(self.tls.certificate_file)
 
     def with_local_state(self) -> Settings:
         """Returns these settings with resources, models and tables in the home, not on servers."""
@@ -523,7 +548,7 @@ class Settings(_SettingsGroup):
             "serving.haproxy_metrics_port": serving.haproxy_metrics_port,
             "serving.haproxy_stats_port": serving.haproxy_stats_port,
             "serving.grpc_port": serving.grpc_port,
-            "tls.local_port": self.tls.local_port if self.tls.certificate_file else 0,
+            "tls.local_port": self.tls.local_port if self.serves_tls else 0,
         }
         for key, port in ports.items():
             other_key = keys_by_port.setdefault(port, key) if port else key

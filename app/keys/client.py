@@ -34,15 +34,18 @@ class KeyMethods(OperationClient):
         projects: Iterable[str] = (),
         only: Iterable[str] = (),
         length: DurationLike | None = None,
+        all_projects: bool = False,
     ) -> str:
         """Creates an API key and returns its secret, which cannot be retrieved later.
 
         Args:
             name: The key's name, or ``PROJECT/NAME`` for a project key.
             role: The key's role in the control API: viewer, developer, owner or operator.
-            projects: Limits the role to these projects.
+            projects: The projects that the key reaches. Defaults to the one that ``only`` names,
+                the current project, or the only project.
             only: Limits the key to patterns such as ``models/fraud*``.
             length: The key's lifetime, such as ``90d``. By default, the key never expires.
+            all_projects: Lets the key reach every present and future project.
         """
         request = {
             "name": name,
@@ -50,6 +53,7 @@ class KeyMethods(OperationClient):
             "projects": [*projects],
             "only": [*only],
             "for": format_duration_arg(length),
+            **({"all_projects": True} if all_projects else {}),
         }
         result = self._run_operation(operations.create_key, request=request)
         with suppress(FindingError):  # the secret would be lost

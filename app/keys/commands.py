@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -40,19 +41,36 @@ def create(
         str, typer.Option(help=f"Create a control API key with this role: {', '.join(ROLES)}.")
     ] = "",
     project: Annotated[
-        list[str] | None, typer.Option(help="Limit the role to this project; may be repeated.")
+        list[str] | None,
+        typer.Option(
+            help="The project that the key reaches; may be repeated. Default: the one that --only "
+            "names, the current project, or the only project."
+        ),
     ] = None,
+    all_projects: Annotated[
+        bool, typer.Option("--all-projects", help="Reach every present and future project.")
+    ] = False,
 ) -> None:
     """Create an API key. The secret is shown only once.
 
-    A key created by a project owner is restricted to that project.
+    A key is limited to one project, unless an operator names several or asks for all of them.
     """
+    client = current_client()
     with usage():
-        secret = current_client().create_key(
-            name, role=role, projects=project or (), only=only or (), length=length
+        secret = client.create_key(
+            name,
+            role=role,
+            projects=project or (),
+            only=only or (),
+            length=length,
+            all_projects=all_projects,
         )
     print_note(f"Created key {name}. Save it now: it cannot be shown again.")
     echo(secret)
+    digest = hashlib.sha256(secret.encode()).hexdigest()
+    for key in client.keys():  # noqa: SIM118
+        if key["sha256"] == digest and (reach := key.get("reach")):
+            print_note(f"Scope: {reach}")
 
 
 @app.command("list")
@@ -61,9 +79,7 @@ def list_keys(output: OutputOption = Output.table) -> None:
     columns: Columns[ListedApiKey] = {
         "NAME": lambda row: row["name"],
         "CREATED": lambda row: format_short_time(row["createdAt"]),
-        "ONLY": lambda row: row.get("only"),
-        "ROLE": lambda row: row.get("role"),
-        "PROJECTS": lambda row: row.get("projects") or row.get("project"),
+        "SCOPE": lambda row: row.get("reach"),
         "EXPIRES": lambda row: format_short_time(row.get("expiresAt")),
         "SHA256": lambda row: row["sha256"][:12],
     }

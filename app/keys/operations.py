@@ -6,10 +6,12 @@ from typing import Annotated
 
 from pydantic import BaseModel, ConfigDict, Field
 
+from tondo.app.access.keys import validate_key_options
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
+from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.keys.results import CreatedApiKey, ListedApiKey, RevokedApiKey
-from tondo.app.keys.service import owners
+from tondo.app.keys.service import narrowing, owners
 from tondo.app.keys.service.api_keys import active_keys
 from tondo.app.keys.service.api_keys import create_key as make_key
 from tondo.app.keys.service.api_keys import revoke_key as revoke
@@ -19,7 +21,7 @@ from tondo.app.times import parse_duration
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
 from tondo.features.values.naming import did_you_mean
-from tondo.serving.web.project_keys import project_of_key
+from tondo.serving.web.project_keys import NO_PROJECT, project_of_key
 
 
 class NewKey(BaseModel):
@@ -32,6 +34,7 @@ class NewKey(BaseModel):
     length: Annotated[str | None, Field(alias="for")] = None
     role: str = ""
     projects: list[str] = []
+    all_projects: bool = False
 
 
 @operation("GET", "/keys", Role.OWNER, Scope.CHOSEN)
@@ -52,24 +55,51 @@ def list_keys(platform: Platform, who: Identity) -> list[ListedApiKey]:
 def create_key(platform: Platform, who: Identity, request: NewKey) -> CreatedApiKey:
     """Creates an API key. Its secret is returned only once.
 
-    A key created by a project owner is restricted to that project.
+    A key is limited to one project, unless an operator names several or asks for all of them.
     """
-    allowed_patterns, role, projects = request.only, request.role, request.projects
     lifetime = None if request.length is None else parse_duration(request.length)
-    name = owners.stored_key_name(who, request.name, projects)
-    owners.check_role(who, role)
-    if (project := project_of_key(name)) and set(projects) <= {project}:
-        with platform.catalog() as catalog:
-            owners.check_patterns(catalog, project, allowed_patterns)
-        allowed_patterns, projects = (
-            (allowed_patterns, [project])
-            if role
-            else (allowed_patterns or [*owners.DEFAULT_PATTERNS], [])
-        )
-    warnings = _unknown_project_warnings(platform, who, {*projects, project} - {""})
-    key = make_key(platform, name, allowed_patterns, lifetime, role, projects)
-    result: CreatedApiKey = {"name": request.name, "key": key}
+    name = owners.stored_key_name(who, request.name, request.projects)
+    owners.check_role(who, request.role)
+    patterns, projects = _choose_scope(platform, who, name, request)
+    warnings = _unknown_project_warnings(platform, who, {*projects, project_of_key(name)} - {""})
+    key, reach = make_key(platform, name, patterns, lifetime, request.role, projects)
+    result: CreatedApiKey = {"name": request.name, "key": key, "reach": reach}
     return with_findings(result, warnings)
+
+
+def _choose_scope(
+    platform: Platform, who: Identity, name: str, request: NewKey
+) -> tuple[list[str], list[str]]:
+    """Returns the patterns and projects of a key that will be stored under ``name``."""
+    patterns, role, projects = request.only, request.role, request.projects
+    default_patterns, project = [] if role else [*owners.DEFAULT_PATTERNS], project_of_key(name)
+    if request.all_projects and (project or projects):
+        raise BadInput(
+            f"a key for {project or ', '.join(projects)} cannot reach all projects",
+            "Remove --all-projects. Only an operator can create a key for all projects.",
+        )
+    if NO_PROJECT in projects:
+        raise BadInput("a project's name must not be empty", "Pass a name to --project.")
+    if project and set(projects) <= {project}:
+        with platform.catalog() as catalog:
+            owners.check_patterns(catalog, project, patterns)
+        return patterns or default_patterns, [project] if role else []
+    validate_key_options(name, patterns or default_patterns, role, projects)
+    if request.all_projects or ALL_PROJECTS in projects or role == Role.OPERATOR.word:
+        return patterns, []
+    with platform.catalog() as catalog:
+        subjects = narrowing.subjects_by_project(catalog)
+    if not (projects or who.project or subjects or role or platform.cluster()):
+        return patterns or default_patterns, [NO_PROJECT]  # such a home can only serve files
+    # A pattern of another project must not choose where a role applies.
+    projects = projects or narrowing.choose_projects(
+        subjects, who.project, [] if role else patterns
+    )
+    if len(projects) == 1:
+        patterns = narrowing.resolve_patterns(subjects, projects[0], patterns)
+    elif who.project in projects:
+        patterns = narrowing.resolve_patterns(subjects, who.project, patterns)
+    return patterns or default_patterns, projects
 
 
 def _unknown_project_warnings(

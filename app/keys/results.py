@@ -11,14 +11,15 @@ class ListedApiKey(TypedDict):
     """An active API key, without its secret.
 
     ``project`` is the project whose owners manage the key. ``only`` lists the resource patterns
-    that the key is restricted to. ``role`` applies to ``projects``, or to all projects if that
-    field is absent.
+    that the key is restricted to. ``projects`` limits its role and patterns, and ``reach`` says all
+    that in words.
     """
 
     name: str
     sha256: str
     project: NotRequired[str]
     createdAt: str
+    reach: str
     only: NotRequired[list[str]]
     role: NotRequired[str]
     projects: NotRequired[list[str]]
@@ -30,6 +31,7 @@ class CreatedApiKey(TypedDict):
 
     name: str
     key: str
+    reach: str
     remarks: NotRequired[list[str]]
     findings: NotRequired[list[FindingData]]
 

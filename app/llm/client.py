@@ -103,6 +103,7 @@ class LlmMethods(OperationClient):
             name: A unique name for the key.
             **limits: Any of ``project``, ``user``, ``models``, ``scopes``, ``usd_per_month``,
                 ``requests_per_minute``, ``tokens_per_minute`` and ``days`` (until it expires).
+                Without a ``project``, the key reaches only what is open to all projects.
         """
         return self._run_operation(operations.create_llm_key, request={"name": name, **limits})[
             "key"
@@ -134,7 +135,7 @@ class LlmMethods(OperationClient):
 
         Args:
             name: ``NAME`` or ``PROJECT/NAME``.
-            content: The ``model`` and ``messages``, plus optional ``variables``, ``settings``
-                and ``features``.
+            content: The ``model`` and ``messages``, plus optional ``variables``, ``settings``,
+                ``features`` and ``caller_features``.
         """
         return self._run_operation(operations.add_prompt, prompt=name, request=content)["stored"]

@@ -34,18 +34,23 @@ from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import require_role, scope_to_caller
 from tondo.app.operations.route import ESCAPED_SLASH
 from tondo.features.durations import DAY
+from tondo.genai_gateway.errors import Forbidden as GatewayForbidden
 from tondo.genai_gateway.errors import GatewayError
-from tondo.genai_gateway.prompts.store import PRODUCTION_LABEL, prompt_project
-from tondo.genai_gateway.prompts.template import PromptTemplate
+from tondo.genai_gateway.prompts.store import PRODUCTION_LABEL
+from tondo.genai_gateway.prompts.template import PromptTemplate, prompt_project, read_template
+from tondo.serving.errors import Forbidden
 
 
 class NewLlmKey(BaseModel):
-    """A request to create a gateway API key. A limit of 0 means unlimited."""
+    """A request to create a gateway API key. A limit of 0 means unlimited.
+
+    Without a project, the key reaches only what is open to all projects.
+    """
 
     model_config = ConfigDict(extra="forbid")
 
     name: str
-    project: str = "default"
+    project: str = ""
     user: str = ""
     models: list[str] = ["*"]
     scopes: list[str] = ["chat", "embeddings", "models"]
@@ -75,7 +80,8 @@ def list_models(platform: Platform, who: Identity) -> list[LlmModel]:
     from tondo.app.llm.service.assembly import describe_models, open_route_table
 
     routes = open_route_table(platform).values()
-    return describe_models(r for r in routes if not r.project or who.may(Role.VIEWER, r.project))
+    projects = [None] if who.may(Role.VIEWER, ALL_PROJECTS) else [*who.roles]
+    return describe_models(route for route in routes if any(map(route.is_open_to, projects)))
 
 
 @operation("GET", "/llm/spend", Role.VIEWER, Scope.CHOSEN)
@@ -185,7 +191,8 @@ def show_prompt(platform: Platform, who: Identity, prompt: str) -> PromptVersion
 def add_prompt(platform: Platform, who: Identity, prompt: str, request: Prompt) -> StoredPrompt:
     """Stores a prompt as a new version, unless its content is unchanged.
 
-    ``PROJECT/NAME`` belongs to a project. Only operators can store platform-wide prompts.
+    ``PROJECT/NAME`` belongs to a project, which must be allowed to use its model and features.
+    Only operators can store platform-wide prompts, which have the rights of their callers.
     """
     from tondo.app.llm.service.assembly import open_prompt_store
 
@@ -193,8 +200,11 @@ def add_prompt(platform: Platform, who: Identity, prompt: str, request: Prompt) 
     if not (prompt_project(name) or who.may(Role.OPERATOR, ALL_PROJECTS)):
         name = f"{scope_to_caller(platform, who).project or ALL_PROJECTS}/{name}"
     require_role(who, Role.DEVELOPER, prompt_project(name) or ALL_PROJECTS)
+    store, content = open_prompt_store(platform), request.model_dump()
     with _reraise_as(BadInput):
-        template = open_prompt_store(platform).add(name, request.model_dump())
+        version = max(store.versions(name), default=0) + 1
+        _require_rights(platform, who, read_template(name, version, content))
+        template = store.add(name, content)
     wait_for_replicas(platform)
     return {"stored": template.label}
 
@@ -211,6 +221,7 @@ def promote_prompt(
 
     template = resolve_prompt(platform, who, prompt)
     require_role(who, Role.DEVELOPER, prompt_project(template.name) or ALL_PROJECTS)
+    _require_rights(platform, who, template)
     with _reraise_as(BadInput):
         open_prompt_store(platform).promote(template.name, template.version, request.label)
     wait_for_replicas(platform)
@@ -225,9 +236,27 @@ def resolve_prompt(platform: Platform, caller: Identity, reference: str) -> Prom
     project = prompt_project(name)
     if not caller.may(Role.VIEWER, project or ALL_PROJECTS):
         project = scope_to_caller(platform, caller).project
+        if not caller.may(Role.VIEWER, project):  # a client can claim any current project
+            project = ""
     with _reraise_as(NotFound):
         version_or_label = int(version) if version.isdecimal() else version
         return open_prompt_store(platform).get(name, version_or_label, project)
+
+
+def _require_rights(platform: Platform, author: Identity, template: PromptTemplate) -> None:
+    """Raises Forbidden if the prompt's project may not use its model or read its features."""
+    from tondo.app.llm.service.assembly import open_route_table
+    from tondo.app.llm.service.prompt_rights import check_prompt_rights
+
+    if not template.project:  # it has the rights of each of its callers
+        return
+    has_gateway = LlmHome.of(platform).config.exists()
+    route = open_route_table(platform).get(template.model) if has_gateway else None
+    with platform.catalog() as catalog:
+        try:
+            check_prompt_rights(catalog, author, template, route)
+        except GatewayForbidden as error:
+            raise Forbidden(error.what, error.hint) from None
 
 
 @contextmanager

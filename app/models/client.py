@@ -25,6 +25,7 @@ from tondo.app.errors import BadInput
 from tondo.app.models.service.export_names import suffix_warnings
 from tondo.app.models.service.model_source import resolve_model_file
 from tondo.features.findings.results import with_findings
+from tondo.features.system.privacy import write_private_text
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -213,7 +214,7 @@ class ModelMethods(OperationClient):
         reference = format_version_arg(reference)
         params = {"false_alarm": false_alarm, "miss": miss}
         page = self._run_operation(operations.report, reference=reference, **params)
-        Path(out).write_text(page, encoding="utf-8")
+        write_private_text(Path(out), page)
         return Path(out)
 
     def rebuild(self, reference: VersionLike) -> RebuiltModel:

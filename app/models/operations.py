@@ -191,7 +191,7 @@ def show(platform: Platform, reference: str) -> ModelDetails:
         return models.describe(platform, gallery, version)
 
 
-@operation("GET", "/models/{reference}/lineage", Role.VIEWER)
+@operation("GET", "/models/{reference}/lineage", Role.VIEWER, metadata_only=True)
 def lineage(platform: Platform, reference: str) -> ModelLineage:
     """Returns a version's inputs and the versions derived from it."""
     with platform.gallery() as gallery:
@@ -221,7 +221,7 @@ def label(platform: Platform, reference: str, request: Labels) -> ModelLabels:
     return models.update_labels(platform, reference, request.labels, _API_ACTOR)
 
 
-@operation("GET", "/families/{family}/aliases", Role.VIEWER)
+@operation("GET", "/families/{family}/aliases", Role.VIEWER, metadata_only=True)
 def aliases(
     platform: Platform,
     family: str,

@@ -10,11 +10,11 @@ from tondo.app.access.roles import Role
 from tondo.app.api.routing import Caller, PlatformDep, RouteGroup
 from tondo.app.monitoring.results.drift import RecordedDriftCheck
 from tondo.app.monitoring.results.served import LoggedPrediction, PredictionRecord
+from tondo.app.monitoring.service.history import load_monitor_history
 from tondo.app.monitoring.service.latest_predictions import read_latest_predictions
-from tondo.app.monitoring.service.monitor_checks import load_monitor_history
 from tondo.app.monitoring.service.served_check import get_prediction_record
+from tondo.app.operations.data_access import logged_features_filter
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.permissions import family_visibility_filter
 from tondo.app.operations.reading import (
     name_data,
     returns_data,
@@ -38,7 +38,7 @@ def prediction_record(
     recompute: Annotated[bool, Query(description="Also compute the features offline.")] = False,
 ) -> PredictionRecord:
     """Returns the model version and feature values that served this ``request_id``."""
-    is_visible = family_visibility_filter(platform, who)
+    is_visible = logged_features_filter(platform, who)
     record = get_prediction_record(
         platform, request, has_recomputed=recompute, is_visible=is_visible
     )
@@ -46,7 +46,7 @@ def prediction_record(
     return record
 
 
-@routes.add("GET", "/families/{family}/predictions", Role.VIEWER)
+@routes.add("GET", "/families/{family}/predictions", Role.VIEWER, reads_data=False)  # no features
 @returns_data("inspect")
 def latest_predictions(
     platform: PlatformDep, family: str, limit: Annotated[int, Query(ge=1, le=1_000)] = 20

@@ -31,6 +31,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.handover_marker import refuse_during_handover
 from tondo.app.operations.audit_entries import audit_subject, call_outcome, summarize_request
 from tondo.app.operations.change_permissions import required_role_for_kind
+from tondo.app.operations.data_access import DATA_PARAMETERS, DataAccess
 from tondo.app.operations.permissions import (
     missing_role_error,
     require_role,
@@ -93,7 +94,8 @@ class Operation(Generic[P, R]):
     """A function exposed at an API path, with its required role.
 
     ``changes`` is true for write operations. If ``noted`` is set, every call is audited under that
-    resource kind. Set it for writes that would otherwise leave no audit log entry.
+    resource kind. Set it for writes that would otherwise leave no audit log entry. If
+    ``reads_data`` is true, the caller also needs the right to the data behind the path's resources.
     """
 
     function: Callable[P, R]
@@ -103,6 +105,7 @@ class Operation(Generic[P, R]):
     scope: Scope
     changes: bool
     noted: str
+    metadata_only: bool = False
 
     def __call__(self, *arguments: P.args, **kwargs: P.kwargs) -> R:
         if not self.changes:
@@ -128,6 +131,11 @@ class Operation(Generic[P, R]):
         return any(
             param.annotation == ProgressCallback for param in self.signature.parameters.values()
         )
+
+    @property
+    def reads_data(self) -> bool:
+        """False for quick changes, so that a team can always roll back or clean up."""
+        return not self.metadata_only and (self.is_long_running or not self.changes)
 
     @property
     def is_always_audited(self) -> bool:
@@ -193,7 +201,8 @@ class Operation(Generic[P, R]):
     def check(self, platform: Platform, who: Identity, **arguments: Any) -> None:
         """Raises Forbidden if the caller lacks the role, and NotFound for hidden resources."""
         try:
-            check_caller(platform, who, self.role, self.scope, self._path_params(arguments))
+            path_params = self._path_params(arguments)
+            check_caller(platform, who, self.role, self.scope, path_params, self.reads_data)
         except TondoError as error:
             self._record_refusal(platform, arguments, error)
             raise
@@ -302,11 +311,17 @@ def validate_body(model: type[Body], body: Any) -> Body:
 
 
 def check_caller(
-    platform: Platform, identity: Identity, role: Role, scope: Scope, path_params: Mapping[str, str]
+    platform: Platform,
+    identity: Identity,
+    role: Role,
+    scope: Scope,
+    path_params: Mapping[str, str],
+    reads_data: bool = True,
 ) -> dict[str, str]:
     """Checks the caller's access to the resources in a path, and returns their stored names.
 
-    Raises Forbidden if the caller lacks the role, and NotFound for missing or hidden resources.
+    Raises NotFound for missing or hidden resources. Raises Forbidden if the caller lacks the role
+    or, with ``reads_data``, the right to the data behind the resources.
     """
     with _treat_missing_as_hidden(identity):
         names = {
@@ -324,6 +339,12 @@ def check_caller(
                     parse_kind(names["kind"])
                 )  # report the role actually required
             require_role(identity, role, project)
+        if (
+            reads_data
+            and DATA_PARAMETERS & names.keys()
+            and not identity.may(Role.VIEWER, ALL_PROJECTS)
+        ):
+            DataAccess(platform, identity).require_path(names)
     elif scope is Scope.EVERYWHERE:
         require_role(identity, role, ALL_PROJECTS)
     elif not identity.has_role_in_any_project(role):
@@ -339,10 +360,16 @@ def operation(
     *,
     changes: bool | None = None,
     noted: str = "",
+    metadata_only: bool = False,
 ) -> Callable[[Callable[P, R]], Operation[P, R]]:
-    """Declares an ``Operation``. By default, only GET operations are treated as read-only."""
+    """Declares an ``Operation``. By default, only GET operations are treated as read-only.
+
+    Set ``metadata_only`` if the result has nothing that was read or computed from stored values.
+    """
     is_write = method != "GET" if changes is None else changes
-    return lambda function: Operation(function, method, path, role, scope, is_write, noted)
+    return lambda function: Operation(
+        function, method, path, role, scope, is_write, noted, metadata_only
+    )
 
 
 def operations_in(module_name: str) -> list[AnyOperation]:

@@ -117,12 +117,6 @@ def require_visible(
     return projects
 
 
-def family_visibility_filter(platform: Platform, identity: Identity) -> Callable[[str], bool]:
-    """Returns a predicate that checks whether the caller can see a model family."""
-    projects = projects_by_family(platform)
-    return lambda family: identity.may(Role.VIEWER, projects.get(family, ""))
-
-
 def strip_suggestions(text: str) -> str:
     """Removes suggestions from a message, since they could name other projects' resources."""
     return _SUGGESTION_PATTERN.sub("", text)

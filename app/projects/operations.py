@@ -32,6 +32,7 @@ from tondo.app.projects.service.applying import (
 )
 from tondo.app.projects.service.leftovers import Changes, with_object_warnings
 from tondo.app.projects.service.permissions import authorize_change, resolve_resources
+from tondo.app.projects.service.reused_names import check_reused_names
 from tondo.app.user_code.service.references import FUNCTION, find_code
 from tondo.features.findings import Finding
 from tondo.features.findings.results import read_findings, set_findings, with_findings
@@ -152,6 +153,7 @@ def _parse_resources(platform: Platform, caller: Identity, request: Wanted) -> l
     """
     resources = resolve_resources(platform, caller, request.resources)
     _require_project_resources(request.whole, resources)
+    check_reused_names(platform, resources)
     if request.update_dependents:
         with platform.catalog() as catalog:
             refreshed = refresh_nested_definitions(resources, catalog.resources(*DEFINITIONS))

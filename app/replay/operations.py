@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated
 
@@ -9,8 +10,10 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.specs import parse_version_reference
-from tondo.app.errors import Usage, usage
+from tondo.app.data.service.served_log import logged_version_filter
+from tondo.app.errors import NotFound, Usage, usage
 from tondo.app.installation.compose import Platform
+from tondo.app.operations.data_access import DataAccess
 from tondo.app.operations.declaring import file_field, operation
 from tondo.app.operations.permissions import require_visible
 from tondo.app.operations.reading import (
@@ -99,6 +102,7 @@ def replay(
         )
     traffic = Traffic(platform, deployment, who)
     require_visible(who, platform, {"family": traffic.spec.family})
+    _check_features_readable(platform, who, traffic.spec.family, traffic.version, request.version)
     name_data(platform, traffic.spec.family, "prediction log")
     version = project = None
     if request.version is not None:
@@ -114,6 +118,21 @@ def replay(
         return project.candidate(folder, advance) if project else version
 
     return run_replay(platform, traffic, create_candidate, options, advance)
+
+
+def _check_features_readable(
+    platform: Platform, caller: Identity, family: str, *references: int | str | None
+) -> None:
+    """The report quotes features of the versions in the log, and of those that are compared."""
+    access = DataAccess(platform, caller)
+    if access.rights.is_unlimited:
+        return
+    is_logged = logged_version_filter(platform.lake(), family)
+    with platform.gallery() as gallery:
+        access.require_versions(each for each in gallery.list(family) if is_logged(each.version))
+        for reference in (each for each in references if each is not None):
+            with suppress(NotFound):  # the replay explains that
+                access.require_versions([gallery.get(family, parse_version_reference(reference))])
 
 
 def _check_options(request: Replay) -> None:

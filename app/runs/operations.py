@@ -15,6 +15,7 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.errors import BadInput, Conflict, NotFound, TondoError, usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.code_permission import authorize_code_upload
+from tondo.app.operations.data_access import DataAccess
 from tondo.app.operations.declaring import Scope, file_field, operation
 from tondo.app.operations.permissions import require_role, require_visible, scope_to_caller
 from tondo.app.operations.project_lookup import projects_by_family, resource_project
@@ -162,7 +163,7 @@ def list_runs(
     return runs.list_runs(platform, is_listed, limit)
 
 
-@operation("GET", "/runs/{run}", Role.VIEWER)
+@operation("GET", "/runs/{run}", Role.VIEWER, metadata_only=True)
 def show_run(platform: Platform, run: str) -> RunDetails:
     """Returns a run's details."""
     return runs.describe(platform, runs.find_run(platform, run))
@@ -239,6 +240,7 @@ def _authorize_training(platform: Platform, caller: Identity, request: Training)
     with platform.catalog() as catalog:
         project = catalog.get("ModelFamily", name).resource.project
     require_role(caller, Role.OWNER if request.promote else Role.DEVELOPER, project)
+    DataAccess(platform, caller).require_resource(f"ModelFamily/{name}")
     return name
 
 

@@ -106,7 +106,7 @@ class PartitionAppend(TypedDict):
 class AppendedEvents(TypedDict):
     """An acknowledgment that events were durably written to a stream's log.
 
-    ``dropped`` counts further events that were not, because their entity is being erased.
+    ``dropped`` counts further events that were not, because their entity was erased.
     """
 
     stream: str

@@ -60,9 +60,12 @@ def format_findings(findings: Iterable[Finding]) -> list[str]:
     visible = [each for each in _sort(new) if each.severity != "acknowledged"]
     if not (new and (history := command.history)):
         return [*map(_format, visible)]
-    shown = _most_important([each for each in visible if not history.is_repeat(each)])
-    if not history.save(command.handled.values(), shown):
-        shown = visible  # there would be no way to see the others
+    due = [each for each in visible if not history.is_repeat(each)]
+    shown = _most_important(due)
+    kept = history.save(command.handled.values(), shown)
+    if lost := [each for each in due if each not in kept and each not in shown]:
+        shown += lost  # there would be no other way to see them
+        history.save(command.handled.values(), shown)
     lines = [_format(each) for each in visible if each in shown]
     if hidden := Counter(each.code for each in visible if each not in shown):
         counts = ", ".join(f"{count} {code}" for code, count in hidden.items())
@@ -75,7 +78,7 @@ def findings(output: OutputOption = Output.table) -> None:
 
     Only commands that ran in this folder count.
     """
-    last = _sort(FindingHistory().last())
+    last = _sort(history.last() if (history := _command.get().history) else ())
     text = (
         "\n".join(_format(each, with_subject=True) for each in last)
         or "no findings in the last hour"

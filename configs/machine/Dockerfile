@@ -39,6 +39,7 @@ RUN python3 -m venv /opt/tondo \
     && /opt/tondo/bin/uv pip install --quiet --no-cache --compile-bytecode --python /opt/tondo \
         --constraint /opt/constraints.txt "$(ls /opt/tondo-*.whl)[$EXTRAS]"
 RUN useradd --uid 1000 --create-home --home-dir /var/lib/tondo tondo
+# On 0.0.0.0, Tondo generates a certificate, unless it gets one or TONDO_TLS_PROXY=true.
 # GKE mounts NVIDIA's driver at /usr/local/nvidia.
 ENV PATH=/opt/tondo/bin:/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin:/usr/local/nvidia/bin \
     LD_LIBRARY_PATH=/usr/local/nvidia/lib64:/usr/local/nvidia/lib \

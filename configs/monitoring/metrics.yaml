@@ -42,5 +42,6 @@ GenAI Gateway:
 Followers and served files:
   tondo_features_age_s: {by: [instance], unit: s, says: Time since the features were known to be current}
   tondo_follower_silence_s: {by: [instance], unit: s, says: Time since the platform last responded}
+  tondo_follower_lease_s: {by: [instance], unit: s, says: Time until it refuses requests if it is cut off}
   tondo_follower_unsent_bytes: {by: [instance], unit: bytes, says: Predictions that wait on disk}
   tondo_follower_dropped_predictions: {by: [instance], unit: short, says: Predictions that were never logged}

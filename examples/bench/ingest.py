@@ -30,6 +30,7 @@ from tondo.examples.bench.report import (
 from tondo.features import Source
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import RowValidator, ingest
+from tondo.features.offline.memory import MemoryLake
 from tondo.features.reading.files import list_data_files
 from tondo.features.reading.piece import BATCH_ROWS
 from tondo.features.reading.table import TypedRows
@@ -183,7 +184,10 @@ def _copy_with_pyarrow(file: Path) -> None:
 
 
 def _read_and_validate(file: Path) -> None:
-    (data,), validator = list_data_files([file]), RowValidator(_SOURCE, SystemClock().now())
+    (data,), validator = (
+        list_data_files([file]),
+        RowValidator.for_lake(MemoryLake(), _SOURCE, SystemClock().now()),
+    )
     for rows in TypedRows.from_file(data, _SOURCE.columns, _SOURCE.format).tables():
         validator.accept(rows, file.name)
 

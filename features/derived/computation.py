@@ -4,20 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import TypeVar
 
 from tondo.features.definitions.derivations import Select
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.columns import result_schema
 from tondo.features.derived.engines import Cluster, Engine
+from tondo.features.derived.erased_rows import without_erased_rows
 from tondo.features.derived.inputs import PinnedInput
-from tondo.features.derived.output import Output
+from tondo.features.derived.output import Output, WrittenRows
 from tondo.features.derived.planning import lookback_of
 from tondo.features.derived.ranges import Ranges, TimeRange, since, widen
 from tondo.features.derived.ray_data import RayDataEngine
 from tondo.features.derived.recomputation import RowFiles
 from tondo.features.derived.sql import ClusterSqlEngine, SqlEngine
 from tondo.features.derived.workspace import Workspace
+from tondo.features.erasures.erased_keys import ErasedKeys
 from tondo.features.offline.iceberg.files import remove_files
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.tables.data_files import FileLayout
@@ -38,6 +41,7 @@ class Computation:
     """Computes the rows in ``ranges`` when it is created. Implements ``Recomputation``.
 
     No result includes event times before ``start``, where the inputs or the output have expired.
+    Nor does it include rows that erasures before ``erased_before`` keep out (by default, all).
     """
 
     def __init__(
@@ -50,6 +54,7 @@ class Computation:
         ranges: Ranges | None,
         start: int | None,
         now: int,
+        erased_before: int | None = None,
         on_recompute: Callable[[], None] = lambda: None,
     ) -> None:
         self.now = now
@@ -68,7 +73,8 @@ class Computation:
             source_table_spec(source), list(source.columns), workspace.data_prefix
         )
         self._output = Output(source, self.layout, workspace.scratch, since(ranges, start), now)
-        self.written = engine.compute(self.inputs, self._output)
+        self._erased = ErasedKeys(source, workspace.lake, erased_before)
+        self.written = self._compute(self.inputs, self._output)
         self.output = RowFiles(source, self.written.paths)
 
     def recompute(
@@ -91,7 +97,7 @@ class Computation:
             is_check=True,
         )
         inputs = {**self._select_inputs(ranges, lookback, cut), **(replacements or {})}
-        return RowFiles(self.source, self._engine.compute(inputs, output, shuffle).paths)
+        return RowFiles(self.source, self._compute(inputs, output, shuffle).paths)
 
     def discard(self, rows: RowFiles) -> None:
         """Deletes the files of a recomputed result."""
@@ -100,6 +106,14 @@ class Computation:
     def run(self, name: str, task: Callable[[], Result]) -> Result:
         """Runs Tondo code that reads rows."""
         return self._workspace.run(name, task)
+
+    def _compute(
+        self, inputs: Mapping[str, RowFiles], output: Output, shuffle: int | None = None
+    ) -> WrittenRows:
+        written = self._engine.compute(inputs, output, shuffle)
+        if not self._erased:
+            return written
+        return self.run("erasures", partial(without_erased_rows, self._erased, output, written))
 
     def _select_inputs(
         self, ranges: Sequence[TimeRange] | None, lookback: int | None, cut: int | None = None

@@ -24,6 +24,7 @@ from tondo.features.derived.stages import Stages
 from tondo.features.derived.state import DerivedState, read_state, require_derived
 from tondo.features.derived.workspace import Workspace
 from tondo.features.durations import DAY
+from tondo.features.erasures.erased_keys import ErasedKeys
 from tondo.features.errors import BadInput, Conflict
 from tondo.features.findings import Finding
 from tondo.features.lineage.columns import signature
@@ -31,7 +32,6 @@ from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.iceberg.files import translate_storage_errors
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.tables.added_rows import snapshot_rows
-from tondo.features.outside.erased_keys import ErasedKeys
 from tondo.features.system.clock import Clock, SystemClock
 from tondo.features.system.progress import ProgressCallback, ignore_progress
 from tondo.features.values.dtypes import DType
@@ -79,6 +79,7 @@ def derive(
     progress: ProgressCallback | None = None,
     before_commit: Callable[[Source, int, int], None] | None = None,
     summary: Mapping[str, str] | None = None,
+    erased_before: int | None = None,
 ) -> DeriveReport:
     """Updates one derived table from its inputs. After an error, the table is unchanged.
 
@@ -90,6 +91,7 @@ def derive(
         cluster: Where to read and write rows. Without it, ``RayData`` starts a private Ray.
         before_commit: Gets the source with its schema, and the rows and bytes to add. May raise.
         summary: More entries for the commit's summary.
+        erased_before: Keep out only the rows of erasures before this time (UTC µs).
     """
     if source.derived is None:
         raise BadInput(
@@ -119,6 +121,7 @@ def derive(
                 ranges=scope.ranges,
                 start=scope.start,
                 now=refresh.now,
+                erased_before=erased_before,
                 on_recompute=stages.start_check_run,
             )
             publishing.check_ids(lake, run, scope.replaced)

@@ -137,4 +137,9 @@ NOTES = {
     "unused-columns": "A model does not read some of its features.",
 }
 """Nothing is wrong, but it helps to read the result."""
-CODES = frozenset(NOTES).union(*WARNINGS.values())
+MEANINGS = {code: text for group in (*WARNINGS.values(), NOTES) for code, text in group.items()}
+CODES = frozenset(MEANINGS)
+ABOUT_DEFINITIONS = frozenset(
+    {*WARNINGS["Feature definitions"], *WARNINGS["Projects and resources"]}
+)
+"""The codes whose messages never quote rows."""

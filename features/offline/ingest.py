@@ -21,6 +21,7 @@ from tondo.features.definitions.sources import (
     Source,
     future_event_reason,
 )
+from tondo.features.erasures.erased_keys import ErasedKeys
 from tondo.features.errors import BadInput, Conflict
 from tondo.features.findings import Finding
 from tondo.features.offline.checks.load_review import format_row_count
@@ -96,6 +97,7 @@ class IngestReport:
         skipped: Files that had already been ingested.
         left_out: Maps each skipped column to the reason.
         known: Rows skipped because they were already stored.
+        erased: Rows skipped because their entity was erased.
         doubled: Duplicate rows that were added because the source has no ``event_id``.
         replaced: Existing rows removed by a replacement.
         remarks: Warnings, for example about ambiguous local times.
@@ -117,6 +119,7 @@ class IngestReport:
     remarks: tuple[Finding, ...] = ()
     conflicting: int = 0
     broken_rules: Mapping[str, int] = field(default_factory=FrozenMap)
+    erased: int = 0
 
     @property
     def ignored(self) -> tuple[str, ...]:
@@ -153,7 +156,7 @@ def ingest(
         return noop_report(lake, plan)
     source = plan.source
     now = (clock or SystemClock()).now()
-    validator = RowValidator(source, now + future_tolerance, future_tolerance, plan.is_first)
+    validator = RowValidator.for_lake(lake, source, now, future_tolerance, plan.is_first)
     (validator.duplicates,) = find_duplicates(
         lake, validator, [shard_from_files(plan.todo)], again=again
     )
@@ -225,6 +228,7 @@ class IngestPlan:
             ),
             conflicting=conflict_count,
             broken_rules={} if self.source.keeps_unexpected else violation_counts,
+            erased=counts.get("erased", 0),
         )
 
 
@@ -396,7 +400,7 @@ def partitioned_digest(digest: str, partition_values: Mapping[str, str | None]) 
 
 @dataclass(slots=True)
 class RowValidator:
-    """Separates valid rows from dead letters, and counts both.
+    """Separates valid rows from dead letters, drops those of erased entities, and counts them all.
 
     ``latest`` is the maximum accepted ``available_at`` in UTC µs: now plus ``tolerance``. ``first``
     marks a table's first load, whose facts apply to all past times. ``duplicates`` holds the sorted
@@ -404,6 +408,7 @@ class RowValidator:
     """
 
     source: Source
+    erased: ErasedKeys
     latest: int
     tolerance: int = FUTURE_TOLERANCE
     first: bool = False
@@ -411,6 +416,18 @@ class RowValidator:
     dead: list[pa.Table] = field(default_factory=list)
     duplicates: Ints | None = None
     _position: int = field(default=0, init=False)
+
+    @classmethod
+    def for_lake(
+        cls,
+        lake: Lake,
+        source: Source,
+        now: int,
+        tolerance: int = FUTURE_TOLERANCE,
+        first: bool = False,
+    ) -> RowValidator:
+        """Returns the validator for a load into a lake, with the erasures that it knows."""
+        return cls(source, ErasedKeys(source, lake), now + tolerance, tolerance, first)
 
     def accept(
         self, rows: pa.Table, file: str, stored_rows: DuplicateChecker | None = None
@@ -424,6 +441,10 @@ class RowValidator:
         if self.source.has_facts:
             now = self.latest - self.tolerance
             rows = with_fact_timestamps(rows, EARLIEST_VALID_FROM if self.first else now, now)
+        is_duplicate = self._next_duplicates(rows.num_rows)
+        if (is_erased := self.erased.mask(rows)).any():  # not even as dead letters
+            self.counts["erased"] += int(is_erased.sum())
+            rows, is_duplicate = rows.filter(~is_erased), is_duplicate[~is_erased]
         event_times = rows.column(self.source.event_time)
         available_times = rows.column(self.source.available_at).cast(pa.int64())
         lacks_event_time = event_times.is_null().to_numpy()
@@ -432,7 +453,7 @@ class RowValidator:
         is_future = (
             pc.fill_null(pc.greater(available_times, self.latest), False).to_numpy() & ~is_malformed
         )
-        violations = self._find_violations(rows, is_malformed | is_future)
+        violations = self._find_violations(rows, is_duplicate, is_malformed | is_future)
         has_violation = np.any([np.zeros_like(is_future), *violations.values()], axis=0)
         keeps_violations = self.source.keeps_unexpected
         is_rejected = is_malformed | is_future | (has_violation & (not keeps_violations))
@@ -467,28 +488,33 @@ class RowValidator:
             dead_letters = dead_letters.append_column(name, pa.repeat(text, dead_letters.num_rows))
         self.dead.append(dead_letters)
 
-    def _find_violations(self, rows: pa.Table, skip_mask: Mask) -> dict[str, Mask]:
+    def _find_violations(
+        self, rows: pa.Table, is_duplicate: Mask, skip_mask: Mask
+    ) -> dict[str, Mask]:
         """Returns a mask of rule violations per reason, ignoring the rows in ``skip_mask``."""
         masks: dict[str, Mask] = {}
         if self.source.expect is None:
             return masks
         arrays = {name: rows.column(name).combine_chunks() for name in rows.column_names}
-        reasons = self._next_duplicates(rows.num_rows) | self.source.unexpected(arrays)
-        for row, reason in reasons.items():
+        reasons = {
+            row: RULE_VIOLATION_PREFIX + uniqueness_rule_name(self.source)
+            for row in np.flatnonzero(is_duplicate).tolist()
+        }
+        for row, reason in (reasons | self.source.unexpected(arrays)).items():
             if not skip_mask[row]:
                 if reason not in masks:
                     masks[reason] = np.zeros(rows.num_rows, dtype=np.bool_)
                 masks[reason][row] = True
         return masks
 
-    def _next_duplicates(self, count: int) -> dict[int, str]:
-        """Consumes the next ``count`` rows and maps each duplicate's index to its reason."""
-        if self.duplicates is None:
-            return {}
-        start, self._position = self._position, self._position + count
-        low, high = np.searchsorted(self.duplicates, [start, self._position])
-        rows = (self.duplicates[low:high] - start).tolist()
-        return dict.fromkeys(rows, RULE_VIOLATION_PREFIX + uniqueness_rule_name(self.source))
+    def _next_duplicates(self, count: int) -> Mask:
+        """Consumes the next ``count`` rows, and marks those that violate the uniqueness rule."""
+        is_duplicate = np.zeros(count, np.bool_)
+        if self.duplicates is not None:
+            start, self._position = self._position, self._position + count
+            low, high = np.searchsorted(self.duplicates, [start, self._position])
+            is_duplicate[self.duplicates[low:high] - start] = True
+        return is_duplicate
 
 
 LoadShard = Sequence[tuple[TypedRows, Sequence[int] | None]]
@@ -525,7 +551,9 @@ def find_duplicates(
                 for rows in replace(file, remarks=ConversionWarnings()).tables(row_groups):
                     positions = pa.array(np.arange(position, position + rows.num_rows))
                     position += rows.num_rows
-                    scratch_validator = RowValidator(source, validator.latest, validator.tolerance)
+                    scratch_validator = RowValidator(
+                        source, validator.erased, validator.latest, validator.tolerance
+                    )
                     yield scratch_validator.accept(
                         rows.append_column(POSITION_COLUMN, positions), "", stored_ids
                     )
@@ -645,7 +673,7 @@ def replace_range(
     plan = plan_ingest(lake, source, files, replacing=True, format=format, needed=needed)
     source = plan.source
     now = (clock or SystemClock()).now()
-    validator = RowValidator(source, now + future_tolerance, future_tolerance, first=True)
+    validator = RowValidator.for_lake(lake, source, now, future_tolerance, first=True)
     (validator.duplicates,) = find_duplicates(
         lake, validator, [shard_from_files(plan.todo)], span=span
     )

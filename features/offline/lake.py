@@ -16,6 +16,7 @@ from tondo.features.definitions.facts import VALID_FROM_COLUMN
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Source
 from tondo.features.errors import BadInput, Conflict, NotFound
 from tondo.features.system.clock import Clock
+from tondo.features.system.keyring import Keyring
 from tondo.features.values.naming import did_you_mean
 
 FILE_DIGEST_PREFIX = "sha256:"
@@ -296,9 +297,13 @@ ArrowRows: TypeAlias = pa.Table | Iterable[pa.Table]
 
 
 class Lake(Protocol):
-    """A collection of tables with atomic commits and snapshot-based time travel."""
+    """A collection of tables with atomic commits and snapshot-based time travel.
+
+    ``keyring`` has the secrets of the hashes by which the lake remembers erased keys.
+    """
 
     clock: Clock
+    keyring: Keyring
 
     def create(self, table: TableSpec) -> None:
         """Creates a table, or adds missing columns to an existing table.

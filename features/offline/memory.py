@@ -43,6 +43,7 @@ from tondo.features.offline.tables.maintenance import (
     RetentionPlan,
 )
 from tondo.features.system.clock import Clock, SystemClock
+from tondo.features.system.keyring import Keyring
 
 
 @dataclass(slots=True)
@@ -92,6 +93,7 @@ class MemoryLake:
 
     def __init__(self, clock: Clock | None = None) -> None:
         self.clock = clock or SystemClock()
+        self.keyring = Keyring()
         self._reader_counts: Counter[int] = Counter()
         self._tables: dict[str, _MemoryTable] = {}
         self._documents: dict[str, str] = {}

@@ -126,9 +126,9 @@ def _to_csv_column(values: pa.ChunkedArray) -> pa.ChunkedArray | pa.Array:
 
 @contextmanager
 def atomic_output(path: Path) -> Iterator[Path]:
-    """Yields a temporary path that atomically replaces ``path``. Raises Unavailable on failure."""
+    """Yields a private file that atomically replaces ``path``. Raises Unavailable on failure."""
     try:
-        with atomic_write(path, unique_temp_path(path)) as temp_path:
+        with atomic_write(path, unique_temp_path(path), private=True) as temp_path:
             yield temp_path
     except OSError as error:
         raise Unavailable(

@@ -25,6 +25,7 @@ from tondo.features.definitions.joined import sources_by_table
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import from_data, to_canonical_json, to_data
 from tondo.features.definitions.subject import Subject
+from tondo.features.erasures.erased_keys import ErasedKeys
 from tondo.features.errors import Conflict, DamagedData, NotFound
 from tondo.features.language.zones import TZDATA_VERSION, uses_zones
 from tondo.features.offline.join import (
@@ -45,7 +46,6 @@ from tondo.features.offline.joining.splits import (
 )
 from tondo.features.offline.lake import EraseResult, Lake
 from tondo.features.offline.outputs import write_tables
-from tondo.features.outside.erased_keys import ErasedKeys
 from tondo.features.reading.files import file_digest
 from tondo.features.system.boundary import boundary
 from tondo.features.system.clock import Clock, SystemClock

@@ -98,8 +98,8 @@ def ingest_on_ray(
     source = ingest_plan.source
     if not ingest_plan.todo:
         return noop_report(lake, ingest_plan)
-    max_timestamp = (clock or SystemClock()).now() + future_tolerance
-    validator = RowValidator(source, max_timestamp, future_tolerance, ingest_plan.is_first)
+    now = (clock or SystemClock()).now()
+    validator = RowValidator.for_lake(lake, source, now, future_tolerance, ingest_plan.is_first)
     stage_task = partial(stage_chunk, lake.place, validator, again)
     dead_letters = dead_letter_spec(source).name
     job = f"ingest:{source.name}"

@@ -17,6 +17,7 @@ import pyarrow as pa
 
 from tondo.features.algebra.view import well_formed_mask
 from tondo.features.definitions.sources import Source
+from tondo.features.erasures.erased_keys import ErasedKeys
 from tondo.features.errors import Conflict, DefinitionError, NotFound, TondoError, Unavailable
 from tondo.features.findings import Finding
 from tondo.features.offline.lake import (
@@ -28,7 +29,7 @@ from tondo.features.offline.lake import (
 )
 from tondo.features.offline.tables.null_counts import NullCounts
 from tondo.features.outside.changes import Changes, UnknownChanges, chain_readers, ranges_between
-from tondo.features.outside.erased_keys import ErasedKeys
+from tondo.features.outside.erased_rows import visible_rows
 from tondo.features.outside.places import Delta, Iceberg, Orc, Parquet, Query
 from tondo.features.reading.casts import arrow_type_kind
 from tondo.features.reading.column import ConversionWarnings
@@ -455,7 +456,7 @@ class ExternalTable(ABC):
                 raise NotFound(f"source {source.name!r} has no column {name!r}", hint)
             read_types[name] = types[name]
         yield pa.schema([(name, to_arrow(types[name])) for name in columns]).empty_table()
-        for rows in self.erased.read(self, snapshot, read_types, where):
+        for rows in visible_rows(self, snapshot, read_types, where):
             yield filter_rows(rows.filter(well_formed_mask(rows, source)), where).select(columns)
 
 

@@ -20,6 +20,7 @@ import pyarrow as pa
 
 from tondo.features.algebra.view import event_ids
 from tondo.features.definitions.sources import Source
+from tondo.features.erasures.erased_keys import ErasedKeys
 from tondo.features.errors import Conflict, Interrupted
 from tondo.features.findings import Finding
 from tondo.features.offline.ingest import compute_load_digest
@@ -34,6 +35,7 @@ from tondo.features.system.progress import ProgressCallback
 
 ORIGIN_FIELD = "__origin"
 """The log column that records each row's source file and row number."""
+_ERASED_FIELD = "__erased"
 _ROWS = 10_000
 _MAX_RESUMPTIONS = 5
 _PARTITION_KEY_TYPES = ("str", "int", "bool", "time")
@@ -41,11 +43,15 @@ _PARTITION_KEY_TYPES = ("str", "int", "bool", "time")
 
 @dataclass(frozen=True, slots=True)
 class AppendResult:
-    """The result of appending files: new row count, skipped files and warnings about values."""
+    """The result of appending files: skipped files and warnings about values.
+
+    ``rows`` counts the rows of the other files, of which ``erased`` were left out.
+    """
 
     rows: int
     skipped: tuple[str, ...]
     remarks: tuple[Finding, ...]
+    erased: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,11 +77,12 @@ def append_files(
     files: Sequence[TypedRows],
     folder: Path,
     *,
+    erased: ErasedKeys,
     again: bool = False,
     progress: ProgressCallback | None = None,
     admit: Callable[[Sequence[TypedRows]], None] = lambda files: None,
 ) -> AppendResult:
-    """Partitions the files' rows and appends them to the log.
+    """Partitions the files' rows and appends them to the log, except those of erased entities.
 
     Progress is tracked in ``folder``. Files that were already appended are skipped unless ``again``
     is set. The ``admit`` callback can reject new files by raising an error, and is not applied to
@@ -95,9 +102,10 @@ def append_files(
             for rows, last_attempt in attempts
             if again or last_attempt.state != "done"
         }
-        total_rows = sum(
-            table.num_rows for rows, _ in pending_files.values() for table in rows.tables()
-        )
+        total_rows = erased_count = 0
+        for table in (table for rows, _ in pending_files.values() for table in rows.tables()):
+            total_rows += table.num_rows
+            erased_count += int(erased.mask(table).sum())
         warnings = sum(
             (rows.remarks for rows, _ in pending_files.values()), ConversionWarnings()
         ).messages()
@@ -108,7 +116,7 @@ def append_files(
         for rows, last_attempt in pending_files.values():
             attempt = _start_attempt(folder, log, last_attempt)
             earlier_count = appended_count
-            for count in _append_file(log, source, rows, attempt):
+            for count in _append_file(log, source, rows, attempt, erased):
                 appended_count = max(appended_count, earlier_count + count)
                 if progress is not None:
                     progress(
@@ -117,7 +125,7 @@ def append_files(
             _save_attempt(folder, replace(attempt, state="done"))
     processed_files = {rows.file for rows, _ in pending_files.values()}
     skipped_paths = tuple(str(rows.file.path) for rows in files if rows.file not in processed_files)
-    return AppendResult(appended_count, skipped_paths, warnings)
+    return AppendResult(appended_count, skipped_paths, warnings, erased_count)
 
 
 def check_no_partial_appends(folder: Path) -> None:
@@ -162,20 +170,20 @@ def partition_log_rows(
 
 
 def _append_file(
-    log: EventLog, source: Source, file: TypedRows, attempt: _FileAttempt
+    log: EventLog, source: Source, file: TypedRows, attempt: _FileAttempt, erased: ErasedKeys
 ) -> Iterator[int]:
     """Appends a file, resuming if the log's writer stops. Yields how many rows it has read."""
     for _ in range(_MAX_RESUMPTIONS):
         try:
-            yield from accumulate(_append_missing_rows(log, source, file, attempt))
+            yield from accumulate(_append_missing_rows(log, source, file, attempt, erased))
         except Interrupted:
             continue
         return
-    yield from accumulate(_append_missing_rows(log, source, file, attempt))
+    yield from accumulate(_append_missing_rows(log, source, file, attempt, erased))
 
 
 def _append_missing_rows(
-    log: EventLog, source: Source, file: TypedRows, attempt: _FileAttempt
+    log: EventLog, source: Source, file: TypedRows, attempt: _FileAttempt, erased: ErasedKeys
 ) -> Iterator[int]:
     """Appends the rows that are not yet in the log, and yields the size of each input batch."""
     for partition in range(log.partitions):
@@ -185,11 +193,13 @@ def _append_missing_rows(
     ]
     row_counts = [0] * log.partitions
     for rows in _iter_batches(file):
-        for partition, partition_rows in partition_log_rows(source, rows, log.partitions).items():
+        # Erased rows are numbered too, or an erasure would shift the numbers of a resumed file.
+        marked = rows.append_column(_ERASED_FIELD, pa.array(erased.mask(rows)))
+        for partition, partition_rows in partition_log_rows(source, marked, log.partitions).items():
             tagged_rows = [
                 row | {ORIGIN_FIELD: f"{attempt.origin}{row_number}"}
                 for row_number, row in enumerate(partition_rows, row_counts[partition])
-                if row_number >= appended_counts[partition]
+                if not row.pop(_ERASED_FIELD) and row_number >= appended_counts[partition]
             ]
             log.append(partition, tagged_rows)
             row_counts[partition] += len(partition_rows)

@@ -8,6 +8,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from tondo.features.errors import BadInput, Unavailable
+from tondo.features.system.privacy import create_private_file, make_private
 
 
 @contextmanager
@@ -24,7 +25,12 @@ def storage(path: Path, description: str = "event log") -> Iterator[None]:
 
 @contextmanager
 def atomic_write(
-    path: Path, temp_path: Path | None = None, *, sync: bool = False, overwrite: bool = True
+    path: Path,
+    temp_path: Path | None = None,
+    *,
+    sync: bool = False,
+    overwrite: bool = True,
+    private: bool = False,
 ) -> Iterator[Path]:
     """Yields a temporary path that is renamed to ``path`` on success and deleted on failure.
 
@@ -32,9 +38,12 @@ def atomic_write(
     crash left behind. Concurrent writers must each pass a ``unique_temp_path``.
     ``sync`` flushes the content to disk first; call ``sync_folder`` to make the name durable too.
     Without ``overwrite``, the first writer wins and later content is discarded.
+    ``private`` is for secrets, and for rows outside Tondo's own folders: only the owner has access.
     """
     temp_path = temp_path or path.with_suffix(".part")
     try:
+        if private:
+            create_private_file(temp_path)
         yield temp_path
         if sync:
             _fsync_path(temp_path, os.O_RDONLY)
@@ -66,9 +75,8 @@ def write_private_file(path: Path, text: str, *, overwrite: bool = True) -> None
     """Writes a file atomically, readable only by its owner."""
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     with atomic_write(
-        path, unique_temp_path(path), sync=True, overwrite=overwrite
+        path, unique_temp_path(path), sync=True, overwrite=overwrite, private=True
     ) as temporary_path:
-        temporary_path.touch(mode=0o600)
         temporary_path.write_text(text)
 
 
@@ -117,5 +125,21 @@ def is_partition(folder: Path) -> bool:
 
 
 def cache_folder(name: str) -> Path:
-    """Returns one of Tondo's folders in the user's cache."""
-    return Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "tondo", name)
+    """Returns one of Tondo's folders in the user's cache, which may not exist or be writable.
+
+    Raises BadInput if other users could read what is written there.
+    """
+    with suppress(OSError):
+        _cache_root().mkdir(mode=0o700, parents=True, exist_ok=True)
+    close_cache()
+    return _cache_root() / name
+
+
+def close_cache() -> None:
+    """Makes Tondo's part of the user's cache private, if this process could write to it."""
+    if os.access(_cache_root(), os.W_OK):
+        make_private(_cache_root())
+
+
+def _cache_root() -> Path:
+    return Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "tondo")

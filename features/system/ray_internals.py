@@ -18,7 +18,12 @@ from pathlib import Path
 from traceback import walk_stack
 from typing import TYPE_CHECKING, Any, Protocol
 
-from tondo.features.system.ray_token import create_default_token
+from tondo.features.system.ray_sessions import (
+    SPILL_FOLDER,
+    protect_earlier_sessions,
+    protect_session,
+)
+from tondo.features.system.ray_token import ensure_private_token
 
 if TYPE_CHECKING:
     from ssl import SSLContext
@@ -31,6 +36,10 @@ _HAPROXY_START_S = 0.08
 _HAPROXY_REFRESH_S = 1.0
 _RECOVERY_TIMEOUT_S = 120.0
 """How long a restarted Serve controller waits for a replica that may be hanging."""
+_SPILL_VARIABLES = ("RAY_object_spilling_directory", "RAY_object_spilling_config")
+
+PRIVATE_FILES_ENV = {"RAY_START_HOOK": "tondo.features.system.ray_internals.keep_ray_files_private"}
+"""Makes ``ray start`` call that function before it creates any file."""
 
 HEAD_PROGRAM = """
 import gc, sys
@@ -86,12 +95,38 @@ def disable_usage_reports() -> None:
     services.start_ray_process = start_silent_process
 
 
+def keep_ray_files_private(*_: object) -> None:
+    """Makes the token private, and the sessions of the nodes that this process starts.
+
+    Ray has no setting for the modes of its folders, and chooses a session's name itself.
+    """
+    from ray._private.node import Node
+
+    ensure_private_token()
+    create_folders = Node._init_temp
+    if create_folders.__module__ == __name__:
+        return
+
+    def create_private_folders(node: Any, running_node: Any) -> None:
+        create_folders(node, running_node)
+        if running_node is None:
+            session, options = Path(node._session_dir), node._ray_params
+            protect_session(session)
+            protect_earlier_sessions(session.parent)
+            if not options.object_spilling_directory and os.environ.keys().isdisjoint(
+                _SPILL_VARIABLES
+            ):
+                options.object_spilling_directory = str(session / SPILL_FOLDER)
+
+    Node._init_temp = create_private_folders
+
+
 def start_private_ray(**options: Any) -> Any:
     """Starts a cluster for this process, without a dashboard. ``options`` go to ``ray.init``."""
     import ray
 
     disable_usage_reports()
-    create_default_token()
+    keep_ray_files_private()
     return ray.init(address="local", include_dashboard=False, **options)
 
 

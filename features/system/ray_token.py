@@ -3,19 +3,38 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from pathlib import Path
 
+from tondo.features.errors import BadInput
 from tondo.features.system.files import write_private_file
+from tondo.features.system.privacy import make_private
 
 
-def create_default_token() -> None:
-    """Creates Ray's token file for its owner only, unless it exists or is not needed.
+def token_file() -> Path | None:
+    """Returns the file from which Ray reads its token, or None if it reads none."""
+    if os.environ.get("RAY_AUTH_MODE", "token").lower() != "token":
+        return None
+    if "RAY_AUTH_TOKEN" in os.environ:
+        return None
+    return Path(os.environ.get("RAY_AUTH_TOKEN_PATH") or _default_file())
 
-    Call this before starting any cluster. Ray would create a file that everyone can read, and the
-    platform would later use that same token.
+
+def ensure_private_token() -> None:
+    """Makes Ray's token file private, and creates the default one if it is needed and missing.
+
+    Call this before starting any cluster, because Ray creates a file that everyone can read.
+    Raises BadInput if other users would keep access.
     """
-    has_custom_token = "RAY_AUTH_TOKEN" in os.environ or "RAY_AUTH_TOKEN_PATH" in os.environ
-    path = Path.home() / ".ray" / "auth_token"
-    needs_token = os.environ.get("RAY_AUTH_MODE", "token").lower() == "token"
-    if needs_token and not has_custom_token and not path.exists():
-        write_private_file(path, os.urandom(32).hex(), overwrite=False)
+    if (file := token_file()) is None:
+        return
+    if file == _default_file():
+        with suppress(BadInput):  # it may be a mounted Secret
+            make_private(file.parent)
+        if not file.exists():
+            write_private_file(file, os.urandom(32).hex(), overwrite=False)
+    make_private(file)
+
+
+def _default_file() -> Path:
+    return Path.home() / ".ray" / "auth_token"

@@ -29,9 +29,9 @@ def scratch_folder() -> Path:
     return _folder[0]
 
 
-def remove_abandoned_folders() -> None:
-    """Removes the scratch folders of this node's dead processes."""
-    for folder in Path(tempfile.gettempdir()).glob(f"{_FOLDER_PREFIX}*"):
+def remove_abandoned_folders(parent: Path | None = None, prefix: str = _FOLDER_PREFIX) -> None:
+    """Removes the folders that no process has locked: by default, this node's scratch folders."""
+    for folder in (parent or Path(tempfile.gettempdir())).glob(f"{prefix}*"):
         _remove_if_abandoned(folder)
 
 

@@ -14,6 +14,7 @@ import orjson
 
 from tondo.features.system.file_locks import PinnedPaths, file_lock
 from tondo.features.system.files import cache_folder, storage
+from tondo.features.system.privacy import make_private
 from tondo.features.user_code.bundles import CODE, FILES, MANIFEST
 from tondo.features.user_code.listings import BundleListing, FileOpener
 
@@ -76,6 +77,7 @@ def _writable_root(root: Path) -> Path:
     root.mkdir(mode=0o700, exist_ok=True)
     if root.lstat().st_uid != os.getuid():
         raise PermissionError(f"{root} belongs to another user")
+    make_private(root)
     return root
 
 

@@ -6,6 +6,7 @@ The layer fails closed: an error in any policy step fails the request.
 from __future__ import annotations
 
 import asyncio
+import secrets
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import TypeVar
@@ -30,7 +31,7 @@ from tondo.genai_gateway.events import (
 from tondo.genai_gateway.exchange import Exchange, Handler, Reply
 from tondo.genai_gateway.guardrails.documents import CachingVisitor, filter_document, redact_request
 from tondo.genai_gateway.guardrails.native import NativeFilter
-from tondo.genai_gateway.guardrails.placeholders import Vault
+from tondo.genai_gateway.guardrails.placeholders import Pseudonyms, Vault
 from tondo.genai_gateway.guardrails.policy import Policy
 from tondo.genai_gateway.guardrails.schema import SchemaCheck
 from tondo.genai_gateway.guardrails.steps import (
@@ -52,6 +53,7 @@ class GuardrailLayer:
     """Applies each route's guardrail policy to its requests and responses.
 
     ``on_reject`` is called when a non-streaming response is rejected, so the cache can evict it.
+    ``pseudonym_key`` determines the placeholders in texts that are embedded or ranked.
     """
 
     def __init__(
@@ -59,7 +61,9 @@ class GuardrailLayer:
         inner: Handler,
         policies: Mapping[str, Policy],
         on_reject: Callable[[Exchange], None] = lambda exchange: None,
+        pseudonym_key: bytes = b"",
     ) -> None:
+        self._pseudonyms = Pseudonyms(pseudonym_key or secrets.token_bytes())
         self._inner = inner
         self._on_reject = on_reject
         self._guards = {name: Guard(policy) for name, policy in policies.items()}
@@ -106,21 +110,20 @@ class GuardrailLayer:
         """Returns the redacted request to send to the model. Raises Blocked."""
         if not exchange.route.policy:
             return exchange.request
-        visitor = self._create_visitor(exchange, _request_text(exchange.request))
+        visitor = self._create_visitor(exchange, Vault.for_text(_request_text(exchange.request)))
         return await asyncio.to_thread(redact_request, exchange.request, visitor)
 
     async def embedding(self, exchange: Exchange, request: _Texts) -> _Texts:
         """Returns a redacted embedding or rerank request. Raises Blocked."""
         if not exchange.route.policy:
             return request
-        request_text = "".join(text for text in request.inputs if isinstance(text, str))
-        visitor = self._create_visitor(exchange, request_text)
+        visitor = self._create_visitor(exchange, self._pseudonyms)
         return await asyncio.to_thread(visit_embedding, request, visitor)
 
-    def _create_visitor(self, exchange: Exchange, request_text: str) -> InputVisitor:
+    def _create_visitor(self, exchange: Exchange, vault: Vault) -> InputVisitor:
         guard = self._guards[exchange.route.policy]
         report = exchange.report = GuardrailReport(guard.policy.label)
-        return InputVisitor(guard, Vault.for_text(request_text), report)
+        return InputVisitor(guard, vault, report)
 
 
 def _filter_response(

@@ -7,6 +7,7 @@ value maps to the same placeholder in every turn.
 
 from __future__ import annotations
 
+import hmac
 import re
 from collections import Counter
 from collections.abc import Callable
@@ -93,6 +94,25 @@ class Vault:
             names = sorted(self._values, key=len, reverse=True)
             self._cached_pattern = re.compile(f"(?:{'|'.join(names)})(?!\\d)")
         return self._cached_pattern
+
+
+class Pseudonyms(Vault):
+    """Gives a value the same placeholder in every request, and no other value that placeholder.
+
+    Embeddings need this, because they are compared across requests. With numbered placeholders, a
+    text's vector would depend on its batch, and texts about different people would be equal.
+    The hash is keyed, or a provider could find a phone number by trying them all.
+    """
+
+    def __init__(self, key: bytes) -> None:
+        super().__init__()
+        self._key = key
+
+    def placeholder_for(self, kind: str, value: str) -> str:
+        digest = hmac.digest(self._key, value.encode("utf-8", "surrogatepass"), "sha256")
+        # Letters, because a later step could take digits for a phone number.
+        letters = "".join(chr(ord("a") + byte % 26) for byte in digest[:10])
+        return f"{self._mark}_{kind}_{letters}"
 
 
 class PlaceholderRestorer:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Literal, get_args
 
 from tondo.genai_gateway.errors import BadRequest
 from tondo.genai_gateway.guardrails.entities import DEFAULT_MODEL, ENTITY_KINDS
@@ -43,6 +43,9 @@ _STEPS_BY_SETTING = {
 """The steps that use each shared setting. Other steps accept the setting but ignore it."""
 _log = logging.getLogger("tondo.gateway")
 SHADOW = "shadow"
+NO_POLICY = "none"
+"""As a model's ``policy``, this turns its guardrails off."""
+UnreadAction = Literal["refuse", "pass-media", "pass"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,14 +83,15 @@ class Policy:
     """A named, versioned list of guardrail steps.
 
     ``unread`` controls content that cannot be scanned, such as images and token IDs: ``refuse``
-    rejects it, and ``pass`` allows it and records it in the audit log. If ``check_schema`` is set,
-    responses that violate the request's JSON schema are rejected.
+    rejects it, and ``pass`` allows it and records it in the audit log. ``pass-media`` rejects only
+    token IDs, which are text in another form. If ``check_schema`` is set, responses that violate
+    the request's JSON schema are rejected.
     """
 
     name: str
     version: int
     steps: tuple[Step, ...]
-    unread: Literal["refuse", "pass"] = "refuse"
+    unread: UnreadAction = "refuse"
     check_schema: bool = False
 
     @property
@@ -100,17 +104,26 @@ class Policy:
         return tuple(step for step in self.steps if side in step.on)
 
 
+DEFAULT_POLICY = Policy(
+    "default",
+    1,
+    (Step("secrets", "refuse", ("input",)), Step("pii", "replace", ("input",))),
+    unread="pass-media",
+)
+"""For a model that names no policy. It guards what the provider gets, and refuses nothing else."""
+
+
 def read_policy(name: str, fields: FieldReader, minilm_folder: str = "") -> Policy:
     """Parses a policy's configuration. Raises BadRequest if a setting is invalid."""
     is_shadow = bool(fields.flag("shadow"))
     unscannable_action = fields.text("unread", "refuse")
-    if unscannable_action not in ("refuse", "pass"):
-        raise fields.invalid_value_error("unread", "refuse or pass", unscannable_action)
+    if unscannable_action not in get_args(UnreadAction):
+        raise fields.invalid_value_error("unread", "refuse, pass-media or pass", unscannable_action)
     policy = Policy(
         name=name,
         version=fields.integer("version", least=1) or 1,
         steps=tuple(_parse_step(step, is_shadow, minilm_folder) for step in fields.each("steps")),
-        unread="pass" if is_shadow or unscannable_action == "pass" else "refuse",
+        unread="pass" if is_shadow else unscannable_action,  # type: ignore[arg-type]
         check_schema=bool(fields.flag("check_schema")),
     )
     fields.done()

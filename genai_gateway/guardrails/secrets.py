@@ -49,7 +49,17 @@ def _looks_random(text: str) -> bool:
     return _UPPERCASE_OR_DIGIT.search(text) is not None
 
 
-_VALIDATORS = {"OPENAI_KEY": _looks_random}
+_STAND_IN_PASSWORD = re.compile(
+    r"(?i:(?:my|your)?[_-]?(?:pass(?:wd|word)?|pwd)|x+)|\*+|\$[A-Z_]+|%s|%\(\w+\)s|\[[\w-]+\]"
+)
+
+
+def _has_real_password(userinfo: str) -> bool:
+    """Rules out what manuals and code write in its place, as in ``user:password@``."""
+    return _STAND_IN_PASSWORD.fullmatch(userinfo.partition(":")[2].removesuffix("@")) is None
+
+
+_VALIDATORS = {"OPENAI_KEY": _looks_random, "URL_PASSWORD": _has_real_password}
 
 # A secret is one word; only a private key's first line has spaces.
 _PARTIAL_MATCH_PATTERN = re.compile(r"(?:-----BEGIN[A-Z0-9 \-]*|\S+)\Z")

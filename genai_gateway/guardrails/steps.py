@@ -10,6 +10,7 @@ from functools import partial
 from hashlib import blake2b
 from typing import Any
 
+from tondo.genai_gateway.conversation import TOKEN_IDS
 from tondo.genai_gateway.errors import Blocked, GatewayError
 from tondo.genai_gateway.events import Event
 from tondo.genai_gateway.guardrails.detector import (
@@ -208,11 +209,13 @@ class InputVisitor(Visitor):
 
     def unread(self, what: str, place: str) -> None:
         self._report.unread[what] += 1
-        if self._guard.policy.unread == "refuse" and self._guard.input:
+        action, is_text = self._guard.policy.unread, what == TOKEN_IDS
+        if self._guard.input and (action == "refuse" or (action == "pass-media" and is_text)):
+            advice = " (in LangChain, set check_embedding_ctx_length=False)" if is_text else ""
             raise Blocked(
                 f"policy {self._guard.policy.label} blocked content that it cannot scan:"
                 f" {what} in {place}",
-                "Send only text, or use a model whose policy sets `unread: pass`.",
+                f"Send only text{advice}, or use a model whose policy sets `unread: pass`.",
             )
 
     def _apply_step(self, rule: CompiledStep, text: str, path: str) -> str:

@@ -11,6 +11,7 @@ from typing import Any, Protocol, TypeVar
 import orjson
 
 from tondo.genai_gateway.conversation import (
+    TOKEN_IDS,
     Answer,
     ChatRequest,
     Choice,
@@ -95,7 +96,7 @@ def visit_embedding(request: _Texts, visitor: Visitor) -> _Texts:
         if isinstance(text, str):
             inputs.append(visitor.text(text, f"input[{n}]"))
         else:
-            visitor.unread("token numbers", f"input[{n}]")
+            visitor.unread(TOKEN_IDS, f"input[{n}]")
             inputs.append(text)
     user = visitor.text(request.user, "user") if request.user else ""
     extra = _visit_extra(request.extra, "request", visitor)

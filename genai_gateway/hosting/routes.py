@@ -13,6 +13,7 @@ import orjson
 
 from tondo.genai_gateway.config import GatewayConfig
 from tondo.genai_gateway.conversation import Json
+from tondo.genai_gateway.guardrails.policy import DEFAULT_POLICY, NO_POLICY
 from tondo.genai_gateway.prompts.files import write_atomically
 from tondo.genai_gateway.prompts.template import PromptTemplate, read_template
 from tondo.genai_gateway.upstreams.routing import Route, Target
@@ -20,7 +21,7 @@ from tondo.genai_gateway.upstreams.routing import Route, Target
 UNDEFINED_POLICY_HINT = "Add it to gateway.yaml, and run: tondo llm start"
 _FORMAT = 1
 _REFRESH_INTERVAL_S = 0.02
-_DEFAULT_POLICY = "standard"
+_HOSTED_POLICY = "standard"
 _LACKS = frozenset({"audios", "documents", "images"})
 _log = logging.getLogger("tondo.gateway")
 
@@ -34,7 +35,7 @@ class HostedModel:
         adapter: The package digest of the version, or "" for a base model.
         adapters: The digests of all versions that the server should have loaded.
         project: The only project whose keys may use it, or "" for all.
-        policy: Its guardrails, or "" for ``standard`` if there is such a policy.
+        policy: Its guardrails, or "" for ``standard``, or ``default`` if that is not defined.
         prompt: The template that the version was trained with.
         caller_features: Whether a request may supply the features of that template.
         problem: Why it cannot answer now, if it cannot.
@@ -48,7 +49,7 @@ class HostedModel:
     project: str = ""
     policy: str = ""
     prompt: Json | None = None
-    caller_features: bool = True
+    caller_features: bool = False
     problem: str = ""
     hint: str = ""
 
@@ -76,15 +77,17 @@ def read_hosted_models(path: Path) -> list[HostedModel]:
 class RouteTable(Mapping[str, Route]):
     """The configured routes and the hosted models, which change only in ``refresh``.
 
-    A configured route takes precedence over a hosted model with the same name.
+    A configured route takes precedence over a hosted model with the same name. Each route has its
+    effective ``projects`` and ``policy``, which is "" only if it has no guardrails.
     """
 
     def __init__(self, config: GatewayConfig, path: Path | None = None) -> None:
         self._config, self._path = config, path
-        self._routes = dict(config.routes)
-        self._prompts: dict[str, tuple[str, PromptTemplate]] = {}
+        self._routes: dict[str, Route] = {}
+        self._prompts: dict[str, PromptTemplate] = {}
         self._models: dict[str, HostedModel] = {}
         self._checked_at, self._signature = 0.0, (0, 0)
+        self._update(())
         self.refresh()
 
     def __getitem__(self, name: str) -> Route:
@@ -117,42 +120,41 @@ class RouteTable(Mapping[str, Route]):
 
     def prompt(self, name: str, project: str | None) -> PromptTemplate | None:
         """Returns the template of an adapter, if it is in ``project`` or that is None."""
-        owner, template = self._prompts.get(name, ("", None))
-        return template if project in (None, owner) else None
+        template = self._prompts.get(name)
+        return template if template and project in (None, template.project) else None
 
     def _update(self, models: Iterable[HostedModel]) -> None:
         models = [*map(self._with_policy_problem, models)]
         # Requests that are under way may still be using an earlier version.
         self._models = {target: model for target, model in self._models.items() if ":" in target}
         self._models |= {key: model for model in models for key in (model.name, model.target)}
-        self._routes = {name: self._with_versions(r) for name, r in self._config.routes.items()}
+        self._routes = {name: self._complete(r) for name, r in self._config.routes.items()}
         self._prompts = {}
         for model in models:
             target = Target(self._config.hosting_provider, model.target, lacks=_LACKS)
-            route = Route(model.name, (target,), policy=self._policy(model), project=model.project)
-            route = self._routes.setdefault(model.name, route)
+            route = self._routes.setdefault(
+                model.name, self._complete(Route(model.name, (target,)))
+            )
             if model.prompt is not None and target.name in (each.name for each in route.targets):
                 data = {**model.prompt, "model": model.name}
                 template = read_template(model.name, model.version, data)
-                template = replace(
-                    template, needs_current_features=True, caller_features=model.caller_features
+                self._prompts[model.name] = replace(
+                    template,
+                    project=model.project,
+                    needs_current_features=True,
+                    caller_features=model.caller_features,
                 )
-                self._prompts[model.name] = model.project, template
-
-    def _policy(self, model: HostedModel) -> str:
-        policy = model.policy or _DEFAULT_POLICY
-        return policy if policy in self._config.policies else ""
 
     def _with_policy_problem(self, model: HostedModel) -> HostedModel:
-        if not model.policy or model.policy in self._config.policies:
+        if model.policy in ("", NO_POLICY, *self._config.policies):
             return model
         problem = f"the guardrail policy {model.policy} is not defined"
         return replace(model, problem=problem, hint=UNDEFINED_POLICY_HINT)
 
-    def _with_versions(self, route: Route) -> Route:
-        """Makes a configured route name the current versions, which its template belongs to.
+    def _complete(self, route: Route) -> Route:
+        """Fills in what a route leaves to its targets.
 
-        Without guardrails of its own, it gets those of its first hosted target.
+        It names their current versions, which its template belongs to.
         """
 
         def resolve(target: Target) -> Target:
@@ -161,7 +163,35 @@ class RouteTable(Mapping[str, Route]):
                 return target
             return replace(target, model=model.target, lacks=target.lacks | _LACKS)
 
+        policy = route.policy or self._inherited_policy(route)
+        return replace(
+            route,
+            targets=(*map(resolve, route.targets),),
+            policy=policy if policy in self._config.policies else "",
+            projects=self._inherited_projects(route) if route.projects is None else route.projects,
+        )
+
+    def _hosted_targets(self, route: Route) -> list[HostedModel]:
+        """Returns the current version of each hosted target, even if the route names another."""
         hosted = (t.model for t in route.targets if t.provider == self._config.hosting_provider)
-        policies = (self._policy(self._models[name]) for name in hosted if name in self._models)
-        policy = route.policy or next(policies, "")
-        return replace(route, targets=(*map(resolve, route.targets),), policy=policy)
+        models = (self._models.get(name.partition(":")[0]) for name in hosted)
+        return [model for model in models if model is not None]
+
+    def _inherited_projects(self, route: Route) -> frozenset[str] | None:
+        """Any target may answer, so a project must be allowed to use all of them."""
+        owners = {model.project for model in self._hosted_targets(route) if model.project}
+        return frozenset(owners if len(owners) == 1 else ()) if owners else None
+
+    def _inherited_policy(self, route: Route) -> str:
+        """Returns the policy of the first hosted target that has one, or else the default."""
+        names = [model.policy or _HOSTED_POLICY for model in self._hosted_targets(route)]
+        if policy := next((name for name in names if name in self._config.policies), ""):
+            return policy
+        if names.count(NO_POLICY) == len(route.targets):
+            return NO_POLICY
+        # The built-in embedding model runs in this process, so its texts go nowhere.
+        local = {
+            provider.name for provider in self._config.providers if provider.schema == "minilm"
+        }
+        is_local = all(target.provider in local for target in route.targets)
+        return NO_POLICY if is_local else DEFAULT_POLICY.name

@@ -21,9 +21,10 @@ from tondo.genai_gateway.conversation import (
     ChatRequest,
     Json,
 )
-from tondo.genai_gateway.errors import BadRequest, NotFound, Unavailable, UpstreamFailed
+from tondo.genai_gateway.errors import BadRequest, Forbidden, NotFound, Unavailable, UpstreamFailed
 from tondo.genai_gateway.exchange import RequestCompleter
-from tondo.genai_gateway.keys import Caller
+from tondo.genai_gateway.keys import CALLER_HEADER, Caller
+from tondo.genai_gateway.prompts.readers import ServiceReaders
 from tondo.genai_gateway.prompts.store import PromptStore
 from tondo.genai_gateway.prompts.template import FeatureLookup, PromptTemplate
 from tondo.genai_gateway.reading import FieldReader
@@ -55,9 +56,12 @@ class FeatureServiceClient:
         entities: Mapping[str, Any],
         request: Mapping[str, Any],
         *,
+        reader: str,
         required: Collection[str] = (),
     ) -> Mapping[str, Any]:
         """Fetches feature values, keyed by ``view__feature``. Missing values are None.
+
+        The read is audited under the name ``reader``, which is percent-encoded.
 
         Raises BadRequest for invalid keys, and Unavailable if the service does not respond, or
         lacks one of the ``required`` features or has only a substitute for it.
@@ -66,7 +70,7 @@ class FeatureServiceClient:
         body = orjson.dumps({"entities": dict(entities), "request": dict(request)})
         try:
             async with asyncio.timeout(_TIMEOUT_S):
-                status, data = await self._post(url, body)
+                status, data = await self._post(url, body, reader)
         except (UpstreamFailed, TimeoutError, orjson.JSONDecodeError) as error:
             raise _unavailable_error(service, type(error).__name__) from None
         if status == 400:
@@ -89,8 +93,8 @@ class FeatureServiceClient:
             raise _unavailable_error(service, "unexpected response") from None
         return values
 
-    async def _post(self, url: str, body: bytes) -> tuple[int, Any]:
-        response = await self._upstream.post(url, self._headers, body)
+    async def _post(self, url: str, body: bytes, reader: str) -> tuple[int, Any]:
+        response = await self._upstream.post(url, {**self._headers, CALLER_HEADER: reader}, body)
         try:
             return response.status, orjson.loads(await response.read())
         finally:
@@ -100,8 +104,27 @@ class FeatureServiceClient:
 def _unavailable_error(service: str, reason: str) -> Unavailable:
     return Unavailable(
         f"feature service {service} is unavailable ({reason})",
-        "Retry, or pass the feature values in prompt.variables. A new or changed view needs "
-        "`tondo features materialize` first.",
+        "Retry. A new or changed view needs `tondo features materialize` first.",
+    )
+
+
+def closed_service_error(prompt: str, service: str, project: str) -> Forbidden:
+    """Builds the error for a service that is closed to a project, or that does not exist."""
+    reader = f"project {project}" if project else "a key without a project"
+    return Forbidden(
+        f"prompt {prompt} needs feature service {service.partition('@')[0]}, "
+        f"which {reader} may not read",
+        "Check the name. To be used outside its project, the service and its views must be listed "
+        "under `shared` in project.yaml.",
+    )
+
+
+def closed_model_error(prompt: str, model: str, project: str) -> Forbidden:
+    """Builds the error for a prompt whose model is closed to the prompt's project."""
+    return Forbidden(
+        f"prompt {prompt} needs model {model}, which project {project} may not use",
+        "Choose another model, or ask an operator to add the project to the model's `projects` in "
+        "gateway.yaml.",
     )
 
 
@@ -110,17 +133,20 @@ class PromptCall:
     """A request expanded from a stored prompt, with the prompt's name and version.
 
     ``complete`` returns the request with features filled in. It is None if no lookup is needed.
+    ``project`` is the prompt's project, if it has one.
     """
 
     request: ChatRequest
     prompt: str
     complete: RequestCompleter | None = None
+    project: str = ""
 
 
 class StoredPrompts:
     """Renders stored prompts with variables, features and defaults.
 
     ``trained_prompt`` finds the template of a fine-tuned model, by its name and caller's project.
+    ``readers`` returns who may currently read each feature service.
     """
 
     def __init__(
@@ -128,30 +154,28 @@ class StoredPrompts:
         store: PromptStore,
         features: FeatureServiceClient | None = None,
         trained_prompt: Callable[[str, str | None], PromptTemplate | None] = lambda *_: None,
+        readers: Callable[[], ServiceReaders] = ServiceReaders,
     ) -> None:
+        self._readers = readers
         self._store = store
         self._trained_prompt = trained_prompt
         self._features = features
 
-    def read(self, surface: Surface, body: Json, caller: Caller) -> PromptCall:
+    def read(self, surface: Surface, body: Json, caller: Caller, reader: str) -> PromptCall:
         """Parses a request that references a stored prompt, without fetching features.
 
         Request settings override the prompt's settings. Raises BadRequest for invalid input, or
-        NotFound for an unknown prompt. The returned ``complete`` callback can raise Unavailable.
+        NotFound for an unknown prompt. The returned ``complete`` callback reads features in the
+        name of ``reader``, and can raise Forbidden or Unavailable.
         """
         prompt_fields = FieldReader(body["prompt"], "prompt")
-        project = None if caller.is_everywhere else caller.project
+        project = caller.acts_for
         template = self._find(prompt_fields.text("id"), _parse_version(prompt_fields), project)
         variables = prompt_fields.mapping("variables", {})
         prompt_fields.done()
         values, lookup = _template_values(template, variables), template.lookup
         missing_features = {n: ref for n, ref in template.features.items() if values.get(n) is None}
-        if not template.caller_features and (names := template.features.keys() - missing_features):
-            raise BadRequest(
-                f"{min(names)} comes from the feature store",
-                "Remove it from prompt.variables.",
-                "prompt.variables",
-            )
+        template.check_supplied(values)
 
         def render_request(
             features: Mapping[str, Any], deferred: Container[str] = ()
@@ -160,20 +184,25 @@ class StoredPrompts:
             return _merge_requests(stored_request, _parse_overrides(surface, body, stored_request))
 
         if lookup is None or not missing_features:
-            return PromptCall(render_request({}), template.label)
+            return PromptCall(render_request({}), template.label, project=template.project)
 
         async def complete_request() -> ChatRequest:
             columns = {name: ref.replace(":", "__") for name, ref in missing_features.items()}
             required = columns.values() if template.needs_current_features else ()
-            row = await self._fetch_features(lookup, variables, required)
+            acts_for = template.project or project
+            service = self._readers().readable_name(lookup.service, acts_for)
+            if service is None:
+                raise closed_service_error(template.name, lookup.service, acts_for or "")
+            row = await self._fetch_features(
+                replace(lookup, service=service), variables, required, reader
+            )
             features = {name: row.get(column) for name, column in columns.items()}
             return render_request(
                 {name: value for name, value in features.items() if value is not None}
             )
 
-        return PromptCall(
-            render_request({}, deferred=missing_features), template.label, complete_request
-        )
+        partial_request = render_request({}, deferred=missing_features)
+        return PromptCall(partial_request, template.label, complete_request, template.project)
 
     def _find(self, name: str, version: int | str, project: str | None) -> PromptTemplate:
         # A new adapter must not take over the callers of a stored prompt.
@@ -188,17 +217,23 @@ class StoredPrompts:
         return template
 
     async def _fetch_features(
-        self, lookup: FeatureLookup, variables: Mapping[str, Any], required: Collection[str]
+        self,
+        lookup: FeatureLookup,
+        variables: Mapping[str, Any],
+        required: Collection[str],
+        reader: str,
     ) -> Mapping[str, Any]:
         if self._features is None:
             raise BadRequest(
                 "the gateway has no feature store configured",
-                "Set features in gateway.yaml, or pass the feature values in prompt.variables.",
+                "Set features in gateway.yaml.",
                 "prompt",
             )
         entities = {name: variables[name] for name in lookup.entities if name in variables}
         request = {name: variables[name] for name in lookup.request if name in variables}
-        return await self._features.values(lookup.service, entities, request, required=required)
+        return await self._features.values(
+            lookup.service, entities, request, reader=reader, required=required
+        )
 
 
 def _template_values(template: PromptTemplate, variables: Mapping[str, Any]) -> dict[str, Any]:

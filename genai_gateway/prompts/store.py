@@ -16,7 +16,7 @@ import orjson
 
 from tondo.genai_gateway.errors import BadRequest, NotFound
 from tondo.genai_gateway.prompts.files import write_atomically
-from tondo.genai_gateway.prompts.template import PromptTemplate, read_template
+from tondo.genai_gateway.prompts.template import PromptTemplate, prompt_project, read_template
 
 _PROMPT_NAME_PATTERN = re.compile(r"([A-Za-z0-9][A-Za-z0-9_.-]*/)?[a-z0-9][a-z0-9_.-]{0,62}")
 _LABEL_PATTERN = re.compile(r"[a-z][a-z0-9_.-]{0,62}")
@@ -133,8 +133,3 @@ class PromptStore:
             hint = "Use lower-case letters, digits, _ . and -, with an optional PROJECT/ prefix."
             raise BadRequest(f"{name!r} is not a valid prompt name", hint)
         return self._folder / name.replace("/", "@")
-
-
-def prompt_project(name: str) -> str:
-    """Returns the project part of a prompt name, or an empty string for a shared prompt."""
-    return name.rpartition("/")[0]

@@ -32,7 +32,7 @@ _PYTHON_TYPES: dict[VariableType, tuple[type, ...]] = {
 
 @dataclass(frozen=True, slots=True)
 class Variable:
-    """A prompt variable. If the caller omits it, its value is looked up from ``feature``."""
+    """A prompt variable. With a ``feature``, its value is looked up."""
 
     name: str
     type: VariableType = "text"
@@ -77,7 +77,8 @@ class PromptTemplate:
     """One version of a prompt; ``digest`` identifies its content.
 
     With ``needs_current_features``, a request fails if features had to be substituted. Without
-    ``caller_features``, it fails if it supplies a feature itself.
+    ``caller_features``, it fails if it supplies a feature itself. It acts with the rights of
+    its ``project``, or without one, with those of its caller.
     """
 
     name: str
@@ -89,7 +90,8 @@ class PromptTemplate:
     lookup: FeatureLookup | None = None
     source: Json = field(default_factory=dict)
     needs_current_features: bool = False
-    caller_features: bool = True
+    caller_features: bool = False
+    project: str = ""
 
     @property
     def label(self) -> str:
@@ -100,7 +102,8 @@ class PromptTemplate:
     def digest(self) -> str:
         """The SHA-256 hash of all fields that affect the rendered request."""
         body = (self.model, self.messages, self.variables, self.settings, self.lookup)
-        body_json = orjson.dumps(body, option=orjson.OPT_SORT_KEYS)
+        options = ("caller_features",) if self.caller_features else ()
+        body_json = orjson.dumps((*body, *options), option=orjson.OPT_SORT_KEYS)
         return hashlib.sha256(body_json).hexdigest()
 
     @property
@@ -113,6 +116,17 @@ class PromptTemplate:
         """The accepted input names: variables, entity keys and request fields."""
         keys = (*self.lookup.entities, *self.lookup.request) if self.lookup else ()
         return tuple(dict.fromkeys((*(v.name for v in self.variables), *keys)))
+
+    def check_supplied(self, values: Mapping[str, Any]) -> None:
+        """Raises BadRequest if a caller's values would replace a feature without permission."""
+        names = [name for name in self.features if values.get(name) is not None]
+        if names and not self.caller_features:
+            raise BadRequest(
+                f"variable {names[0]} of prompt {self.name} comes from the feature store",
+                "Remove it from the variables, or set caller_features: true in the prompt or its "
+                "adapter.",
+                "prompt.variables",
+            )
 
     def fill(self, values: Mapping[str, Any], later: Container[str] = ()) -> Json:
         """Renders a chat request body, leaving the variables in ``later`` empty.
@@ -168,10 +182,17 @@ def read_template(name: str, version: int, data: Any) -> PromptTemplate:
         settings=fields.mapping("settings", {}),
         lookup=_read_lookup(fields.inner("features", {})),
         source=data,
+        caller_features=bool(fields.flag("caller_features")),
+        project=prompt_project(name),
     )
     fields.done()
     _validate_template(template)
     return template
+
+
+def prompt_project(name: str) -> str:
+    """Returns the project part of a prompt name, or an empty string for a shared prompt."""
+    return name.rpartition("/")[0]
 
 
 def _validate_template(template: PromptTemplate) -> None:

@@ -8,6 +8,7 @@ import orjson
 
 from tondo.genai_gateway.conversation import (
     OPENAI_COMPLETIONS,
+    TOKEN_IDS,
     Answer,
     ChatRequest,
     Choice,
@@ -126,7 +127,7 @@ def _read_prompt(prompt: Any, fields: FieldReader) -> Part:
     if isinstance(prompt, str):
         return Text(prompt)
     if _is_token_list(prompt):
-        return Opaque(OPENAI_COMPLETIONS, {"type": "token numbers", "tokens": prompt})
+        return Opaque(OPENAI_COMPLETIONS, {"type": TOKEN_IDS, "tokens": prompt})
     raise fields.invalid_value_error("prompt", "a string or a list of strings", prompt)
 
 

@@ -72,7 +72,7 @@ class Route:
     """The upstream targets and settings for a public model name.
 
     ``cache_by`` selects how requests are matched to cached responses: ``words`` or ``wording``.
-    If ``project`` is set, the route does not exist for the keys of other projects.
+    The route exists only for ``projects``, where ``*`` means all. None leaves that to its targets.
     """
 
     name: str
@@ -85,7 +85,13 @@ class Route:
     cache_by: str = "words"
     max_output_tokens: int = 4096
     allow_unpriced: bool = False
-    project: str = ""
+    projects: frozenset[str] | None = None
+
+    def is_open_to(self, project: str | None) -> bool:
+        """Whether a project may use the route. None stands for the rights of all projects."""
+        if project is None or self.projects is None:
+            return True
+        return project in self.projects or "*" in self.projects
 
 
 @dataclass(slots=True)

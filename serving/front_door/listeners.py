@@ -98,8 +98,7 @@ def _prepare_node_tls(folder: Path) -> str:
 
 
 def _write_secret(path: Path, text: str) -> None:
-    with atomic_write(path, unique_temp_path(path)) as temp_path:
-        temp_path.touch(mode=0o600)
+    with atomic_write(path, unique_temp_path(path), private=True) as temp_path:
         temp_path.write_text(text)
 
 

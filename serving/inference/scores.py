@@ -252,14 +252,14 @@ def _check_conversions(tensors: Mapping[str, Tensor], model: LoadedModel) -> Non
 
 def get_ready_model(predictor: Predictor, name: str, version: str) -> LoadedModel:
     """Returns a served model, optionally by version. Raises Unavailable or UnknownModel."""
-    check_models_ready(predictor.loaded.refused & {name})
+    if name in predictor.loaded.refused:
+        raise Unavailable(f"models not ready: {name}", "Run tondo why Deployment/… for the reason.")
     return predictor.model(name, version)
 
 
-def check_models_ready(unavailable_models: frozenset[str]) -> None:
-    """Raises Unavailable if any model cannot be served."""
-    if unavailable_models:
-        names = ", ".join(sorted(unavailable_models))
-        raise Unavailable(
-            f"models not ready: {names}", "Run tondo why Deployment/… for the reason."
-        )
+def check_ready(predictor: Predictor) -> None:
+    """Raises Unavailable if a model cannot be served. It names none, since probes need no key."""
+    if predictor.lease is not None:
+        predictor.lease.check(predictor.clock.now())
+    if refused := predictor.loaded.refused:
+        raise Unavailable(f"models that are not ready: {len(refused)}", "Run: tondo status")

@@ -5,15 +5,25 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from urllib.parse import quote
 
 if TYPE_CHECKING:
+    from tondo.serving.inputs.plan import RequestShape
     from tondo.serving.predictor import Predictor
 
 JSON_MEDIA_TYPE = b"application/json"
 Headers = Sequence[tuple[bytes, bytes]]
 Response = tuple[int, Headers, bytes]
 """Status, headers and body."""
+
+
+class KeyScopes(Protocol):
+    """Knows what each API key reaches."""
+
+    def allows_path(self, authorization: bytes, path: str) -> bool:
+        """Whether the API key's scope includes this path."""
+        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +62,7 @@ class Call:
     ``arguments`` contains the path parameters. ``came`` is the arrival time (``perf_counter_ns``),
     or 0 if unknown. ``more_scope`` lists extra entries for the ASGI scope. A call with a ``group``
     stands for all of its requests. ``tier`` is that of its model, once it was admitted inline.
+    ``keys`` is set when its API key has been checked.
     """
 
     path: str
@@ -65,6 +76,7 @@ class Call:
     group: RequestGroup | None = None
     tier: int = 0
     arguments: Mapping[str, str] = field(init=False)
+    keys: KeyScopes = field(init=False)
 
     @property
     def kind(self) -> bytes:
@@ -75,6 +87,15 @@ class Call:
     def wants_provenance(self) -> bool:
         """Whether the request has ``?explain=1``."""
         return bool(self.query) and b"explain=1" in self.query.split(b"&")
+
+    def may_reach(self, kind: str, name: str) -> bool:
+        """Whether the request's key, which must have been checked, also reaches ``KIND/NAME``."""
+        path = f"/v1/{kind}/{quote(name, safe='')}"
+        return self.keys.allows_path(self.headers.get(b"authorization", b""), path)
+
+    def may_read(self, plan: RequestShape) -> bool:
+        """Whether the caller may see the values of a model's features."""
+        return self.may_reach("features", plan.service)
 
     def answer(self, predictor: Predictor) -> Any:
         """Runs the operation's handler. Raises NotLoaded if a model is not in memory."""

@@ -6,9 +6,9 @@ import hashlib
 import json
 import logging
 import re
+import shlex
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any, Protocol
 from urllib.parse import unquote
@@ -17,12 +17,14 @@ from tondo.features.durations import SECOND
 from tondo.features.system.clock import Clock
 from tondo.serving.errors import Forbidden, Unauthorized
 from tondo.serving.refusals import UNKNOWN_ACTOR
-from tondo.serving.web.project_keys import matches_project_scope, project_of_key
+from tondo.serving.web.project_keys import NO_PROJECT, KeyScope
 
 SCOPE_KINDS = ("models", "features", "sources")
 """The resource kinds that a key can be scoped to, as ``KIND/NAME``."""
 FOLLOW_KIND = "follow"
 """The scope with which a follower may copy a deployment. Unrestricted keys do not have it."""
+_INDEX_RESOURCES = ("models/", "/")
+"""The resources of the routes that list the models, and that describe the server."""
 _LOOPBACK_HOST = re.compile(rb"(?i:localhost|127\.0\.0\.1|\[::1\])(:\d+)?")
 _log = logging.getLogger("tondo.serving")
 
@@ -67,8 +69,13 @@ def require_api_key(keys: ApiKeyValidator, authorization: bytes, path: str) -> N
         raise Forbidden(
             f"the API key does not grant access to {path}",
             "Check the resource name, or ask a project owner to create a key for it, for example: "
-            "tondo keys create client --only models/NAME",
+            f"tondo keys create client --only {_example_pattern(path)}",
         )
+
+
+def _example_pattern(path: str) -> str:
+    kind, _, name = resource_from_path(path).partition("/")
+    return shlex.quote(f"{kind}/{name}" if kind in SCOPE_KINDS and name else "models/*")
 
 
 class OpenAccess:
@@ -89,10 +96,10 @@ class OpenAccess:
 
 @dataclass(frozen=True, slots=True)
 class _Grant:
-    """A key's scope (unrestricted if ``only`` is empty) and expiry time (UTC µs)."""
+    """A key's scope and expiry time (UTC µs)."""
 
     name: str
-    only: tuple[str, ...]
+    scope: KeyScope
     expires_at: int | None
 
 
@@ -103,19 +110,24 @@ class FileKeyValidator:
     headers are cached. If the file cannot be read, the previously loaded keys remain valid.
 
     ``get_projects`` returns a mapping from each served ``KIND/NAME`` to its project, which is used
-    to check project-scoped keys.
+    to check project-scoped keys. Keys without a project are valid only if it ``serves_file``.
     """
 
     def __init__(
-        self, path: Path, clock: Clock, get_projects: Callable[[], Mapping[str, str]] = dict
+        self,
+        path: Path,
+        clock: Clock,
+        get_projects: Callable[[], Mapping[str, str]] = dict,
+        *,
+        serves_file: bool = False,
     ) -> None:
-        self._get_projects = get_projects
+        self._get_projects, self._serves_file = get_projects, serves_file
         self._path = path
         self._clock = clock
         self._file_signature: tuple[int, int] | None = None
         self._grants: Mapping[str, _Grant] = {}
         self._accepted_headers: set[bytes] = set()
-        self._restricted_grants: dict[bytes, _Grant] = {}
+        self._grants_by_header: dict[bytes, _Grant] = {}
         self._next_refresh_at = 0
 
     def allows(self, authorization: bytes) -> bool:
@@ -129,14 +141,20 @@ class FileKeyValidator:
 
     def allows_path(self, authorization: bytes, path: str) -> bool:
         """Whether the key's scope includes this path."""
-        grant = self._restricted_grants.get(authorization)
-        if grant is None:
+        grant = self._grants_by_header.get(authorization) or self._find_grant(authorization)
+        if grant is None:  # it was revoked during the request
+            return False
+        scope = grant.scope
+        if not (scope.patterns or scope.projects):
             return True
         resource = resource_from_path(path)
-        if project := project_of_key(grant.name):
-            is_in_project = self._get_projects().get(resource) == project
-            return is_in_project and matches_project_scope(project, resource, grant.only)
-        return any(fnmatchcase(resource, pattern) for pattern in grant.only)
+        if not scope.projects:
+            return scope.matches(resource)
+        if resource in _INDEX_RESOURCES:  # the list has only the models that the key reaches
+            return bool(path) and not scope.short_names and scope.matches("models/")
+        if NO_PROJECT in scope.projects:
+            return self._serves_file and scope.matches(resource)
+        return scope.reaches(resource, self._get_projects().get(resource))
 
     def actor(self, authorization: bytes) -> str:
         """Returns ``key:NAME`` for a known key, even if expired, and ``unknown`` otherwise."""
@@ -154,8 +172,7 @@ class FileKeyValidator:
         grant = self._find_grant(authorization)
         if grant is None or (grant.expires_at is not None and grant.expires_at <= now):
             return False
-        if grant.only:
-            self._restricted_grants[authorization] = grant
+        self._grants_by_header[authorization] = grant
         if grant.expires_at is None:
             self._accepted_headers.add(authorization)
         return True
@@ -168,15 +185,16 @@ class FileKeyValidator:
                 return
             entries = json.loads(self._path.read_bytes())
             self._grants = {entry["sha256"].lower(): _parse_grant(entry) for entry in entries}
-            self._accepted_headers, self._restricted_grants = set(), {}
+            self._accepted_headers, self._grants_by_header = set(), {}
             self._file_signature = file_signature
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
             _log.error("could not read the API keys: %s", error)
 
 
 def _parse_grant(entry: Mapping[str, Any]) -> _Grant:
-    expires_at, scopes = entry.get("expires_at"), tuple(entry.get("only", ()))
-    return _Grant(entry.get("name", ""), scopes, None if expires_at is None else int(expires_at))
+    name, expires_at = entry.get("name", ""), entry.get("expires_at")
+    scope = KeyScope.of(name, entry.get("only", ()), entry.get("projects", ()))
+    return _Grant(name, scope, None if expires_at is None else int(expires_at))
 
 
 def resource_from_path(path: str) -> str:

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import gzip
+import shlex
 from collections.abc import Callable, Mapping
 from typing import Any
 
 import orjson
 import pyarrow as pa
 
-from tondo.serving.errors import BadInput, Unavailable, UnknownModel
+from tondo.serving.errors import BadInput, Forbidden, Unavailable, UnknownModel
 from tondo.serving.inference import scores
 from tondo.serving.inference.request import InferRequest, read_infer_request
 from tondo.serving.inference.scores import (
     FEATURES_INPUT,
     InferResult,
-    check_models_ready,
+    check_ready,
     get_ready_model,
 )
 from tondo.serving.inputs.arrow import (
@@ -28,10 +29,11 @@ from tondo.serving.inputs.arrow import (
 )
 from tondo.serving.inputs.body import K_HINT, Request, parse_json
 from tondo.serving.inputs.call import Call, Reply, ServedOperation
+from tondo.serving.inputs.plan import RequestShape
 from tondo.serving.inputs.tensors import STRING_DATATYPE, tensor_to_bytes
 from tondo.serving.models.model import LoadedModel
 from tondo.serving.openapi import build_openapi_document
-from tondo.serving.predictor import Predictor
+from tondo.serving.predictor import Explain, Predictor
 from tondo.serving.web.routes import ROUTES
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, build_prediction_columns
 
@@ -43,8 +45,33 @@ def handle_predict(predictor: Predictor, call: Call) -> Reply:
     """Handles a prediction request in JSON or Arrow format."""
     if call.kind == ARROW_MEDIA_TYPE:
         return _predict_table(predictor, call)
-    body, explain = parse_json(call.body), call.wants_provenance
+    body, explain = parse_json(call.body), call.wants_provenance and _explains(predictor, call)
     return _json_reply(predictor.predict(call.arguments["model"], body, call.id, explain=explain))
+
+
+def _explains(predictor: Predictor, call: Call) -> Explain:
+    """Returns for which features the caller gets values. Raises Forbidden if not for the model's.
+
+    Another arm or the fallback may have other features, which is known only once it answers.
+    """
+
+    def may_explain(plan: RequestShape) -> bool:
+        return not plan.views or call.may_read(plan)  # without views, they are the caller's own
+
+    name = call.arguments["model"]
+    try:
+        plan = predictor.model(name).plan
+    except (UnknownModel, Unavailable):
+        return may_explain
+    if not may_explain(plan):
+        patterns = (shlex.quote(each) for each in (f"models/{name}", f"features/{plan.service}"))
+        raise Forbidden(
+            f"explain=1 returns the values of features/{plan.service}, "
+            "to which the API key does not grant access",
+            "Remove explain=1, or ask a project owner to create a key for both: "
+            f"tondo keys create client --only {' --only '.join(patterns)}",
+        )
+    return may_explain
 
 
 def handle_features(predictor: Predictor, call: Call) -> Reply:
@@ -66,7 +93,8 @@ def handle_openapi(predictor: Predictor, call: Call) -> Reply:
 def _predict_table(predictor: Predictor, call: Call) -> Reply:
     name = call.arguments["model"]
     request = _request_from_table(predictor, name, read_table(call.body))
-    response = predictor.predict(name, request, call.id, explain=call.wants_provenance)
+    explain = call.wants_provenance and _explains(predictor, call)
+    response = predictor.predict(name, request, call.id, explain=explain)
     predictions, classes = response.pop("predictions"), response.pop("predicted_classes", ())
     columns = build_prediction_columns(predictions, classes)  # type: ignore[arg-type]
     metadata = {name: orjson.dumps(value, option=_JSON_OPTIONS) for name, value in response.items()}
@@ -89,8 +117,8 @@ def _json_reply(response: object) -> Reply:
 
 
 def handle_ready(predictor: Predictor, call: Call) -> Reply:
-    """Handles the readiness probe. Raises Unavailable if any model failed to load."""
-    check_models_ready(predictor.loaded.refused)
+    """Handles the readiness probe. Raises Unavailable if any model cannot be served."""
+    check_ready(predictor)
     return _json_reply({"ready": True})
 
 
@@ -122,10 +150,11 @@ _TENSOR_SPECS: Mapping[str, Mapping[str, Any]] = {
 }
 
 
-def model_metadata(name: str, model: LoadedModel) -> dict[str, Any]:
+def model_metadata(name: str, model: LoadedModel, *, with_categories: bool) -> dict[str, Any]:
     """Describes a model's input and output tensors.
 
-    ``categories`` lists each column's categories in code order.
+    ``categories`` lists each column's categories in code order. They are values from the
+    training rows, so only callers who may read the model's features get them.
     """
     kinds = model.kinds or dict.fromkeys(model.texts, "text")
     values = [{"name": name, **_TENSOR_SPECS[kind]} for name, kind in kinds.items()]
@@ -151,7 +180,7 @@ def model_metadata(name: str, model: LoadedModel) -> dict[str, Any]:
                 "shape": [-1, len(model.columns)],
                 "parameters": {
                     "columns": model.columns,
-                    **({"categories": categories} if categories else {}),
+                    **({"categories": categories} if categories and with_categories else {}),
                 },
             }
         ],
@@ -205,21 +234,29 @@ def _handle_model_ready(predictor: Predictor, call: Call) -> Reply:
     return _json_reply({"name": call.arguments["model"], "ready": True})
 
 
+def _handle_metadata(predictor: Predictor, call: Call) -> Reply:
+    name, model = call.arguments["model"], _resolve_model(predictor, call)
+    return _json_reply(model_metadata(name, model, with_categories=call.may_read(model.plan)))
+
+
+def _handle_models(predictor: Predictor, call: Call) -> Reply:
+    models = [each for each in predictor.models() if call.may_reach("models", str(each["name"]))]
+    return _json_reply({"models": models})
+
+
 _HANDLERS: Mapping[str, Callable[[Predictor, Call], Reply | None]] = {
     "predict": handle_predict,
     "features": handle_features,
     "infer": handle_infer,
     "events": lambda predictor, call: None,  # the HTTP application passes them on
-    "models": lambda predictor, call: _json_reply({"models": predictor.models()}),
+    "models": _handle_models,
     "openapi": handle_openapi,
     "health": lambda predictor, call: _json_reply({"status": "ok"}),
     "server": lambda predictor, call: _json_reply(_SERVER_METADATA),
     "live": lambda predictor, call: _json_reply({"live": True}),
     "ready": handle_ready,
     "model_ready": _handle_model_ready,
-    "metadata": lambda predictor, call: _json_reply(
-        model_metadata(call.arguments["model"], _resolve_model(predictor, call))
-    ),
+    "metadata": _handle_metadata,
 }
 _ADMISSION_CONTROLLED_OPERATIONS = ("predict", "features", "infer")
 """The operations that have a deadline and go through admission control."""

@@ -173,6 +173,7 @@ class _NdjsonStream:
     ) -> None:
         """Admits numbered lines as one request, and adds their response lines to ``responses``."""
         rows: list[NumberedRow] = []
+        self._handler.check_key(self._call)  # a stream can outlast its key, or a follower's lease
         with await self._admit(sum(map(len, lines.values()))) as admitted_request:
             for line_number, line in lines.items():
                 try:

@@ -15,7 +15,7 @@ from tondo.features.errors import Conflict, TondoError
 from tondo.serving.inputs.call import Call, Headers
 from tondo.serving.monitoring.prometheus import MEDIA_TYPE, PrometheusExporter
 from tondo.serving.replica import Replica, tune_interpreter
-from tondo.serving.web.access import OpenAccess
+from tondo.serving.web.access import OpenAccess, require_local_host
 from tondo.serving.web.response_buffering import enable_write_coalescing
 from tondo.serving.web.shell import FastPathMiddleware, Receive, Scope, Send
 
@@ -44,7 +44,9 @@ class _AppWithMetrics:
         try:
             handler = self.replica.app.handler
             authorization = call.headers.get(b"authorization", b"")
-            if isinstance(handler.keys, OpenAccess) or not handler.keys.allows(authorization):
+            if isinstance(handler.keys, OpenAccess):
+                require_local_host(call.headers.get(b"host", b""))
+            elif not handler.keys.allows(authorization):
                 handler.check_key(call)
             body = await asyncio.to_thread(self.exporter.render)
             headers: Headers = [(b"content-type", MEDIA_TYPE)]

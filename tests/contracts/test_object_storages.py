@@ -92,7 +92,7 @@ class Written:
         """All of it is whole, and was made of that content."""
         assert self._packages().path("x").read_bytes() == content * LARGE
         assert self._place.read("latest") == content * LARGE
-        ran = self._tondo("restore", self.url)
+        ran = self._tondo("restore", self.url, "--yes")
         assert ran.code == 0, ran.err
         assert self._file.read_bytes() == content * LARGE
 

@@ -30,6 +30,7 @@ from tondo.app.installation import compose, gateway_home, other_nodes, services
 from tondo.app.llm.service import assembly, keys, propagation, upkeep
 from tondo.app.llm.service.hosting import relay
 from tondo.genai_gateway.hosting import routes, spec
+from tondo.genai_gateway.prompts import readers
 
 platform = compose.open_platform()
 home = gateway_home.LlmHome.of(platform)
@@ -63,6 +64,8 @@ assembly.open_prompt_store(platform).add("thanks", {
     "variables": {"orders": {"type": "integer", "feature": "buying:orders"}},
     "features": {"service": "loyalty", "entities": ["customer"]},
 })
+loyalty = readers.ServiceAccess("loyalty", readers=("*",))
+readers.write_service_readers(home.service_readers, [loyalty])
 print(keys.LlmKeyFile(home.keys).create("drill", usd_per_month=1000))
 other_nodes.HomePublisher(platform.home).tell()
 propagation.wait_for_replicas(platform)

@@ -49,7 +49,7 @@ def test_a_storage_keeps_backups(shop: Path, tondo: Tondo, bucket: str) -> None:
     shutil.rmtree(home)
     assert "nothing to back up" in tondo("backup", bucket).err
     assert not home.exists()
-    assert tondo("restore", bucket).code == 0
+    assert tondo("restore", bucket, "--yes").code == 0
     assert labels(tondo) == {"team": "eta"}
     assert {row["problem"] for row in tondo("audit", "verify", "-o", "json").data} == {""}
     assert [path.name for path in shop.glob(".*tondo*")] == [".tondo"]

@@ -236,7 +236,7 @@ def test_a_restore_logs_each_prediction_once(was_committed, enter, tondo, tmp_pa
         predict(platform, "c3")
         committer.commit()
     shutil.rmtree(platform.home.root)
-    ran = tondo("restore", tmp_path / "backups")
+    ran = tondo("restore", tmp_path / "backups", "--yes")
     assert ran.code == 0, ran.err
     committer.commit()
     assert platform.lake().describe(LOG).rows == 2 + was_committed

@@ -177,4 +177,6 @@ def test_a_template_can_be_backtested_and_erased(
     assert [*tondo_home.glob("steps/*/*")]
     erasure = tondo("features", "erase", entity, "--key", f"{keys.name}={keys[0]}", "--yes")
     assert erasure.code == 0, erasure
-    assert not [*tondo_home.rglob("backtest-predictions.parquet"), *tondo_home.glob("steps/*/*")]
+    assert not [*tondo_home.glob("steps/*/*")]
+    (kept,) = map(pd.read_parquet, tondo_home.rglob("backtest-predictions.parquet"))
+    assert kept.equals(rows[keys != keys[0]].reset_index(drop=True))

@@ -162,8 +162,14 @@ def test_other_projects_are_not_named(shop: DerivedShop) -> None:
 
 
 def test_inputs_need_a_role_in_their_project(shop: DerivedShop) -> None:
-    """Without it, they are neither derived, scheduled nor used in a draft."""
+    """Without it, they are read only if shared, and not derived, scheduled or used in a draft."""
     shop.load(range(6, 7))
+    with pytest.raises(Forbidden, match="not shared"):
+        derive_with_upstream(shop.platform, GARDEN, "sales", print, full=False, skip_check=True)
+    with shop.platform.catalog_writer("a test") as catalog:
+        stored = catalog.get("Project", "shop")
+        sharing = replace(stored.resource, spec={**stored.resource.spec, "shared": ["baskets"]})
+        catalog.write([Put(sharing, stored.version)])
     result = derive_with_upstream(
         shop.platform, GARDEN, "sales", print, full=False, skip_check=True
     )

@@ -16,19 +16,17 @@ from starlette.testclient import TestClient
 from tests.support.app.edge_shop import (
     ROWS,
     EdgeShop,
-    SteppedFollower,
-    control_api,
     flip_bit,
     rewrite_zip,
 )
-from tests.support.app.replay_shop import FAMILY, orders
+from tests.support.app.follower_world import LOG, World
+from tests.support.app.replay_shop import FAMILY
 from tondo.app.alerts.service.follower_alerts import follower_alerts
 from tondo.app.catalog.changes import Put
 from tondo.app.edge.service.following import follower as follower_module
 from tondo.app.edge.service.following import record as record_module
 from tondo.app.edge.service.following.features import CopiedFeatures
 from tondo.app.edge.service.following.updates import Updater
-from tondo.app.erasure.service import job
 from tondo.app.erasure.service.proof import read_proofs
 from tondo.app.erasure.service.requests import accept_request, list_erasures
 from tondo.app.erasure.service.scope import compute_scope
@@ -44,50 +42,6 @@ from tondo.serving.prediction_logs import outbox
 from tondo.serving.refusals import RejectedRequest
 
 pytestmark = pytest.mark.thorough
-LOG = "lake.predictions_shop_returns"
-
-
-class World:
-    def __init__(self, shop, stack):
-        self.shop, self._stack = shop, stack
-        self.url, self.link = stack.enter_context(control_api(shop.platform))
-        self.key = shop.store.create_key("edge", only=["follow/returns"])
-
-    def follower(self, name="store-1", **options):
-        folder, options = self.shop.folder / name, {"key": self.key, **options}
-        return SteppedFollower(self.shop, self.url, folder, self._stack, **options)
-
-    def started(self, name="store-1", **options):
-        follower = self.follower(name, **options)
-        follower.step()
-        return follower
-
-    def logged(self):
-        lake = self.shop.platform.lake()
-        rows = lake.scan(LOG).to_pylist() if LOG in lake.tables() else []
-        return sorted((r["request_id"], orjson.loads(r["entities"])["customer_id"]) for r in rows)
-
-    def listed(self):
-        return {row["name"]: row for row in self.shop.store.followers()}
-
-    def next_day(self):
-        shop = self.shop
-        shop.clock.advance(DAY)
-        shop.store.ingest("orders", orders(shop.day, shop.day + 1).slice(0, 5))
-        shop.store.materialize("buying")
-        shop.day += 1
-
-    def second_version(self):
-        self.shop.store.apply(self.shop.changed(("f.days(14)), ", "f.days(5)), ")))
-        self.shop.store.train(FAMILY, local=True)
-        self.shop.store.materialize("buying")
-
-    def subject(self, customer):
-        library = self.shop.platform.library()
-        return library, job.parse_subject(library, "customer", {"customer_id": str(customer)})
-
-    def erase(self, customer):
-        return job.erase(self.shop.platform, *self.subject(customer), lambda *_: None)
 
 
 @pytest.fixture
@@ -355,7 +309,7 @@ def test_keys_and_their_revocation_reach_it(world):
 
 def test_its_copies_lookups_and_callers_are_audited_also_after_an_outage(world):
     store, follower = world.shop.store, world.started()
-    headers = {"authorization": f"Bearer {store.create_key('app', only=['models/returns'])}"}
+    headers = {"authorization": f"Bearer {store.create_key('app')}"}
     follower.step()
     follower.replica.predictor.may_wait = world.link.is_cut = True
     path, client = "/v1/models/returns/predict?explain=1", TestClient(follower.replica.app)
@@ -466,7 +420,10 @@ def test_an_erasure_reaches_a_follower_that_was_cut_off(world):
     assert proof["unconfirmedFollowers"] == ["store-1", "store-2"]
     present.step()
     (status,) = list_erasures(world.shop.platform.home)
-    assert status["problems"] == ["follower store-1 has not confirmed"]
+    end = world.listed()["store-1"]["leaseEnds"]
+    assert status["problems"] == [
+        f"follower store-1 has not confirmed, and serves until {end} at the latest"
+    ]
 
     assert away.predict(ROWS[:2], "after")["provenance"][0]["buying__orders"]["value"] > 0
     world.link.alter = lambda path, body: b"" if "/predictions/" in path else body

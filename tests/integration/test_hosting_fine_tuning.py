@@ -158,13 +158,18 @@ def test_every_version_accepts_all_inputs_of_the_service(desk):
     assert set(read_template("triage", 1, prompt).input_names) == {"customer_id", "text", "amount"}
 
 
-def test_an_erasure_leaves_no_text_of_a_run(desk):
+def test_an_erasure_removes_the_answers_that_name_the_entity(desk):
     folder = Path(desk.train(rounds=2, prompt="{{customer_id}}")["report"]).parent
     assert [file.name for file in folder.rglob("*.parquet")] == ["language-answers.parquet"]
-    library, key = desk.platform.library(), tickets()["customer_id"][-1].as_py()
+    path = folder / "language-answers.parquet"
+    rows = pq.read_table(path).to_pylist()
+    library, key = desk.platform.library(), rows[0]["customer_id"]
+    mention, *others = (row for row in rows if row["customer_id"] != key)
+    mention["__answer"] = f"Ask {key}."
+    pq.write_table(pa.Table.from_pylist(rows, pq.read_schema(path)), path)
     subject = erasure.parse_subject(library, "customer", {"customer_id": key})
     assert erasure.erase(desk.platform, library, subject, lambda *_: None)["complete"]
-    assert [*folder.rglob("*.parquet")] == []
+    assert pq.read_table(path).to_pylist() == others != []
 
 
 @pytest.fixture

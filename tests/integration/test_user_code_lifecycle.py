@@ -96,7 +96,7 @@ def test_code_is_restored_and_moves_with_the_home(
     assert tondo("backup", tmp_path / "backups").code == 0
     for folder in (project, tondo_home):
         shutil.rmtree(folder)
-    assert tondo("restore", tmp_path / "backups").code == 0
+    assert tondo("restore", tmp_path / "backups", "--yes").code == 0
     forget_code(cache)
     assert last_amount(python_api.open(tondo_home.rename(tmp_path / "moved"))) == 10
 

@@ -1,10 +1,15 @@
-"""In any order of changes, the champion gets the inputs that it was trained on."""
+"""In any order of changes, the champion gets the inputs that it was trained on.
+
+No erased row is ever joined or served, although every file that is loaded still has it.
+"""
 
 import copy
+import json
 import random
 import shutil
 import subprocess
 import sys
+from collections import Counter
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
@@ -41,6 +46,9 @@ STEPS = [
     "undo",
     "back_up",
     "restore",
+    "reload",
+    "add_source",
+    "rename_key",
 ]
 
 
@@ -58,6 +66,35 @@ class Expected:
     derived: int = 0
     online: int = 0
     is_derived: bool = True
+    copies: list = field(default_factory=list)
+    """The sources that were added later."""
+
+
+@dataclass
+class Copy:
+    """An export of the orders, which is read in place or loaded. It has the erased ones too."""
+
+    name: str
+    is_external: bool
+    orders: list
+    key: str = "cid"
+
+    def definition(self, folder):
+        place = f"at=Parquet({str(self.path(folder))!r}), " if self.is_external else ""
+        place = place or f'table="lake.{self.name}", '
+        return (
+            f'{self.name} = FeatureView("{self.name}", entity=customer,'
+            f' key={{"cid": "{self.key}"}},'
+            f' features={{"n": count()}}, source=Source("{self.name}", {place}event_time="ts",'
+            f' schema={{"{self.key}": str, "ts": "time"}}))\n'
+        )
+
+    def path(self, folder):
+        return folder / f"{self.name}.parquet"
+
+    def write(self, folder):
+        rows = [{self.key: row["cid"], "ts": row["ts"]} for row in self.orders]
+        pq.write_table(pa.Table.from_pylist(rows), self.path(folder))
 
 
 class Machine:
@@ -66,11 +103,14 @@ class Machine:
         # have enough rows that the champion has not seen.
         self.shop, self.random = LineageShop(folder, test_days=10), random.Random(seed)
         self.state = Expected()
+        self.erased_keys, self.erased_orders = [], []
         self.note_change()
         self.train()
         self.back_up()
 
     def note_change(self):
+        self.erased_orders += [row for row in self.shop.orders if row["cid"] in self.erased_keys]
+        self.shop.orders = [row for row in self.shop.orders if row["cid"] not in self.erased_keys]
         self.state.changes.append((self.shop.orders, datetime.now(UTC)))
 
     def load(self):
@@ -92,6 +132,36 @@ class Machine:
         self.shop.store.ingest("orders", rows, replace=str(day))
         self.shop.orders = [*rows, *(row for row in self.shop.orders if row["ts"].date() != day)]
         self.note_change()
+
+    def reload(self):
+        export = [*self.shop.orders, *self.erased_orders]
+        result = self.shop.store.ingest("orders", export, replace="all")
+        assert result.get("erased", 0) == len(self.erased_orders)
+        self.note_change()
+
+    def add_source(self):
+        copies, orders = self.state.copies, [*self.shop.orders, *self.erased_orders]
+        copies.append(Copy(f"copy{self.random.getrandbits(32)}", len(copies) % 2 == 0, orders))
+        self.shop.text += copies[-1].definition(self.shop.folder)
+        self.publish(copies[-1])
+
+    def rename_key(self):
+        if not self.state.copies:
+            self.add_source()
+        for each in self.state.copies:
+            old = each.definition(self.shop.folder)
+            each.key += "_new"
+            self.shop.edit((old, each.definition(self.shop.folder)), apply=False)
+            each.write(self.shop.folder)
+        for each in self.state.copies:
+            self.publish(each)
+
+    def publish(self, source):
+        source.write(self.shop.folder)
+        self.shop.edit()
+        if not source.is_external:
+            self.shop.store.ingest(source.name, source.path(self.shop.folder), replace="all")
+        self.shop.store.materialize(source.name)
 
     def edit_view(self):
         old = self.state.aggregation
@@ -140,30 +210,40 @@ class Machine:
         self.materialize()
 
     def erase(self):
-        key = self.random.choice(self.shop.orders)["cid"]
-        self.command("features", "erase", "customer", "--key", f"cid={key}", "--yes")
-        self.shop.orders = [row for row in self.shop.orders if row["cid"] != key]
+        self.erased_keys.append(key := self.random.choice(self.shop.orders)["cid"])
+        erase = "features", "erase", "customer", "--key", f"cid={key}", "--yes", "-o", "json"
+        left = json.loads(self.command(*erase, check=False))["left"]
+        assert all("delete them at the source" in each for each in left), left
+        self.note_erasure()
+
+    def note_erasure(self):
         self.note_change()
         self.state.derived = self.state.online = len(self.state.changes) - 1
         self.state.is_derived = True
-        self.back_up()  # an earlier backup would have the customer
 
     def back_up(self):
-        folder = self.shop.folder / f"backup-{self.random.random()}"
-        self.command("backup", str(folder))
+        """Moves the backup out of the reach of erasures."""
+        self.command("backup", str(self.shop.folder / "backups"))
+        folder = (self.shop.folder / "backups").rename(self.shop.folder / f"{self.random.random()}")
         self.backup = folder, copy.deepcopy(self.state), self.shop.text, self.shop.orders
 
     def restore(self):
         folder, state, self.shop.text, self.shop.orders = self.backup
-        self.command("restore", str(folder))
-        for former_home in self.shop.folder.glob("home.before-*"):
-            shutil.rmtree(former_home)
         self.state = copy.deepcopy(state)
+        for each in self.state.copies:
+            each.write(self.shop.folder)
+        # A restore remembers where the backup is, and the next erasure would clean it there.
+        self.command("restore", str(shutil.copytree(folder, self.shop.folder / "fetched")))
+        for leftover in (*self.shop.folder.glob("home.before-*"), self.shop.folder / "fetched"):
+            shutil.rmtree(leftover)
         self.shop.open()
         self.shop.edit(apply=False)
+        if any(row["cid"] in self.erased_keys for row in self.shop.orders):
+            self.note_erasure()
 
-    def command(self, *arguments):
-        subprocess.run([Path(sys.executable).with_name("tondo"), *arguments], check=True)
+    def command(self, *arguments, check=True):
+        command = [Path(sys.executable).with_name("tondo"), *arguments]
+        return subprocess.run(command, check=check, stdout=subprocess.PIPE).stdout
 
     def reference(self, change, before):
         query, aggregation = self.state.versions[self.state.champion]
@@ -188,6 +268,17 @@ class Machine:
         elif expected == self.reference(state.online, now):
             assert {each["degradation"]["level"] for each in answers} == {0}, "quiet is not stale"
         self.check_batch(self.reference(state.derived, now), now)
+        for source in state.copies:
+            self.check_copy(source, now)
+
+    def check_copy(self, source, now):
+        counts = Counter(row["cid"] for row in source.orders if row["cid"] not in self.erased_keys)
+        store, feature = self.shop.store, f"{source.name}:n"
+        joined = store.join([{"cid": key, "event_time": now} for key in KEYS], feature)
+        served = [store.get(feature, {"cid": key})["values"] for key in KEYS]
+        expected = [counts[key] for key in KEYS]
+        assert joined[f"{source.name}__n"].to_pylist() == expected
+        assert [value for values in served for value in values.values()] == expected
 
     def check_batch(self, expected, now):
         shop, package, lake = self.shop, self.shop.package(), self.shop.platform.lake()
@@ -213,7 +304,9 @@ def test_the_champions_inputs_equal_the_reference_after_every_step(
 ):
     monkeypatch.setenv("TONDO_HOME", str(tmp_path / "home"))
     machine = Machine(tmp_path, seed)
-    for step in machine.random.sample(2 * STEPS, 2 * len(STEPS)):
+    # Whatever the order has been, each way back is tried after an erasure that a backup lacks.
+    returns = ["back_up", "erase", "reload", "add_source", "rename_key", "restore", "reload"]
+    for step in [*machine.random.sample(2 * STEPS, 2 * len(STEPS)), *returns]:
         print(step)
         getattr(machine, step)()
         machine.check()

@@ -168,7 +168,7 @@ def test_strangers_stay_outside(platform: Installation, bodies: Sequence[Body]) 
         assert nobody.get("/healthz").status_code == 200
     with platform.client(key="tondo-wrong") as stranger:
         check_problem(stranger.post(PATH, json=bodies[0]), 401, "wrong key")
-    key = platform.api.create_key("scenario")
+    key = platform.api.create_key("scenario", only=[f"models/{FAMILY}"])
     with platform.client(key=key) as guest:
         wait_until(lambda: ask(guest, bodies[0]).status == 200, 5, "the new key is known")
         platform.api.revoke_key("scenario")

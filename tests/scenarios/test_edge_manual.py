@@ -84,7 +84,7 @@ def logged_ids(platform):
 
 def test_a_follower_that_was_cut_off_and_killed_catches_up(platform, tmp_path):
     key = platform.api.create_key("store-1", only=["follow/returns"])
-    old_key = {"Authorization": f"Bearer {platform.api.create_key('app', only=['models/*'])}"}
+    old_key = {"Authorization": f"Bearer {platform.api.create_key('app')}"}
     with fault_proxy(platform.port("TONDO_HTTP_PORT")) as link, platform.client() as central:
         url, sent = f"http://127.0.0.1:{link.port}", []
 

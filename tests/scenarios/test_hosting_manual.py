@@ -71,6 +71,14 @@ def traffic(client):
 def test_the_gateway_gives_the_answers_of_the_evaluation(platform, client):
     (file,) = platform.home.glob("runs/*/language-answers.parquet")
     rows, matches = pq.read_table(file).to_pylist(), []
+    body = {"prompt": {"id": "triage", "variables": VARIABLES | {"history__is_repeat": True}}}
+    assert client.post(CHAT_PATH, json=body).status_code == 400
+    (project,) = platform.folder.rglob("support/project.yaml")
+    project.write_text(
+        project.read_text().replace("base: smol", "base: smol, caller_features: true")
+    )
+    platform.tondo("apply", str(project.parent), "--yes")
+    wait_until(lambda: client.post(CHAT_PATH, json=body).is_success, 60, "the changed adapter")
     for row in rows:  # the features are those of the row's time, not today's
         feature = {"history__is_repeat": row["__expected"].endswith("urgent")}
         answer, _ = triage(client, customer_id=row["customer_id"], text=row["text"], **feature)

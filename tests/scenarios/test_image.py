@@ -56,6 +56,7 @@ def test_the_image_has_the_locked_versions_and_runs_without_root(dist: Path, tmp
     assert "version" in run("llama-server --version 2>&1")
     assert "/usr/local/nvidia/lib64" in run("echo $LD_LIBRARY_PATH")
     assert run('eval "$(tondo env)"; echo $RAY_AUTH_MODE') == "token"
+    assert run('eval "$(tondo env)"; echo $RAY_USE_TLS') == "1"
     run("python -c 'import tondo.features.native, psycopg, xgboost'; type awk install ray sleep")
 
     lock = (ROOT / "requirements-dev.lock").read_text()

@@ -53,6 +53,14 @@ def open_prediction_file(
         yield write
 
 
+def label_and_score_columns(schema: pa.Schema) -> tuple[str, list[str]]:
+    """Returns the names that the label and the three predictions have in such a file."""
+    label = "label"
+    while f"backtest_{label}" in schema.names:
+        label = f"backtest_{label}"
+    return label, schema.names[-len(_MODELS) :]
+
+
 def _unused_name(name: str, names: Sequence[str]) -> str:
     return _unused_name(f"backtest_{name}", names) if name in names else name
 

@@ -41,34 +41,43 @@ class Conversion:
     allows_missing: bool = True
     allows_rounding: bool = False
 
-    def check(self, name: str, values: Iterable[Any], error: type[FeatureError] = BadInput) -> None:
-        """Raises ``error`` if a value or list item cannot be converted losslessly."""
+    def check(
+        self,
+        name: str,
+        values: Iterable[Any],
+        error: type[FeatureError] = BadInput,
+        describe: Callable[[Any], str] = repr,
+    ) -> None:
+        """Raises ``error`` if a value or list item cannot be converted losslessly.
+
+        The message has what ``describe`` says of the value.
+        """
         is_integer, low, high = _dtype_range(self.dtype)
         max_value = _dtype_range(self.via)[2]
         exact_limit = math.inf if self.allows_rounding else _EXACT_INT_LIMITS[self.via]
         for value in values:
             if isinstance(value, list | tuple):
-                self.check(name, value, error)
+                self.check(name, value, error, describe)
                 continue
             is_text = isinstance(value, str)
             number = _parse_number(value) if is_text else value
             if number is None or math.isnan(number):
                 if is_text and value.strip():
                     raise error(
-                        f"{name} has {value!r}, but the model reads a number", _CONVERT_HINT
+                        f"{name} has {describe(value)}, but the model reads a number", _CONVERT_HINT
                     )
                 if not self.allows_missing:
                     message = f"{name} has a missing value, but the model reads it as {self.dtype}"
                     raise error(message, _CONVERT_HINT)
             elif not low <= number <= high or (is_integer and number % 1):
-                message = f"{name} has {value!r}, but the model reads it as {self.dtype}"
+                message = f"{name} has {describe(value)}, but the model reads it as {self.dtype}"
                 raise error(message, _CONVERT_HINT)
             elif abs(number) > max_value or (
                 is_integer and abs(number) >= exact_limit and self._is_rounded(value, number)
             ):
                 raise error(
-                    f"{name} has {value!r}, which cannot be represented exactly in {self.via}, "
-                    "the type of the model's input matrix",
+                    f"{name} has {describe(value)}, which cannot be represented exactly in "
+                    f"{self.via}, the type of the model's input matrix",
                     _TOO_LARGE_HINTS[self.via],
                 )
 

@@ -50,20 +50,27 @@ def with_table_checks(
     return check_and_prepare
 
 
+def _describe_without_value(value: object) -> str:
+    return "a string" if isinstance(value, str) else "a number that does not fit"
+
+
 def with_row_checks(
     plan: ServicePlan, columns: Sequence[MatrixColumn], prepare: PrepareRows
 ) -> PrepareRows:
     """Wraps ``prepare`` to reject rows that cannot be converted losslessly.
 
-    At least one column must have a conversion.
+    At least one column must have a conversion. If the plan reads stored features, errors quote no
+    value, because the caller of a prediction may have no right to it.
     """
     conversions = {column.name: column.conversion for column in columns if column.conversion}
     sources = [MatrixColumn(name, conversion.source) for name, conversion in conversions.items()]
     checks = list(zip(conversions.items(), error_types(plan, sources), strict=True))
 
+    describe = _describe_without_value if plan.views else repr
+
     def check(rows: Sequence[RowValues]) -> Any:
         for index, ((name, conversion), error) in enumerate(checks):
-            conversion.check(name, [row[index] for row in rows], error)
+            conversion.check(name, [row[index] for row in rows], error, describe)
 
     check_sources = compile_row_converter(plan, sources, check)
 

@@ -18,6 +18,7 @@ from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.features.durations import MINUTE
 from tondo.features.system.clock import Clock, SystemClock
 from tondo.features.system.files import write_private_file
+from tondo.features.system.privacy import make_private
 from tondo.serving.errors import Unauthorized
 
 _CLOCK = SystemClock()
@@ -136,7 +137,9 @@ def _refresh_session(session: _Session, clock: Clock) -> _Session:
 
 
 def _sessions_folder() -> Path:
-    return Path(typer.get_app_dir("tondo")) / "sign-ins"
+    folder = Path(typer.get_app_dir("tondo")) / "sign-ins"
+    make_private(folder)
+    return folder
 
 
 def _session_file(url: str) -> Path:

@@ -76,7 +76,7 @@ def order(platform: PlatformDep, who: Caller, deployment: str, form: Form) -> Re
     return redirect_to("deployments", deployment)
 
 
-@routes.add("POST", "/models/{reference}", Role.OWNER)
+@routes.add("POST", "/models/{reference}", Role.OWNER, reads_data=False)
 def promote(platform: PlatformDep, reference: str, form: Form) -> RedirectResponse:
     """Promotes a model version to champion."""
     version = model_operations.show(platform, reference)

@@ -16,8 +16,8 @@ from tondo.app.catalog.store import PHASE_ACTION, Catalog
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
+from tondo.app.monitoring.service.history import load_monitor_history
 from tondo.app.monitoring.service.input_ledger import InputHistograms, InputLedger
-from tondo.app.monitoring.service.monitor_checks import load_monitor_history
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.app.times import parse_time
 from tondo.features.durations import DAY, MINUTE

@@ -20,7 +20,8 @@ def start() -> None:
     cluster = start_service(platform(), MLFLOW, deploy_mlflow)
     from tondo.app.api.tracking.proxy import MLFLOW_PREFIX
 
-    print_note("To connect, use this URL and a key from `tondo keys create NAME --role developer`:")
+    command = "tondo keys create NAME --role developer --project PROJECT"
+    print_note(f"To connect, use this URL and a key from `{command}`:")
     echo(f"export MLFLOW_TRACKING_URI={cluster.http}{MLFLOW_PREFIX} MLFLOW_TRACKING_TOKEN=KEY")
 
 

@@ -9,12 +9,12 @@ from typing import TypeVar
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.audit.results import AuditLogEntry
 from tondo.app.catalog.ownership import OwnershipHistory
+from tondo.app.catalog.run_status import family_from_run_id
 from tondo.app.control.service import KEY_KIND
 from tondo.app.installation.audit_log.entries import UNSUCCESSFUL_OUTCOMES
 from tondo.app.installation.audit_log.record import MLFLOW_KIND
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.permissions import strip_suggestions
-from tondo.app.runs.service.request import family_from_run_id
 from tondo.app.times import parse_time
 from tondo.serving.web.project_keys import project_of_key
 

@@ -14,6 +14,7 @@ from tondo.app.alerts.policy.findings import Alert
 from tondo.app.alerts.service.alert_store import AlertStore
 from tondo.app.automation.service.feed import Firing
 from tondo.app.automation.service.rule_events import RULE_ALERT_KIND, AuditedRegistry
+from tondo.app.catalog.automation_rights import check_running_automation
 from tondo.app.catalog.production import was_champion
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.run_status import gate_failure_reason
@@ -44,6 +45,7 @@ class RuleActions:
 
     def __call__(self, rule: Resource, firing: Firing) -> str:
         """Executes the action idempotently and returns a summary."""
+        check_running_automation(self.catalog, rule, firing.family)
         handlers = {
             "alert": self._raise_alert,
             "deploy": self._deploy,
@@ -201,21 +203,14 @@ class RuleActions:
             raise Conflict("the version was imported without a gate check", hint)
 
     def _family_deployments(self, rule: Resource, firing: Firing) -> list[Resource]:
-        """Returns the family's deployments, limited to the rule's project if it has one.
-
-        If the family belongs to another project, that project's deployments are included.
-        """
+        """Returns the family's deployments, limited to the rule's project if it has one."""
         stored_deployments = self.catalog.list("Deployment")
         deployments = [
             entry.resource
             for entry in stored_deployments
             if entry.resource.spec["family"] == firing.family
         ]
-        if not rule.project:
-            return deployments
-        family = self.catalog.find("ModelFamily", firing.family)
-        projects = {rule.project, family.resource.project if family else ""}
-        return [deployment for deployment in deployments if deployment.project in projects]
+        return [each for each in deployments if rule.project in ("", each.project)]
 
     def _was_pinned(self, deployment: Resource, firing: Firing) -> bool:
         """Returns whether a deployment was previously pinned to the version."""

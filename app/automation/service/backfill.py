@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from tondo.app.automation.results import ScheduleBackfillRun
+from tondo.app.catalog.automation_rights import check_running_automation
 from tondo.app.catalog.cron import occurrences_between
 from tondo.app.catalog.run_phases import ACTIVE_PHASES
 from tondo.app.catalog.specs import ScheduleSpec
@@ -64,7 +65,9 @@ def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> B
     Raises Conflict if the schedule has an active run, because its runs must not overlap.
     """
     with platform.catalog() as catalog:
-        spec = ScheduleSpec.model_validate(catalog.get("Schedule", schedule).resource.spec)
+        resource = catalog.get("Schedule", schedule).resource
+        check_running_automation(catalog, resource)
+        spec = ScheduleSpec.model_validate(resource.spec)
         active_runs = catalog.list_by_phase("Run", *ACTIVE_PHASES)
     if not spec.family:
         command = f"materialize {spec.view}" if spec.view else f"derive {spec.source} --full"

@@ -119,7 +119,9 @@ class RuleEventFeed:
         matches = [
             entry
             for entry in page
-            if entry.event == spec.when and self.applies_to(rule, spec, entry.family)
+            if entry.event == spec.when
+            and (not entry.project or rule.resource.project in ("", entry.project))
+            and self.applies_to(rule, spec, entry.family)
         ]
         end = page[-1].position if page else last_position
         if len(page) < PAGE_SIZE:

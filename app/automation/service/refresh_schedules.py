@@ -14,6 +14,7 @@ from tondo.app.automation.policy.schedules import (
     decide_by_time,
 )
 from tondo.app.automation.service.schedules import build_error_status, next_due_time
+from tondo.app.catalog.automation_rights import check_running_automation
 from tondo.app.catalog.cron import occurrences_after
 from tondo.app.catalog.resources import Status, StatusCondition, StoredResource
 from tondo.app.catalog.run_phases import FAILED, SUCCEEDED
@@ -118,6 +119,8 @@ class RefreshScheduler:
                 parse_time(attempt["at"]) + spec.cool_down if attempt else now,
                 now,
             )
+        if isinstance(decision, StartRun):
+            check_running_automation(self.catalog, schedule.resource)
         flags = ["--skip-check"] if spec.skip_check else []
         if isinstance(decision, StartRun) and not self.jobs.start(name, *flags):
             decision = NotDue(self.kind.busy_reason)

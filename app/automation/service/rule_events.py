@@ -30,6 +30,7 @@ class RuleEvent:
         event: The event type. Rules ignore entries with an empty type.
         version: The model version. Defaults to the family's newest version.
         alert: The alert kind, for alert events.
+        project: The project of the deployment or monitor, whose rules alone may see the event.
     """
 
     position: int
@@ -39,6 +40,7 @@ class RuleEvent:
     version: int | None = None
     text: str = ""
     alert: str = ""
+    project: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,7 +137,14 @@ def _rollout_event(catalog: Catalog, event: CatalogEvent) -> RuleEvent:
         kind, text = "rolled_back", "was rolled back by"
     family = deployment.resource.spec["family"]
     message = f"{text} Deployment/{event.name}"
-    return replace(base_event, event=kind, family=family, version=version, text=message)
+    return replace(
+        base_event,
+        event=kind,
+        family=family,
+        version=version,
+        text=message,
+        project=deployment.resource.project,
+    )
 
 
 def _alert_event(catalog: Catalog, alert: StoredAlert) -> RuleEvent:
@@ -154,4 +163,5 @@ def _alert_event(catalog: Catalog, alert: StoredAlert) -> RuleEvent:
         version=alert.version or None,
         text=f"triggered an alert on {alert.resource}: {alert.text}",
         alert=alert.kind,
+        project=stored_resource.resource.project,
     )

@@ -24,6 +24,7 @@ from tondo.app.automation.service.feed import (
     serialize_scope,
 )
 from tondo.app.automation.service.rule_events import AuditedRegistry, RuleEvent, event_logs
+from tondo.app.catalog.automation_rights import check_running_automation
 from tondo.app.catalog.conditions import evaluate
 from tondo.app.catalog.production import is_draft, without_drafts
 from tondo.app.catalog.resources import Status, StatusCondition, StoredResource
@@ -162,6 +163,7 @@ class RuleEngine:
         Returns None while the version's run is active, because its gates are checked last.
         """
         try:
+            check_running_automation(self.catalog, rule.resource, event.family)
             version = self._resolve_version(event)
             if has_active_run(self.catalog, version):
                 return None

@@ -17,6 +17,7 @@ from tondo.app.automation.policy.schedules import (
     decide_by_time,
 )
 from tondo.app.automation.service.external_changes import ExternalChanges
+from tondo.app.catalog.automation_rights import check_running_automation
 from tondo.app.catalog.cron import occurrences_after
 from tondo.app.catalog.production import without_drafts
 from tondo.app.catalog.resources import Status, StatusCondition, StoredResource
@@ -99,6 +100,8 @@ class TrainingScheduler:
         is_cron_triggered = not isinstance(decision, NotDue)
         if isinstance(decision, NotDue) and not active_run:
             decision = self._check_changes(spec, scheduled_runs, decision, now)
+        if isinstance(decision, StartRun):
+            check_running_automation(self.catalog, schedule.resource)
         if isinstance(decision, StartRun) and (quota_error := quotas.over(spec.family)):
             decision, is_cron_triggered = NotDue(quota_error), False
         if is_cron_triggered:

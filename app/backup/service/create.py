@@ -34,6 +34,7 @@ from tondo.app.times import format_time
 from tondo.features.errors import TondoError
 from tondo.features.offline.tables.lake_location import CATALOG_FILE
 from tondo.features.system.clock import Clock
+from tondo.features.system.privacy import create_private_folder, make_private
 from tondo.features.system.progress import ProgressCallback
 from tondo.serving.prediction_logs.spool import lock_spool
 from tondo.training.gallery import SqliteGallery
@@ -93,11 +94,13 @@ def require_home(platform: Platform) -> Path:
 
 @contextmanager
 def lock_backup_folder(folder: Path) -> Iterator[None]:
-    """Locks a backup folder, and deletes partial backups left by a killed process."""
+    """Locks a backup folder, makes its backups private, and deletes those left unfinished."""
     lock = WriterLock(folder / ".lock", "tondo backup")
     try:
         for partial_backup in folder.glob(f"{PARTIAL_PREFIX}*"):
             shutil.rmtree(partial_backup)
+        for backup in list_backups(folder):  # the folder itself may be shared with other programs
+            make_private(backup)
         yield
     finally:
         lock.release()
@@ -109,8 +112,8 @@ def _create_backup(
     now = platform.clock.now()
     destination = folder / format_file_timestamp(now)
     staging_folder = folder / f"{PARTIAL_PREFIX}{destination.name}"
-    staging_folder.mkdir(mode=0o700)  # it contains API keys
     try:
+        create_private_folder(staging_folder)
         (staging_folder / HOME_FOLDER).mkdir()
         latest_backup = next(reversed(list_backups(folder)), None)
         digests = read_digests(latest_backup) if latest_backup else {}

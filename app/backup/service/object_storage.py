@@ -39,6 +39,12 @@ def to_local_path(location: str) -> Path:
     return Path(location.removeprefix(_FILE_SCHEME))
 
 
+def absolute_location(location: str) -> str:
+    """Makes a backup location absolute, so that erasures can find it from any directory."""
+    is_relative = not is_storage_url(location) and not to_local_path(location).is_absolute()
+    return str(to_local_path(location).absolute()) if is_relative else location
+
+
 def back_up_to_storage(
     platform: Platform, url: str, max_backups: int | None, on_progress: ProgressCallback
 ) -> Backup:

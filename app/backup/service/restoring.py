@@ -8,7 +8,6 @@ import sqlite3
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
-from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
@@ -23,7 +22,6 @@ from tondo.app.backup.service.copying import (
     read_backup_manifest,
     read_digests,
 )
-from tondo.app.backup.service.erased import undone_erasures
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.errors import Conflict, DamagedData, Unavailable
 from tondo.app.installation.audit_log.entries import UNSUCCESSFUL_OUTCOMES
@@ -32,18 +30,20 @@ from tondo.app.installation.audit_log.record import (
     read_audit_entries,
     record_failure,
 )
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.compose import Platform, platform_for_copy
 from tondo.app.installation.home import Home
-from tondo.app.installation.pending_erasures import read_pending
 from tondo.app.times import format_time
 from tondo.features.errors import TondoError
 from tondo.features.offline.tables.lake_location import CATALOG_FILE
+from tondo.features.system.keyring import Keyring
 from tondo.features.system.progress import ProgressCallback
 from tondo.serving.prediction_logs.spool import SpoolCommitter
 from tondo.training.gallery.port import Audit
 
 AuditLogMerger = Callable[[Platform, Platform, BackupManifest], Sequence[LostChange]]
 """Copies a home's newer audit entries into a restored backup, and summarizes them."""
+ErasureApplier = Callable[[Path, Path], Sequence[LostChange]]
+"""Applies the erasures after a backup to its copy, and summarizes them. Takes both folders."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +61,11 @@ class RestoreResult:
 
 
 def restore(
-    platform: Platform, place: Path, report: ProgressCallback, carry_over: AuditLogMerger
+    platform: Platform,
+    place: Path,
+    report: ProgressCallback,
+    carry_over: AuditLogMerger,
+    apply_erasures: ErasureApplier,
 ) -> RestoreResult:
     """Replaces the home with a backup, or with the latest backup in a folder.
 
@@ -77,16 +81,18 @@ def restore(
     try:
         staging_folder.mkdir(mode=0o700, parents=True)
         copy_and_verify(folder, staging_folder, report)
-        _preserve_api_keys(home, staging_folder)
         lost_changes = (
             _lost_changes(platform, staging_folder, folder, carry_over) if home.exists() else []
         )
+        lost_changes += apply_erasures(folder, staging_folder)
+        _preserve_api_keys(home, staging_folder)
         _commit_spool(platform, Home(staging_folder).spool)
         previous_home = _swap_home(home, staging_folder, platform.clock.now())
     except OSError as error:
         raise Unavailable(f"failed to restore {home}: {error}", _RESTORE_FAILED_HINT) from error
     finally:
         shutil.rmtree(staging_folder, ignore_errors=True)
+    platform_for_copy(platform, home)  # updates the paths that an erasure recorded while staging
     return RestoreResult(folder, manifest, previous_home, lost_changes)
 
 
@@ -144,6 +150,8 @@ def _commit_spool(platform: Platform, spool: Path) -> None:
 
 def _preserve_api_keys(home: Path, staging_folder: Path) -> None:
     """Preserves the current API keys, because the backup may contain revoked keys."""
+    keyring = Keyring(Home(staging_folder).erasure_secrets)
+    erasure_secrets = keyring.secrets()  # those of both homes, by now
     for name in ("keys", "llm/keys.json"):
         if not (home / "keys").exists() and not (home / name).exists():
             continue
@@ -153,6 +161,7 @@ def _preserve_api_keys(home: Path, staging_folder: Path) -> None:
         elif (home / name).exists():
             (staging_folder / name).parent.mkdir(exist_ok=True)
             shutil.copy2(home / name, staging_folder / name)
+    keyring.replace(erasure_secrets)
 
 
 def _remove_path(path: Path) -> None:
@@ -192,7 +201,6 @@ def _lost_changes(
         "registry": _lost_registry_entries,
         "tables": _lost_rows,
         "events": _lost_events,
-        "erasures": partial(_lost_erasures, backup),
     }
     rows: list[LostChange] = []
     for name, compare in comparisons.items():
@@ -284,15 +292,3 @@ def _event_count(platform: Platform, stream: str) -> int:
     log: Any = platform.event_log(stream, int(partitions_file.read_text()))
     with log:
         return sum(log.end(partition) for partition in range(log.partitions))
-
-
-def _lost_erasures(
-    backup: Path, live_platform: Platform, restored_platform: Platform
-) -> Iterator[LostChange]:
-    for erasure in undone_erasures(
-        live_platform.home.erasures, restored_platform.home.erasures, backup
-    ):
-        yield build_report_row("erasure", erasure, "must be repeated: tondo features erase")
-    for view in sorted({each.view for each in read_pending(restored_platform.home).stale_views}):
-        command = f"tondo features materialize {view.partition('@')[0]} --full"
-        yield build_report_row("view", view, f"not rebuilt after an erasure: {command}")

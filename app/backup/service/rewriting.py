@@ -165,7 +165,8 @@ def _create_clean_copy(
     rows, remaining_data = proof["rows"], "; ".join(proof["left"])
     if not (rows or proof["hides_keys"]):
         return {"rows": rows, "left": remaining_data, "digest": content_digest(backup)}, None
-    (clean_copy / HOME_FOLDER).mkdir(parents=True)
+    clean_copy.mkdir(mode=0o700)
+    (clean_copy / HOME_FOLDER).mkdir()
     copier = BackupCopier(home, clean_copy / HOME_FOLDER, None, {})
     copy_home(platform, copier, on_progress)
     write_backup_manifest(clean_copy, read_backup_manifest(backup), copier.copied)

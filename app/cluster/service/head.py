@@ -19,10 +19,11 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.tls import tls_environment
 from tondo.app.installation.variables import CLUSTER_VARIABLE
 from tondo.features.system.child_process import with_tondo_on_path
-from tondo.features.system.ray_internals import HEAD_PROGRAM
-from tondo.features.system.ray_token import create_default_token
+from tondo.features.system.privacy import create_private_folder
+from tondo.features.system.ray_internals import HEAD_PROGRAM, PRIVATE_FILES_ENV
+from tondo.features.system.ray_token import ensure_private_token
 from tondo.features.system.telemetry import NO_TELEMETRY_ENV
-from tondo.serving.environment import WITHOUT_HAPROXY_ENV, serve_environment
+from tondo.serving.environment import TLS_ENV, WITHOUT_HAPROXY_ENV, serve_environment
 from tondo.serving.tls.nodes import RAY_TLS_VARIABLES
 from tondo.serving.tls.options import TLS_VARIABLE
 
@@ -79,7 +80,10 @@ def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
     return {
         **NO_TELEMETRY_ENV,
         **with_tondo_on_path(inherited_variables),
+        **PRIVATE_FILES_ENV,
         **serve_variables,
+        # Only HAProxy calls the replicas, so they stay on loopback wherever it listens.
+        **(TLS_ENV if haproxy_binary() and not platform.settings.http.is_local else {}),
         **tls_environment(platform.settings.tls, str(haproxy_folder(cluster_id)), is_cluster=False),
         **({} if haproxy_binary() else WITHOUT_HAPROXY_ENV),
         **client_environment(),
@@ -141,12 +145,12 @@ def head_command(platform: Platform) -> list[str]:
 def ensure_token() -> None:
     """Lets this process authenticate to the cluster, with a new token if none is configured."""
     os.environ.update(client_environment())
-    create_default_token()
+    ensure_private_token()
 
 
 def start_head(platform: Platform, cluster_id: str) -> psutil.Process:
     """Launches the Ray head in a new session. Call ``await_head`` to wait until it is ready."""
-    haproxy_folder(cluster_id).mkdir(mode=0o700, exist_ok=True)
+    create_private_folder(haproxy_folder(cluster_id))
     with platform.home.ray_log.open("wb") as log:
         process = subprocess.Popen(
             head_command(platform),

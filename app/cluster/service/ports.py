@@ -38,7 +38,7 @@ def required_ports(settings: Settings) -> tuple[RequiredPort, ...]:
         RequiredPort(serving_settings.haproxy_metrics_port, "HAProxy metrics", haproxy_metrics),
         RequiredPort(serving_settings.haproxy_stats_port, "HAProxy stats", haproxy_stats),
         *((grpc_port,) if serving_settings.grpc_port else ()),
-        *((local_port,) if settings.tls.certificate_file else ()),
+        *((local_port,) if settings.serves_tls else ()),
     )
 
 

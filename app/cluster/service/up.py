@@ -23,7 +23,12 @@ from tondo.app.cluster.service.head import (
     start_head,
 )
 from tondo.app.cluster.service.ports import check_ports
-from tondo.app.cluster.service.tls import check_cluster_tls, prepare_tls
+from tondo.app.cluster.service.tls import (
+    check_cluster_tls,
+    check_running_tls,
+    prepare_tls,
+    with_required_tls,
+)
 from tondo.app.errors import Conflict, TondoError, Unavailable
 from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt
 from tondo.app.installation.cluster import (
@@ -37,8 +42,10 @@ from tondo.app.installation.cluster import (
     write_cluster,
 )
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.generated_tls import trust_hint
 from tondo.app.installation.home import Home
 from tondo.app.installation.libraries import missing_client_errors
+from tondo.app.installation.log_files import local_log_folder
 from tondo.app.installation.other_nodes import (
     announce_cluster,
     has_home,
@@ -46,6 +53,7 @@ from tondo.app.installation.other_nodes import (
     home_placement,
     sync_home,
 )
+from tondo.app.installation.private_files import require_private_files
 from tondo.app.installation.settings import (
     Settings,
     deprecation_warnings,
@@ -57,6 +65,7 @@ from tondo.app.installation.store_owner import check_online_stores, claim_online
 from tondo.app.installation.tls import local_url, public_url
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.ray_internals import disconnect
+from tondo.features.system.ray_sessions import protect_session
 from tondo.training.gallery.lock import WriterLock
 
 StartHook = Callable[[Platform, Cluster], None]
@@ -83,13 +92,19 @@ def up(
     Unavailable if a component fails to start. On failure, a cluster that Tondo started is shut
     down.
     """
+    require_private_files(platform.settings)
     with lifecycle_lock(platform, "tondo up"):
         cluster = running_cluster(platform.home.cluster)
         no_client = next(missing_client_errors(platform.settings), None)
         if no_client and not (cluster and _is_fully_up(platform.home, platform.settings, cluster)):
             raise no_client  # before the next steps open the stores
         platform.require_primary()
-        if cluster.is_managed if cluster else not address:
+        is_managed = cluster.is_managed if cluster else not address
+        if cluster and is_managed:
+            check_running_tls(platform.settings)
+        else:
+            platform = with_required_tls(platform, is_cluster=not is_managed)
+        if is_managed:
             _check_single_machine(platform.settings)
         else:
             prepare_tls(platform.settings.tls, is_cluster=True)
@@ -159,6 +174,8 @@ def _reload_settings(platform: Platform, cluster: Cluster) -> tuple[Platform, Cl
     """Reloads the settings; returns the updated platform and cluster, and a change summary."""
     file = Path(platform.config) if platform.config else None
     settings, applied_names, deferred_names = reload_settings(platform.settings, file)
+    require_private_files(settings)
+    check_running_tls(settings)
     if cluster.is_managed:
         _check_single_machine(settings)
     lines = [f"applied: {', '.join(applied_names)}"] if applied_names else []
@@ -211,6 +228,8 @@ def connect_on_head(platform: Platform, address: str) -> None:
     """Connects to a Ray cluster. Raises a TondoError if the platform could not start here."""
     if missing_client := next(missing_client_errors(platform.settings), None):
         raise missing_client
+    require_private_files(platform.settings)
+    platform = with_required_tls(platform, is_cluster=True)
     prepare_tls(platform.settings.tls, is_cluster=True)
     cluster = _new_cluster(platform, address)
     _check_home_node(platform.home, cluster)
@@ -314,6 +333,7 @@ def _bring_up(
         await_head(platform.home.ray_log, cluster)
     report_progress("connecting", 1, _STEP_COUNT)
     ray = connect(cluster)
+    protect_session(local_log_folder().parent)  # Ray may have started without `tondo env`
     report_progress("starting the control actor", 2, _STEP_COUNT)
     _migrate_stores(platform)
     plane_factory = partial(load_control_plane, cluster.home)
@@ -348,6 +368,8 @@ def _migrate_stores(platform: Platform) -> None:
 
     This runs before the control actor starts, because it could exceed the actor's startup timeout.
     """
+    from tondo.app.installation.standing_erasures import follow_definitions  # slow to import
+
     with (
         suppress(Conflict),  # the actor is already running
         platform.catalog_writer("tondo up"),
@@ -356,6 +378,9 @@ def _migrate_stores(platform: Platform) -> None:
         pass
     for folder in platform.home.snapshots.glob("*/*"):
         platform.snapshots(folder.parent.name, int(folder.name))  # moves them to the storage
+    platform.lake_location.keyring.own_secret()  # so that all nodes have it before any erasure
+    with suppress(Unavailable):  # the platform serves without its lake
+        follow_definitions(platform)
 
 
 def _is_fully_up(home: Home, settings: Settings, cluster: Cluster) -> bool:
@@ -376,4 +401,6 @@ def _describe_endpoints(platform: Platform, cluster: Cluster) -> str:
     warning = " (without HAProxy: slower, and failed requests are not retried)"
     suffix = "" if cluster.haproxy else warning
     url = public_url(platform.settings) if platform.settings.tls.certificate_file else cluster.http
+    if hint := trust_hint(platform.settings):
+        suffix += f"\n{hint}"
     return f"predictions at {url}, dashboard at {cluster.dashboard}{suffix}"

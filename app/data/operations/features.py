@@ -135,7 +135,7 @@ def read_values(platform: Platform, who: Identity, request: Values) -> OnlineVal
     return with_findings(values, remarks)
 
 
-@operation("GET", "/services/{service}/offline", Role.VIEWER)
+@operation("GET", "/services/{service}/offline", Role.VIEWER, metadata_only=True)
 def offline_views(platform: Platform, service: str) -> list[str]:
     """Lists the service's views that have not been materialized."""
     return online.unmaterialized_views(platform.online(), resolve(platform.library(), service))

@@ -30,6 +30,7 @@ from tondo.app.data.service.visibility import (
 )
 from tondo.app.errors import BadInput, Usage, usage
 from tondo.app.installation.compose import Platform
+from tondo.app.operations.data_access import DataAccess
 from tondo.app.operations.declaring import NewFile, Scope, file_field, operation
 from tondo.app.operations.permissions import mask_not_found, scope_to_caller
 from tondo.app.operations.reading import (
@@ -186,6 +187,9 @@ def _join_drafts(
         drafts = plan_drafts(
             platform, identity, library, request.drafts, is_applied=not request.definitions
         )
+        if not request.definitions:  # a reference may lead on to views that the drafts do not name
+            access = DataAccess(platform, identity)
+            access.require(access.rights.can_read_plan(drafts.plan), "this join")
         label_source = drafts.sources.get((request.label or "").partition(":")[0])
         options = _join_options(platform, identity, library, drafts.plan, request, label_source)
         remarks = drafts.remarks

@@ -35,7 +35,7 @@ class IngestResult(TypedDict):
 
     ``known``, ``doubled`` and ``replaced`` are only set for direct loads. ``late`` and
     ``duplicates`` are only set for stream loads. ``leftOut`` maps each ignored column to the
-    reason.
+    reason. ``erased`` counts the rows that an erasure keeps out.
     """
 
     table: str
@@ -55,6 +55,7 @@ class IngestResult(TypedDict):
     remarks: list[str]
     findings: NotRequired[list[FindingData]]
     conflicting: NotRequired[int]
+    erased: NotRequired[int]
     brokenRules: NotRequired[dict[str, int]]
     replacedAll: NotRequired[bool]
     toMaterialize: NotRequired[list[str]]

@@ -6,13 +6,15 @@ from collections.abc import Iterable
 from typing import Any
 
 from tondo.app.access.roles import Identity, Role
+from tondo.app.catalog.data_rights import DataRights
 from tondo.app.catalog.definitions import build_library
 from tondo.app.catalog.dependents import direct_dependencies
-from tondo.app.catalog.resources import DEFINITIONS, resource_from_definition
+from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.change_permissions import ChangePermissions
+from tondo.app.installation.standing_erasures import follow_drafts
+from tondo.app.operations.data_access import DataAccess
 from tondo.app.operations.permissions import mask_not_found, scope_to_caller
 from tondo.app.projects.service.permissions import resolve_resources
 from tondo.app.user_code.service.access import prepare_unapplied_code
@@ -31,6 +33,7 @@ def build_caller_library(platform: Platform, identity: Identity, definitions: li
         superseded_views = catalog.replaced("FeatureView")
     visible_views = [each for each in superseded_views if identity.may(Role.VIEWER, each.project)]
     library = build_library(resources, visible_views)
+    follow_drafts(platform, library.definitions(), resources[0].project)
     return platform.with_table_schemas(library)
 
 
@@ -41,19 +44,19 @@ def resolve_caller_plan(
     with mask_not_found(identity, "Features", features):
         refs = scope_to_caller(platform, identity).resolve_features(features)
         service = to_feature_service(library, refs)
-        if is_applied:
-            services = () if ":" in refs else (f"FeatureService/{refs}",)
-            with platform.catalog() as catalog:
-                check_readable(
-                    catalog,
-                    identity,
-                    {*services, *direct_dependencies(resource_from_definition(service))},
-                )
-        return resolve(library, service)
+        if not is_applied:
+            return resolve(library, service)
+        rights = DataAccess(platform, identity).rights
+        services = () if ":" in refs else (f"FeatureService/{refs}",)
+        addresses = {*services, *direct_dependencies(resource_from_definition(service))}
+        if all(map(rights.can_read, addresses)):
+            plan = resolve(library, service)
+            if rights.can_read_plan(plan):  # a pinned version may have had another owner
+                return plan
+        raise NotFound("resource not found")
 
 
 def check_readable(catalog: Catalog, identity: Identity, addresses: Iterable[str]) -> None:
-    """Raises NotFound unless the caller can read all of the resources."""
-    permissions = ChangePermissions(catalog.resources(*DEFINITIONS, "Project"))
-    if not all(identity.may(role, project) for role, project in permissions.reading(addresses)):
+    """Raises NotFound unless the caller can read the resources, and the data behind them."""
+    if not all(map(DataRights.load(catalog, identity).can_read, addresses)):
         raise NotFound("resource not found")

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from tondo.app.access.roles import Identity
 from tondo.app.catalog.names import TABLE
+from tondo.app.catalog.namespaces import full_name
 from tondo.app.data.service.derived_state import (
     check_derived_table,
     derived_sources_of_table,
@@ -15,6 +16,7 @@ from tondo.app.data.service.derived_state import (
 from tondo.app.data.service.hybrid_sources import check_table_is_whole
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.standing_erasures import follow_drafts
 from tondo.app.installation.variables import PROJECT_VARIABLE
 from tondo.app.projects.service.permissions import check_source_readable
 from tondo.features.definitions.derivations import map_inputs, upstream_sources
@@ -55,6 +57,7 @@ class DraftSources:
         self._bound_sources: dict[Source, Source] = {}
         self.by_name: dict[str, Source] = {}
         self.remarks: list[Finding] = []
+        self._definitions: list[Source | FeatureView] = []
 
     def bind(self, member: FeatureView | ViewRole) -> FeatureView | ViewRole:
         """Returns a copy of a view or role that can be joined.
@@ -70,10 +73,34 @@ class DraftSources:
         source = view.source
         if source not in self._bound_sources:
             self._bound_sources[source] = self.by_name[source.name] = self.bind_source(source)
-        return replace(view, source=self._bound_sources[source])
+        view = replace(view, source=self._bound_sources[source])
+        self._definitions.append(view)
+        return view
 
     def bind_source(self, source: Source) -> Source:
         """Returns a copy of a source that can be read. Raises the same errors as ``bind``."""
+        self._definitions.append(bound := self._bind_source(source))
+        return bound
+
+    def apply_erasures(self) -> None:
+        """Keeps erased rows out of what has been bound. Raises Conflict if that is impossible."""
+        drafts = map(self._with_stored_entity, self._definitions)
+        follow_drafts(self._platform, drafts, self._project)
+
+    @property
+    def _project(self) -> str:
+        return self._platform.project.replace("*", "")
+
+    def _with_stored_entity(self, draft: Source | FeatureView) -> Source | FeatureView:
+        if isinstance(draft, Source) or not (project := self._project):
+            return draft
+        name = draft.entity.name
+        stored_name = self._platform.names("Entity").find_stored_name(project, "Entity", name)
+        return replace(
+            draft, entity=replace(draft.entity, name=stored_name or full_name(project, name))
+        )
+
+    def _bind_source(self, source: Source) -> Source:
         source = map_inputs(source, self._with_stored_tables)
         table = self._stored_table(source.table) if source.has_lake_table else source.table
         source = replace(source, table=table, joins=[*map(self.bind, source.joined_views)])

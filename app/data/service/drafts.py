@@ -105,6 +105,7 @@ def plan_drafts(
 
     bound_members: list[FeatureView | ViewRole | RequestView] = []
     parts = [bind(draft) for draft in drafts]
+    sources.apply_erasures()
     overrides = {
         references.stored_name(view.name): view
         for view in bound_members

@@ -201,7 +201,7 @@ def _prepare_sync(
         lake, source, files, options["format"], options["needed"]
     )
     lake.create(source_table_spec(typed_source))
-    validator = RowValidator(typed_source, clock.now() + tolerance, tolerance)
+    validator = RowValidator.for_lake(lake, typed_source, clock.now(), tolerance)
     plan = plan_sync(
         lake, validator, typed_files, command, has_keys=bool(_source_views(library, source))
     )
@@ -309,6 +309,8 @@ def _ingest_result(report: IngestReport, source: Source) -> IngestResult:
     )
     if report.conflicting:
         result["conflicting"] = report.conflicting
+    if report.erased:
+        result["erased"] = report.erased
     if report.broken_rules:
         result["brokenRules"] = dict(report.broken_rules)
     return result

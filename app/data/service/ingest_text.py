@@ -31,6 +31,8 @@ def format_ingest_result(
     skipped_note += (
         f"; {result['duplicates']:,} more had a duplicate id" if result.get("duplicates") else ""
     )
+    if erased_count := result.get("erased"):
+        skipped_note += f"; left out {format_count(erased_count, 'row')} of erased entities"
     if skipped_files := result.get("skipped"):
         skipped_note += f"; skipped {format_count(len(skipped_files), 'file')} already loaded"
     rows = format_count(result["rows"], "row")

@@ -95,6 +95,7 @@ def bind_label(
     prepare_unapplied_code(platform, caller, [to_data(label)])
     sources = DraftSources(platform, caller, library)
     label = replace(label, source=sources.bind_source(label.source))
+    sources.apply_erasures()
     return JoinLabel(label, tuple(sources.remarks))
 
 

@@ -17,11 +17,11 @@ from tondo.features.definitions.fingerprint import derivation_digest
 from tondo.features.definitions.grid import Grid
 from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.views import FeatureView
+from tondo.features.erasures.erased_keys import ErasedKeys
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online.scanning import probe
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
-from tondo.features.outside.erased_keys import ErasedKeys
 from tondo.training.package.candidates.stored import usable_header
 
 

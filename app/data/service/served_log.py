@@ -227,12 +227,12 @@ def _checkable_mask(rows: pa.Table, index: int) -> Any:
     return np.asarray(pc.and_(is_valid, is_recomputable).to_numpy())
 
 
-FamilyFilter = Callable[[str], bool]
+VersionFilter = Callable[[str, int], bool]
 """A predicate for whether a model family is visible to the caller."""
 
 
 def find_logged_row(
-    lake: Lake, request_id: str, is_visible: FamilyFilter | None = None
+    lake: Lake, request_id: str, is_visible: VersionFilter | None = None
 ) -> pa.Table:
     """Returns a request's row from the prediction log, or raises NotFound.
 
@@ -240,7 +240,8 @@ def find_logged_row(
     """
     for rows in find_request_rows(lake, request_id, NON_SHADOW_FILTER):
         matches = rows.filter(pc.equal(request_ids(rows), request_id))
-        if matches.num_rows and (is_visible is None or is_visible(matches["family"][0].as_py())):
+        versions = matches.select(["family", "version"]).slice(0, 1).to_pylist()
+        if versions and (is_visible is None or is_visible(*versions[0].values())):
             return matches.slice(0, 1)
     raise NotFound(
         f"request {request_id!r} not found in the prediction log",

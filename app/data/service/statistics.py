@@ -17,11 +17,20 @@ from tondo.app.errors import DamagedData
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.files import write_json_atomically
-from tondo.app.times import format_time
+from tondo.app.times import format_time, parse_time
 from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.views import FeatureView
 from tondo.features.findings.results import with_findings
-from tondo.features.offline.statistics import FeatureStatistics, TimeBounds, view_statistics
+from tondo.features.offline.statistics import (
+    FeatureStatistics,
+    TimeBounds,
+    ViewStatistics,
+    view_statistics,
+)
 from tondo.features.system.progress import ProgressCallback
+
+_VALUE_FIELDS = ("minimum", "maximum", "mean", "quantiles", "edges", "counts", "frequent", "items")
+_CLEARED = "cleared"
 
 
 def compute_view_statistics(
@@ -42,6 +51,37 @@ def compute_view_statistics(
     stats = view_statistics(
         plan, platform.lake(), platform.clock.now(), between=time_range, rows=rows
     )
+    data = _save(platform.home, stats)
+    sources = [library.view(view).source]
+    data = with_findings(
+        data, derived_table_warnings(platform, sources, {stats.table: stats.snapshot})
+    )
+    on_progress("done", 1, 1)
+    return data
+
+
+def clear_values(home: Home, view: str) -> None:
+    """Leaves only the counts in a view's stored statistics, until ``restore_values`` is called."""
+    if (stats := load_statistics(home, view)) is not None:
+        features = [{**each, **dict.fromkeys(_VALUE_FIELDS)} for each in stats["features"]]
+        data = {**stats, "features": features, _CLEARED: True}
+        write_json_atomically(home.statistics / f"{view}.json", data)
+
+
+def restore_values(platform: Platform, view: FeatureView) -> None:
+    """Computes cleared statistics of this definition again, for the same period and sample size."""
+    stats = load_statistics(platform.home, view.name)
+    if stats is None or _CLEARED not in stats or stats["fingerprint"] != view.fingerprint:
+        return
+    start, until = stats["start"], stats["until"]
+    if start is not None and until is not None:
+        plan = resolve(Library.from_definitions([view]), f"{view.name}:*")
+        period, at = (parse_time(start), parse_time(until) + 1), parse_time(stats["at"])
+        restored = view_statistics(plan, platform.lake(), at, between=period, rows=stats["rows"])
+        _save(platform.home, restored)
+
+
+def _save(home: Home, stats: ViewStatistics) -> ComputedStatistics:
     data: ComputedStatistics = {
         "view": stats.view,
         "fingerprint": stats.fingerprint,
@@ -53,14 +93,9 @@ def compute_view_statistics(
         "rows": stats.rows,
         "features": tuple(map(_serialize_statistics, stats.features)),
     }
-    path = platform.home.statistics / f"{view}.json"
+    path = home.statistics / f"{stats.view}.json"
     path.parent.mkdir(parents=True, exist_ok=True)
     write_json_atomically(path, data)
-    sources = [library.view(view).source]
-    data = with_findings(
-        data, derived_table_warnings(platform, sources, {stats.table: stats.snapshot})
-    )
-    on_progress("done", 1, 1)
     return data
 
 

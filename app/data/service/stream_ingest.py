@@ -22,6 +22,7 @@ from tondo.app.streams.service.event_sources import check_no_topic
 from tondo.app.streams.service.held_views import describe_lagging_views
 from tondo.app.streams.service.processors import open_local_processors
 from tondo.features.definitions.sources import Source
+from tondo.features.erasures.erased_keys import ErasedKeys
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
 from tondo.features.offline.checks.load_review import (
@@ -82,6 +83,7 @@ def ingest_stream(
             source,
             typed_files,
             folder,
+            erased=ErasedKeys(source, lake),
             again=again,
             progress=on_progress,
             admit=check_quota,
@@ -108,6 +110,8 @@ def ingest_stream(
     result = with_findings(result, [*report.remarks, *(conflict_warnings if report.rows else ())])
     if any(map(event_functions, platform.active_definitions().views_for_source(source))):
         result = with_findings(result, _wait_for_functions(platform, source))
+    if report.erased:
+        result["erased"] = report.erased
     if violations:
         result["brokenRules"] = violations
     return result

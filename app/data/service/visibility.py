@@ -9,18 +9,20 @@ from pathlib import Path
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.chains import prediction_log_projects
 from tondo.app.catalog.resources import DEFINITIONS, Resource
-from tondo.app.data.service.origins import CREATOR_PREFIX, creator_projects
+from tondo.app.data.service.origins import CREATOR_PREFIX, creator_projects, read_origins
 from tondo.app.data.service.retrieval import find_set
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import TABLE_PROJECT_KEY
 from tondo.app.operations.change_permissions import ChangePermissions
+from tondo.app.operations.data_access import DataAccess
 from tondo.app.operations.permissions import scope_to_caller
 from tondo.app.operations.project_lookup import projects_by_family
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX
 from tondo.features.offline.training_set import TrainingSet, list_training_sets
 from tondo.features.values.naming import declared_table
 from tondo.serving.prediction_logs.buffer import base_table_name, table_name
+from tondo.training.package.manifest import parse_stored_plan
 
 
 def table_filter(platform: Platform, caller: Identity) -> Callable[[str], bool]:
@@ -88,7 +90,8 @@ def visible_training_sets(platform: Platform, caller: Identity) -> list[Training
     """Lists the training sets that the caller can access, newest first.
 
     A training set contains its creator's rows and labels. The caller therefore needs access to a
-    project that created it or trained on it, as well as read access to its features.
+    project that created it or trained on it, as well as read access to its features and
+    to the tables of its rows and labels.
     """
     all_sets = list_training_sets(platform.home.training_sets)
     if caller.may(Role.VIEWER, ALL_PROJECTS):
@@ -96,6 +99,7 @@ def visible_training_sets(platform: Platform, caller: Identity) -> list[Training
     with platform.catalog() as catalog:
         resources = catalog.resources(*DEFINITIONS, "Project")
     permissions, projects_by_set = ChangePermissions(resources), _projects_by_training_set(platform)
+    rights = DataAccess(platform, caller).rights
 
     def is_visible(training_set: TrainingSet) -> bool:
         views = [
@@ -104,8 +108,11 @@ def visible_training_sets(platform: Platform, caller: Identity) -> list[Training
         projects = creator_projects(Path(training_set.folder)) | projects_by_set[
             training_set.id
         ] or _infer_owner(permissions, resources, training_set, views)
-        is_readable = all(caller.may(role, project) for role, project in permissions.reading(views))
-        return is_readable and any(caller.may(Role.VIEWER, project) for project in projects)
+        if not any(caller.may(Role.VIEWER, project) for project in projects):
+            return False
+        tables = {origin.table for origin in read_origins(Path(training_set.folder))} - {""}
+        plan = parse_stored_plan(training_set.plan)
+        return rights.can_read_plan(plan) and all(map(rights.can_read_table, tables))
 
     return list(filter(is_visible, all_sets))
 
@@ -132,7 +139,8 @@ def _projects_by_training_set(platform: Platform) -> defaultdict[str, set[str]]:
     family_projects, projects = projects_by_family(platform), defaultdict[str, set[str]](set)
     with platform.gallery() as gallery:
         for version in gallery.list():
-            projects[version.lineage.training_set].add(family_projects.get(version.family, ""))
+            if not version.lineage.origin:  # an imported file can name any training set
+                projects[version.lineage.training_set].add(family_projects.get(version.family, ""))
     return projects
 
 

@@ -9,8 +9,9 @@ import orjson
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from tondo.app.data.service.retrieval import find_set
+from tondo.app.access.roles import Identity
 from tondo.app.data.service.served_log import load_version_plans
+from tondo.app.data.service.visibility import get_visible_training_set
 from tondo.app.deployments.results import ExampleRequest
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
@@ -25,10 +26,12 @@ def predict_command(model: str, request: ExampleRequest) -> str:
     return f"tondo predict {shlex.quote(model)} --json {shlex.quote(body)}"
 
 
-def build_example_request(platform: Platform, version: ModelVersion, part: str) -> ExampleRequest:
+def build_example_request(
+    platform: Platform, caller: Identity, version: ModelVersion, part: str
+) -> ExampleRequest:
     """Builds a JSON request from the keys and fields of the first training row.
 
-    The values are null if the row cannot be read.
+    The values are null if the row is gone, or the caller may not read it.
     """
     schema = {"entities": version.inputs["entities"], "request": version.inputs["request"]}
     recommends = "item" in version.inputs
@@ -45,7 +48,7 @@ def build_example_request(platform: Platform, version: ModelVersion, part: str) 
             schema[section] = {n: dtype for n, dtype in columns.items() if n not in filled}
     types = {**schema["request"], **schema["entities"]}
     try:
-        spine = find_set(platform.home, version.lineage.training_set).spine
+        spine = get_visible_training_set(platform, caller, version.lineage.training_set).spine
         batch = next(pq.ParquetFile(spine).iter_batches(1))
         names = types.keys() & batch.schema.names
         row = {name: _cast_first_value(batch.column(name), types[name]) for name in names}

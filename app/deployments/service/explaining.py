@@ -8,7 +8,7 @@ import numpy as np
 import orjson
 import pyarrow as pa
 
-from tondo.app.data.service.served_log import FamilyFilter, find_logged_row
+from tondo.app.data.service.served_log import VersionFilter, find_logged_row
 from tondo.app.deployments.results import PredictionExplanation
 from tondo.app.errors import BadInput, DamagedData
 from tondo.app.installation.compose import Platform
@@ -22,7 +22,7 @@ _SCORE_TOLERANCE = 1e-4
 
 
 def explain(
-    platform: Platform, request: str, part: str = "", is_visible: FamilyFilter | None = None
+    platform: Platform, request: str, part: str = "", is_visible: VersionFilter | None = None
 ) -> PredictionExplanation:
     """Returns each feature's contribution to a logged prediction.
 

@@ -21,6 +21,7 @@ from tondo.app.errors import BadInput, Conflict, NotFound, TondoError
 from tondo.app.installation.audit_log.record import audit_attempt
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import retry_after_erasures, wait_for_erasures
+from tondo.app.operations.data_access import DataAccess
 from tondo.app.runs.service.training_quota import check_project_quota
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.planning import refresh_reason
@@ -49,9 +50,12 @@ def derive_with_upstream(
             f"source {name!r} is not derived",
             f"Add derived= to its definition, or run: tondo features ingest {name} FILE",
         )
+    access = DataAccess(platform, caller)
+    access.require(access.rights.can_derive(name), f"Source/{name}")
     upstream, remarks = [], []
     for each in derived_sources(source.inputs.values()):
-        if caller.may(Role.DEVELOPER, source_project(platform, each.name)):
+        project = source_project(platform, each.name)
+        if caller.may(Role.DEVELOPER, project) and access.rights.can_derive(each.name):
             upstream.append(
                 _update(platform, each, TableRun(each.name), on_progress, needed_by=name)
             )
@@ -93,9 +97,10 @@ def _update_kept_tables(
     lake, tables = platform.lake(), kept_tables(platform.active_definitions()).values()
     definitions = [stored_source(platform, name), *(each for each in tables if each.name == name)]
     names = {each.name for each in derived_sources(definitions)}
-    results, failures = [], list[TondoError]()
+    results, failures, rights = [], list[TondoError](), DataAccess(platform, caller).rights
     for source in (each for each in tables if each.name in names):
-        if caller.may(Role.DEVELOPER, source_project(platform, source.name)):
+        can_read = all(rights.can_read(f"Source/{each.name}") for each in source.inputs.values())
+        if can_read and caller.may(Role.DEVELOPER, source_project(platform, source.name)):
             state = read_state(lake, source.table) or read_state(lake, declared_table(source.table))
             run = TableRun(
                 source.name,

@@ -39,7 +39,8 @@ if TYPE_CHECKING:
 class TableRun:
     """A request to derive one source. No quota holds back the run of an erasure.
 
-    ``side_table`` selects an earlier definition of the source instead of the applied one.
+    ``side_table`` selects an earlier definition of the source instead of the applied one. An
+    erasure passes its start as ``erased_before``, so that it sees whether its own keys come back.
     """
 
     source: str
@@ -47,6 +48,7 @@ class TableRun:
     skip_check: bool = False
     is_erasure: bool = False
     side_table: str = ""
+    erased_before: int | None = None
 
 
 def source_project(platform: Platform, name: str) -> str:
@@ -93,6 +95,7 @@ def derive_table(platform: Platform, run: TableRun, on_progress: ProgressCallbac
             cluster=_connect(platform),
             progress=on_progress,
             before_commit=before_commit,
+            erased_before=run.erased_before,
         )
     return _to_result(source, report)
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import platform as machine
 import shutil
-import stat
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
@@ -25,6 +24,7 @@ from tondo.app.cluster.service.ports import (
     is_port_free,
     required_ports,
 )
+from tondo.app.cluster.service.tls import check_running_tls
 from tondo.app.data.service.foreign_versions import find_foreign_version, foreign_version_error
 from tondo.app.data.service.placement import placement_problems
 from tondo.app.diagnostics.results.status import DoctorFinding
@@ -40,6 +40,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import MIN_FREE_BYTES
 from tondo.app.installation.libraries import missing_client_errors
 from tondo.app.installation.operating_system import HAPROXY_HINT, SHARED_MEMORY
+from tondo.app.installation.private_files import exposed_secrets
 from tondo.app.installation.settings import deprecation_warnings, single_node_settings
 from tondo.app.user_code.service.inspection import verify_bundles
 from tondo.features import compiled
@@ -48,6 +49,7 @@ from tondo.features.errors import DamagedData
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import base_view_id
 from tondo.features.system.extras import install_hint, is_module_missing, packages_install_hint
+from tondo.features.system.ray_token import token_file
 
 OK, NOTICE, BROKEN = "ok", "notice", "broken"
 _BEFORE_START_HINT = "Before the next tondo up, run: "
@@ -142,11 +144,7 @@ def _extras(platform: Platform) -> Iterator[CheckOutcome]:
 def _home(platform: Platform) -> Iterator[CheckOutcome]:
     root = platform.home.make()
     with tempfile.TemporaryFile(dir=root):
-        if root.stat().st_mode & 0o077:
-            message = f"other users of this machine can access {root}"
-            yield CheckOutcome("home", NOTICE, message, f"Run: chmod 700 {quote(str(root))}")
-        else:
-            yield CheckOutcome("home", OK, f"{root} is writable")
+        yield CheckOutcome("home", OK, f"{root} is writable")
 
 
 def _disk(platform: Platform) -> Iterator[CheckOutcome]:
@@ -199,10 +197,11 @@ def _certificates(platform: Platform) -> Iterator[CheckOutcome]:
 
 def _bindings(platform: Platform) -> Iterator[CheckOutcome]:
     settings = platform.settings
-    if not settings.http.is_local and not settings.tls.certificate_file:
-        message = f"the prediction service listens on {settings.http.host}"
-        hint = f"{_BEFORE_START_HINT}export TONDO_HTTP_HOST=127.0.0.1"
-        yield CheckOutcome("predictions", NOTICE, message, hint)
+    if platform.cluster() is not None:  # otherwise `tondo up` will generate what is missing
+        check_running_tls(settings)
+    if not settings.http.is_local:
+        tls = "with TLS" if settings.serves_tls else "without TLS of its own"
+        yield CheckOutcome("predictions", OK, f"on {settings.http.host}, {tls}")
 
 
 def _single_sign_on(platform: Platform) -> Iterator[CheckOutcome]:
@@ -352,13 +351,10 @@ def _keys(platform: Platform) -> Iterator[CheckOutcome]:
     if not path.exists():
         yield CheckOutcome("operator key", OK, "will be created by tondo up")
         return
-    mode = stat.S_IMODE(path.stat().st_mode)
-    if mode & 0o077:
-        yield CheckOutcome("operator key", BROKEN, f"mode {mode:o}", _chmod_hint(path))
-    elif not platform.keys().is_unrestricted(path.read_text().strip()):
+    if not platform.keys().is_unrestricted(path.read_text().strip()):
         yield CheckOutcome("operator key", BROKEN, "not found in keys.json", "Run: tondo up")
     else:
-        yield CheckOutcome("operator key", OK, "mode 600, valid")
+        yield CheckOutcome("operator key", OK, "valid")
 
 
 def _code(platform: Platform) -> Iterator[CheckOutcome]:
@@ -369,8 +365,9 @@ def _code(platform: Platform) -> Iterator[CheckOutcome]:
         yield CheckOutcome("code", OK, f"all code bundles match their digests ({bundle_count:,})")
 
 
-def _chmod_hint(path: Path) -> str:
-    return f"Run: chmod 600 {quote(str(path))}"
+def _secret_files(platform: Platform) -> Iterator[CheckOutcome]:
+    for error in exposed_secrets(platform.settings):
+        yield CheckOutcome("secrets", BROKEN, error.what, error.hint)
 
 
 def _ray_token(platform: Platform) -> Iterator[CheckOutcome]:
@@ -379,19 +376,18 @@ def _ray_token(platform: Platform) -> Iterator[CheckOutcome]:
         message = f"RAY_AUTH_MODE={mode}: anyone with access to Ray's port can run code here"
         yield CheckOutcome("ray token", NOTICE, message, f"{_BEFORE_START_HINT}unset RAY_AUTH_MODE")
         return
-    path = Path(os.environ.get("RAY_AUTH_TOKEN_PATH", Path.home() / ".ray" / "auth_token"))
-    if "RAY_AUTH_TOKEN" in os.environ or not path.exists():
+    path = token_file()
+    if path is None or not path.exists():
         yield CheckOutcome(
             "ray token", OK, "set in the environment, or will be created by tondo up"
         )
-        return
-    permissions = stat.S_IMODE(path.stat().st_mode)
-    state, hint = (NOTICE, _chmod_hint(path)) if permissions & 0o077 else (OK, "")
-    yield CheckOutcome("ray token", state, f"{path}, mode {permissions:o}", hint)
+    else:
+        yield CheckOutcome("ray token", OK, f"in {path}")
 
 
 _CHECKS = (
     *(_python, _packages, _extras, _settings, _home, _disk, _shared_memory, _ports, _bindings),
     *(_single_sign_on, _haproxy, _online_store, _data_centres, _shared_cache, _lake, _writers),
     *(_head, _placement, _code, _alerts, _keys, _ray_token, _certificates, _compiled_module),
+    _secret_files,
 )

@@ -77,7 +77,7 @@ def _remaining_steps(
     for deployment in visible_resources("Deployment"):
         spec = DeploymentSpec.model_validate(deployment.spec)
         version = registry.get(spec.family, spec.reference)
-        request = build_example_request(platform, version, spec.part)
+        request = build_example_request(platform, caller, version, spec.part)
         yield predict_command(spec.served_name, request), deployment.project
 
 

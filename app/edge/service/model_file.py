@@ -73,7 +73,11 @@ class ModelFile:
             policies=tuple(
                 replace(ServingPolicy(**each["policy"]), model=each["name"]) for each in served
             ),
-            projects={f"models/{each['name']}": each["project"] for each in served},
+            projects={
+                subject: each["project"] or self.family.rpartition(".")[0]
+                for each in served
+                for subject in (f"models/{each['name']}", f"features/{self._service}")
+            },
         )
 
     def desired_model(self, name: str, part: str = "") -> DesiredModel:
@@ -95,6 +99,7 @@ class ModelFile:
             bundle.record["held"],
             version["digest"],
         )
+        self._service = str(version["service"])
         bundle.extract(self.folder, with_features=True)
         if serving is None:
             check_digest(self.folder, "package", self._digest)

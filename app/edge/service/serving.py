@@ -26,6 +26,7 @@ from tondo.serving.monitoring.prometheus import PrometheusExporter
 from tondo.serving.prediction_logs.spool import SpoolSink
 from tondo.serving.refusals import RejectedRequest
 from tondo.serving.replica import Replica
+from tondo.serving.web.access import FileKeyValidator
 from tondo.serving.web.server import ReplicaServer, bind
 
 _log = logging.getLogger("tondo.serving")
@@ -95,6 +96,9 @@ def serve_file(file: ModelFile, name: str, options: ServeOptions) -> None:
         if file.held:
             options.say(f"Warning: this version failed its gates: {file.held}")
         if settings.http.auth == "on":
+            replica.app.handler.keys = FileKeyValidator(
+                home.keys, platform.clock, lambda: replica.slots.desired.projects, serves_file=True
+            )
             ensure_operator_key(KeyFile(home.keys, platform.clock), home.operator_key)
             options.say(f"API key: in {home.operator_key}")
         server = ReplicaServer(replica, exporter, certificate)

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
+from tondo.app.catalog.key_lineage import KeyLineage, KeyOwnership
 from tondo.app.data.service.origins import RowLineage, creator_projects, read_origins
-from tondo.app.erasure.service.lineage import KeyLineage, KeyOwnership
 from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.run_folder import SERVED_FEATURES_FILE
 from tondo.features.offline.training_set import SPINE_FILE, read_parquet_schema

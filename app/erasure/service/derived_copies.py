@@ -17,10 +17,10 @@ import pyarrow.compute as pc
 from tondo.app.data.service.origins import read_origins
 from tondo.app.erasure.service.keyless_rows import cast_to_schema
 from tondo.app.erasure.service.locations import LocationResult
+from tondo.app.erasure.service.run_files import SPINE_COPIES
 from tondo.app.erasure.service.scope import ErasureScope
 from tondo.app.erasure.service.stale_views import reads_table
 from tondo.app.erasure.service.survey import covering_snapshots
-from tondo.app.runs.service.run_folder import SERVED_FEATURES_FILE
 from tondo.features.definitions.subject import Subject, is_compound, match_known_rows
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Lake
@@ -46,11 +46,10 @@ def erase_copies(scope: ErasureScope, table: str) -> Iterator[LocationResult]:
                 "training set", folder.name, description, 2, result.rows, result.bytes, owners
             )
     for folder, verdict in scope.runs():
-        path, owners = folder / SERVED_FEATURES_FILE, tuple(sorted(verdict.projects - {""}))
-        if path.exists() and (
-            rows := erase_from_parquet(path, _copied_rows(scope, table, path)).rows
-        ):
-            yield LocationResult("training runs", "data", how, 1, rows, projects=owners)
+        owners = tuple(sorted(verdict.projects - {""}))
+        for path in filter(Path.exists, map(folder.joinpath, SPINE_COPIES)):
+            if rows := erase_from_parquet(path, _copied_rows(scope, table, path)).rows:
+                yield LocationResult("training runs", "data", how, 1, rows, projects=owners)
     for name, batch in scope.inventory.batches.items():
         is_copy = any(origin.table == table for origin in batch.origins)
         if (

@@ -47,6 +47,7 @@ class DerivedTableEraser:
         # A copy's definitions may be older, and must not overwrite the original's tables.
         shares_lake = scope.is_copy and bool(settings.state.url or settings.storage.url)
         self._inputs_by_table = {} if shares_lake else scope.lineage.derived_tables()
+        self._started_at = scope.platform.clock.now()
         self._problems: dict[str, str] = {}
         self._recomputed_tables, self._held_tables = set[str](), set[str]()
 
@@ -209,6 +210,7 @@ class DerivedTableEraser:
                 skip_check=skip_check,
                 is_erasure=True,
                 side_table=table if is_kept else "",
+                erased_before=self._started_at,
             ),
             on_progress,
         )

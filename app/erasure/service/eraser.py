@@ -1,4 +1,4 @@
-"""The steps of ``tondo features erase``, which the command and the control API share."""
+"""The steps of erasing and readmitting keys, which the commands and the control API share."""
 
 from __future__ import annotations
 
@@ -6,10 +6,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tondo.app.erasure.results import AcceptedErasure, ErasureResult, ErasureReview
+from tondo.app.erasure.results import AcceptedErasure, ErasureResult, ErasureReview, Readmission
 from tondo.app.erasure.service.audit import audit_failures, record_attempt
 from tondo.app.erasure.service.erasing import erase, open_runtime
 from tondo.app.erasure.service.followers import await_confirmations
+from tondo.app.erasure.service.remembering import readmit
 from tondo.app.erasure.service.requests import accept_request
 from tondo.app.erasure.service.scope import ErasureScope, compute_scope
 from tondo.app.errors import usage
@@ -84,3 +85,12 @@ class Eraser:
             project_dir=self.project_dir,
         )
         return await_confirmations(self.platform, result)
+
+
+def readmit_keys(
+    platform: Platform, entity: str, read_keys: Callable[[Entity], Subject]
+) -> Readmission:
+    """Finds the entity, and accepts the rows without times of its erased keys again."""
+    with usage():
+        subject = read_keys(platform.library().entity(platform.resolve_name("Entity", entity)))
+    return {"entity": subject.entity.name, "keys": readmit(platform, subject)}

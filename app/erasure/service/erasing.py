@@ -22,7 +22,6 @@ from tondo.app.erasure.results import (
 )
 from tondo.app.erasure.service import job
 from tondo.app.erasure.service.audit import audit_failures
-from tondo.app.erasure.service.external_tables import EXTERNAL_KIND
 from tondo.app.erasure.service.on_ray import ClusterErasureRuntime
 from tondo.app.erasure.service.proof import key_hash, read_proof, write_proof
 from tondo.app.erasure.service.requests import accept_request, select_batch
@@ -217,12 +216,15 @@ def _erase_in_backups(
         with edit_pending(backup.home) as pending:
             requests = [pending.requests.pop(n) for n in erasure_ids if n in pending.requests]
             pending.paused_workers = pending.paused_topics = ()
+        keyring = backup.lake_location.keyring
+        old_secrets = keyring.secrets()
+        keyring.replace([*scope.platform.lake_location.keyring.secrets(), *old_secrets])
         proof = job.clean(scope.at(backup), on_progress)
         rows = 0 if proof["nothingToDo"] else proof["rows"]  # then it is an earlier proof
         return {
             "rows": rows + sum(len(each.keys) for each in requests),
             "left": proof["left"],
-            "hides_keys": any(place["kind"] == EXTERNAL_KIND for place in proof["places"]),
+            "hides_keys": not backup.settings.state.url or keyring.secrets() != old_secrets,
         }
 
     return erase_in_backups(scope.platform, clean, on_progress)

@@ -1,4 +1,4 @@
-"""Hides an entity's rows in external tables, and reports those that are still stored there."""
+"""Reports an entity's rows in external tables, which Tondo hides but cannot delete."""
 
 from __future__ import annotations
 
@@ -9,34 +9,24 @@ from tondo.app.erasure.service.locations import LocationResult
 from tondo.app.erasure.service.scope import ErasureScope
 from tondo.app.erasure.service.survey import Survey, external_sources, scan_external
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.outside.erased_keys import hide_keys
 from tondo.features.outside.table import open_external
 
-EXTERNAL_KIND = "external table"
 
-
-def hide_external_rows(survey: Survey, *, is_first_pass: bool) -> Iterator[LocationResult]:
-    """Records the keys for every external table that has ever had a key column of the entity.
-
-    A table without the rows may have them in earlier snapshots, or get them from tonight's job.
-    """
+def hidden_external_rows(survey: Survey, *, is_first_pass: bool) -> Iterator[LocationResult]:
+    """Counts the hidden rows of every external table that has ever had a key of the entity."""
     if not survey.scope.owns_lake:
         return
-    scope, now = survey.scope, survey.platform.clock.now()
-    counts, owners = dict[str, int](), defaultdict[str, set[str]](set)
+    scope, counts, owners = survey.scope, dict[str, int](), defaultdict[str, set[str]](set)
     for table, versions in scope.lineage.sources.items():
-        verdict = scope.lineage.table(table)
         if not scope.lineage.has_entity(table) or not (is_first_pass or survey.rows.get(table)):
             continue
-        subject = scope.subject.with_key_columns(verdict.erased)
         for source in dict.fromkeys(v.item for v in versions if v.item.at and v.item.schema):
             matches = [rows for each, rows in survey.external_rows if each == source]
-            hide_keys(survey.platform.lake(), source.external_part, subject, now, matches)
             counts[str(source.at)] = max([counts.get(str(source.at), 0), *map(len, matches)])
-            owners[str(source.at)] |= verdict.projects - {""}
+            owners[str(source.at)] |= scope.lineage.table(table).projects - {""}
     for address, count in counts.items():
         description, projects = "hidden from Tondo, but not deleted", tuple(sorted(owners[address]))
-        yield LocationResult(EXTERNAL_KIND, address, description, 1, count, projects=projects)
+        yield LocationResult("external table", address, description, 1, count, projects=projects)
 
 
 def undeleted_rows(scope: ErasureScope) -> Iterator[str]:

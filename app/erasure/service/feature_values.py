@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from itertools import chain
 
-from tondo.app.erasure.service.lineage import KeyLineage
+from tondo.app.catalog.key_lineage import KeyLineage
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.request_events import supporting_aggregations
 from tondo.features.definitions.sources import Source

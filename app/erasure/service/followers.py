@@ -21,6 +21,7 @@ from tondo.app.erasure.service.scope import ErasureScope
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.follower_registry import Follower, FollowerRegistry
 from tondo.app.times import format_time
+from tondo.features.system.keyring import Keyring, secret_id
 from tondo.serving.prediction_logs.buffer import table_name
 
 _CONFIRMATION_TIMEOUT_S, _POLL_INTERVAL_S = 15.0, 0.25
@@ -28,16 +29,18 @@ _CONFIRMATION_TIMEOUT_S, _POLL_INTERVAL_S = 15.0, 0.25
 
 @dataclass(frozen=True, slots=True)
 class ErasedRows:
-    """Recognizes logged predictions about erased entities by salted hashes of their keys.
+    """Recognizes logged predictions about erased entities by keyed hashes of their keys.
 
     For each log table, ``keys`` has the sets of request fields that hold the key. ``features`` has
-    the columns that may contain it, and whether numbers can match.
+    the columns that may contain it, and whether numbers can match. ``secret_id`` names the secret
+    of the hashes, which those from release 1.0 lack.
     """
 
     salt: str
     digests: Collection[str]
     keys: Mapping[str, Sequence[Sequence[str]]]
     features: Mapping[str, Mapping[str, bool]]
+    secret_id: str = ""
 
     @classmethod
     def from_scope(cls, scope: ErasureScope) -> ErasedRows:
@@ -48,17 +51,23 @@ class ErasedRows:
         )
         logs, salt = [*filter(scope.should_search_log, tables)], secrets.token_hex(16)
         has_simple_key = len(scope.subject.entity.keys) == 1
+        secret = scope.platform.lake_location.keyring.own_secret()
+        hash_key = _hash_key(salt, secret)
         return cls(
             salt,
-            sorted(_digest(salt, map(_as_text, key)) for key in scope.subject.keys),
+            sorted(_digest(hash_key, map(_as_text, key)) for key in scope.subject.keys),
             {name: [*map(list, scope.log(name).erased)] for name in logs},
             {name: dict(scope.log_key_values(name)) for name in logs if has_simple_key},
+            secret_id(secret),
         )
 
-    def remove_from(self, table: str, rows: pa.Table) -> pa.Table:
+    def remove_from(self, table: str, rows: pa.Table, keyring: Keyring) -> pa.Table:
         """Returns the rows of a prediction log that are not about the erased entities."""
         features = {n: v for n, v in self.features.get(table, {}).items() if n in rows.schema.names}
         key_columns, digests = self.keys.get(table, ()), frozenset(self.digests)
+        if (secret := keyring.find(self.secret_id) if self.secret_id else "") is None:
+            return rows.slice(0, 0)  # any of them may be about the erased entities
+        hash_key = _hash_key(self.salt, secret)
 
         def is_erased(row: Mapping[str, Any]) -> bool:
             fields = orjson.loads(row["request"]) | orjson.loads(row["entities"])
@@ -69,7 +78,7 @@ class ErasedRows:
                     for name, may_be_number in features.items()
                 ),
             )
-            return any(_digest(self.salt, key) in digests for key in candidates)
+            return any(_digest(hash_key, key) in digests for key in candidates)
 
         if not (key_columns or features):
             return rows
@@ -84,6 +93,18 @@ def notify_followers(
     return FollowerRegistry(scope.platform.home).record_erasure(
         proofs, lambda: asdict(ErasedRows.from_scope(scope)), is_finished=is_finished
     )
+
+
+def lease_ends(platform: Platform, proofs: Collection[str]) -> dict[str, str | None]:
+    """Returns when each follower stops serving what was just erased, or None if it has no lease.
+
+    A follower renews its lease only after it has applied the erasure, so these times are final.
+    """
+    registry = FollowerRegistry(platform.home)
+    return {
+        each.name: format_time(each.lease_ends_at) if each.lease_ends_at else None
+        for each in (*registry.abandoning(proofs), *registry.followers())
+    }
 
 
 def record_confirmation(platform: Platform, follower: Follower, proofs: Iterable[str]) -> None:
@@ -127,5 +148,9 @@ def _as_text(value: Any) -> str:
     return str(int(value) if isinstance(value, float) and value.is_integer() else value)
 
 
-def _digest(salt: str, key: Iterable[str]) -> str:
-    return hashlib.blake2b(orjson.dumps([*key]), digest_size=16, key=salt.encode()).hexdigest()
+def _hash_key(salt: str, secret: str) -> bytes:
+    return hashlib.blake2b(f"{secret}{salt}".encode()).digest() if secret else salt.encode()
+
+
+def _digest(hash_key: bytes, key: Iterable[str]) -> str:
+    return hashlib.blake2b(orjson.dumps([*key]), digest_size=16, key=hash_key).hexdigest()

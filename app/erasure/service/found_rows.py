@@ -35,8 +35,10 @@ class SubjectEvents:
 class FoundRows:
     """The entity's rows and events in the original installation, read before they were erased.
 
-    A backup that shares its servers needs them to find composite keys and event IDs.
+    A backup that shares its servers needs them to find composite keys and event IDs. Any backup
+    records ``erased_at``, the time up to which the entity's rows stay out (UTC µs).
     """
 
     tables: list[tuple[str, pa.Table]] = field(default_factory=list)
     events: tuple[SubjectEvents, ...] = ()
+    erased_at: int = 0

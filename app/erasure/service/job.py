@@ -28,14 +28,15 @@ from tondo.app.erasure.service.audit import audit_failures
 from tondo.app.erasure.service.computed_keys import rows_with_computed_key
 from tondo.app.erasure.service.derived_tables import DerivedTableEraser
 from tondo.app.erasure.service.excluded_paths import unrelated_paths
-from tondo.app.erasure.service.external_tables import hide_external_rows, undeleted_rows
-from tondo.app.erasure.service.followers import notify_followers
+from tondo.app.erasure.service.external_tables import hidden_external_rows, undeleted_rows
+from tondo.app.erasure.service.followers import lease_ends, notify_followers
 from tondo.app.erasure.service.former_homes import check_former_homes
 from tondo.app.erasure.service.indexes import rebuild_indexes
 from tondo.app.erasure.service.locations import LocationResult
 from tondo.app.erasure.service.notices import notify_projects
 from tondo.app.erasure.service.packages import packages_with_key
 from tondo.app.erasure.service.proof import key_hash, latest_proof, write_proof
+from tondo.app.erasure.service.remembering import remember_keys
 from tondo.app.erasure.service.scope import ErasureScope, compute_scope
 from tondo.app.erasure.service.search import MIN_PATTERN_BYTES, KeyPatterns, KeySearchResult, search
 from tondo.app.erasure.service.shared_ids import tables_with_shared_ids
@@ -161,6 +162,7 @@ def clean(
             if followers := proof.get("unconfirmedFollowers"):  # they may have logged it again
                 previous_proof["unconfirmedFollowers"] = followers
                 previous_proof["confirmedFollowers"] = {}
+                previous_proof["followerLeases"] = proof["followerLeases"]
                 write_proof(scope.platform.home.erasures, previous_proof)
             if "backups" in proof:
                 # Earlier rows record how a backup was rewritten, which a restore needs to know.
@@ -197,6 +199,12 @@ def erase_and_verify(
     def record_stale_data(survey: Survey) -> None:
         _record_stale_versions(pending_proof, survey)
         derived.record(survey, is_first_pass=True)
+        remember_keys(survey, proof_ids)
+
+    def record_late_rows(survey: Survey) -> None:
+        derived.record(survey)
+        if any(survey.rows.values()):
+            remember_keys(survey, proof_ids)
 
     first_pass, survey = _run_cleaning_pass(
         scope, on_progress, record_stale_data, is_first_pass=True
@@ -208,7 +216,7 @@ def erase_and_verify(
         first_pass += derived.recompute(on_progress)
         stale_views.rebuild_stale_views(survey, views, on_progress)
         active_runs = [run for run in runs if is_run_active(scope.platform.home.training / run)]
-        second_pass, survey = _run_cleaning_pass(scope, on_progress, derived.record)
+        second_pass, survey = _run_cleaning_pass(scope, on_progress, record_late_rows)
         if not any(result.rows for result in second_pass):
             break
     stale_views.forget_rebuilt_views(scope)
@@ -268,6 +276,7 @@ def erase_and_verify(
     }
     if followers := notify_followers(scope, proof_ids, is_finished=True):
         findings["unconfirmedFollowers"], findings["confirmedFollowers"] = followers, {}
+        findings["followerLeases"] = lease_ends(scope.platform, proof_ids)
     return findings
 
 
@@ -334,7 +343,7 @@ def _run_cleaning_pass(
         "training sets": locations.erase_from_training_sets,
         "training runs": locations.erase_from_runs,
         "training steps": locations.remove_step_outputs,
-        "statistics": locations.remove_statistics,
+        "statistics": locations.clean_summaries,
     }
     paused_steps: dict[str, Callable[..., Iterator[LocationResult]]] = {
         "online store": locations.erase_from_online_store,
@@ -343,7 +352,7 @@ def _run_cleaning_pass(
         "exchange": locations.remove_exchange_files,
         "checkpoints": locations.erase_from_checkpoints,
         "copy of the home": locations.refresh_standby,
-        "external tables": partial(hide_external_rows, is_first_pass=is_first_pass),
+        "external tables": partial(hidden_external_rows, is_first_pass=is_first_pass),
         "lake tables": locations.erase_from_tables,
         "event logs": locations.erase_from_event_logs,
     }

@@ -19,22 +19,23 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.backup.service.standby import StandbyReplicator, is_standby_enabled
+from tondo.app.catalog.key_lineage import KeyVerdict
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.erasure.policy.pattern_search import PatternSet
-from tondo.app.erasure.service import feature_values
+from tondo.app.erasure.service import feature_values, summaries
 from tondo.app.erasure.service.found_rows import SubjectEvents
 from tondo.app.erasure.service.keyless_rows import keyless_rows
-from tondo.app.erasure.service.lineage import KeyVerdict
 from tondo.app.erasure.service.raw_messages import match_dead_letters
+from tondo.app.erasure.service.run_files import erase_from_run
 from tondo.app.erasure.service.runtime import LOCK_TIMEOUT_S, ErasureRuntime, retry
 from tondo.app.erasure.service.scope import ErasureScope, entity_views
 from tondo.app.erasure.service.stale_views import dropped_versions_with_keys
-from tondo.app.erasure.service.survey import Survey
+from tondo.app.erasure.service.survey import Survey, longer_keys
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.erasable_folders import delete_erasable_folders
 from tondo.app.runs.service.backtesting.files import remove_backtest_leftovers
-from tondo.app.runs.service.run_folder import SERVED_FEATURES_FILE, is_run_active
+from tondo.app.runs.service.run_folder import is_run_active
 from tondo.app.streams.service.processors import checkpoint_folder
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.subject import Subject
@@ -50,7 +51,6 @@ from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.training_set import (
     SPINE_FILE,
     contains_entity,
-    erase_from_parquet,
     erase_from_training_set,
 )
 from tondo.features.online.store import OnlineStore, Version
@@ -153,12 +153,15 @@ def erase_from_tables(survey: Survey) -> Iterator[LocationResult]:
         subject = scope.subject.with_key_columns(verdict.erased)
         columns = list(dict.fromkeys(c for key in subject.keys_by_columns(schema) for c in key))
         events = [each for each in survey.events if name in each.tables and each.rows]
+        other_keys = frozenset[str]()
         if subject.columns and VALUE_COLUMN in schema.names:
             columns += BINARY_COLUMNS
+            if any(snapshot.rows for snapshot in lake.history(name).snapshots):
+                other_keys = longer_keys(scope)
         if columns or events:
             columns += [PARTITION_COLUMN, OFFSET_COLUMN] if events else []
             erase_result = _erase_from_table(
-                scope, name, columns, _row_matcher(subject, events), verdict
+                scope, name, columns, _row_matcher(subject, events, other_keys), verdict
             )
             if erase_result.rows:
                 mark_erased(survey.platform, name)
@@ -178,19 +181,15 @@ def erase_from_online_store(survey: Survey) -> Iterator[LocationResult]:
 
 
 def erase_from_outage_snapshots(survey: Survey) -> Iterator[LocationResult]:
-    """Cleans the outage snapshots, or deletes them if every view may be affected."""
+    """Cleans the outage snapshots, or deletes them if the installation no longer uses any."""
     folder = survey.platform.home.outage
     if not folder.exists():
         return
-    store = survey.platform.outage_store()
-    if store is not None and (
-        survey.scope.runtime.is_live  # replicas would keep reading the removed files
-        or not all(map(survey.scope.reads_entity, store.views()))
-    ):
+    if (store := survey.platform.outage_store()) is not None:
         yield from _erase_cells(survey, "outage snapshot", store, store.views())
     else:
         shutil.rmtree(folder)
-        description = "removed; a new snapshot will be taken within a day"
+        description = "removed, because the embedded online store needs none"
         yield LocationResult("outage snapshot", "of feature views", description, 1, 0)
     if not survey.scope.is_backup:
         survey.platform.upload_outage_snapshots()
@@ -327,6 +326,8 @@ def describe_retained_data(scope: ErasureScope) -> list[str]:
         messages.append(f"checkpoints in {folder} on other nodes: {status}")
     if settings.storage.url and not scope.runtime.is_live and platform.home.indexes.exists():
         messages.append("item indexes on other nodes: removed when a replica starts on that node")
+    if versions := summaries.versions_with_segments(scope):
+        messages.append(f"metrics of {', '.join(versions)} for the entity's segment: kept for good")
     if any(platform.home.work.glob("*/*/*")):
         messages.append(f"uploads and results in {platform.home.work}: removed after one day")
     for source, verdict in scope.streams():
@@ -392,19 +393,13 @@ def erase_from_training_sets(survey: Survey) -> Iterator[LocationResult]:
 def erase_from_runs(survey: Survey) -> Iterator[LocationResult]:
     """Erases the entity from training run files, yielding one result per project."""
     results_by_project = defaultdict[frozenset[str], list[EraseResult]](list)
-    remove_backtest_leftovers(survey.platform.home.training, all_predictions=True)
+    home = survey.platform.home
+    remove_backtest_leftovers(home.training)
+    remove_abandoned_folders(home.reports, ".")  # the rows of batch predictions that were killed
     for folder, verdict in survey.scope.runs():
         _record_undecided(survey, folder, verdict)
-        values = survey.scope.model_key_values(
-            survey.scope.inventory.run_family_and_projects(folder.name)[0]
-        )
-        subject = survey.scope.subject.with_key_columns(verdict.erased).with_feature_columns(values)
-        origins = survey.scope.copy_tracer.trace_run(folder).origins
-        for path in sorted(folder.rglob("*.parquet")) if subject.columns or origins else ():
-            file_subject = subject.with_known_rows(
-                keyless_rows(survey, origins, path) if path.name == SERVED_FEATURES_FILE else ()
-            )
-            results_by_project[verdict.projects].append(erase_from_parquet(path, file_subject))
+        for result in erase_from_run(survey, folder, verdict):
+            results_by_project[verdict.projects].append(result)
     for projects, file_results in results_by_project.items():
         total = EraseResult(
             *(sum(getattr(file, n) for file in file_results) for n in EraseResult.__slots__)
@@ -423,18 +418,24 @@ def remove_step_outputs(survey: Survey) -> Iterator[LocationResult]:
         yield LocationResult("training steps", "cached outputs", description, len(folders), 0)
 
 
-def remove_statistics(survey: Survey) -> Iterator[LocationResult]:
-    """Removes statistics whose extreme or frequent values may come from the entity."""
-    folder = survey.platform.home.statistics
-    files = sorted(
-        path for path in folder.glob("*") if survey.scope.statistics_include_entity(path)
-    )
-    for path in files:
-        path.unlink()
-    if files:
-        yield LocationResult(
-            "statistics", "of feature views", "removed; must be recomputed", len(files), 0
-        )
+def clean_summaries(survey: Survey) -> Iterator[LocationResult]:
+    """Removes the entity's values from statistics, monitors' histories and recent findings.
+
+    A later pass that finds the tables clean computes the statistics again.
+    """
+    scope = survey.scope
+    if survey.is_first_pass or survey.changed:
+        for view in summaries.clear_statistics(scope):
+            description = "values removed, and recomputed if the view is still defined"
+            owners = _owning_projects(scope.view(view))
+            yield LocationResult("statistics", view, description, 1, 0, projects=owners)
+    else:
+        summaries.recompute_statistics(scope)
+    for monitor in summaries.clean_histories(scope):
+        owners = tuple(sorted({each.project for each in scope.inventory.monitors.get(monitor, ())}))
+        description = "rewritten without the entity's segments"
+        yield LocationResult("monitor history", monitor, description, 1, 0, projects=owners)
+    shutil.rmtree(survey.platform.home.finding_texts, ignore_errors=True)
 
 
 def _erase_cells(
@@ -503,7 +504,9 @@ def _owning_projects(verdict: KeyVerdict) -> tuple[str, ...]:
     return tuple(sorted(verdict.projects - {""}))
 
 
-def _row_matcher(subject: Subject, events: list[SubjectEvents]) -> RowMatcher:
+def _row_matcher(
+    subject: Subject, events: list[SubjectEvents], other_keys: frozenset[str]
+) -> RowMatcher:
     """Returns a matcher that selects the entity's rows by key or by event log offset."""
     offsets_by_partition = [
         (partition, pa.array(sorted(offsets), pa.int64()))
@@ -514,7 +517,7 @@ def _row_matcher(subject: Subject, events: list[SubjectEvents]) -> RowMatcher:
     def match_rows(rows: pa.Table) -> Any:
         mask = subject.row_mask(rows)
         if VALUE_COLUMN in rows.column_names:
-            mask = pc.or_(mask, match_dead_letters(subject, rows))
+            mask = pc.or_(mask, match_dead_letters(subject, rows, other_keys))
         for partition, offsets in offsets_by_partition:
             in_partition = pc.equal(rows.column(PARTITION_COLUMN), partition)
             at_offset = pc.is_in(rows.column(OFFSET_COLUMN), offsets)

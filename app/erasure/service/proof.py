@@ -76,6 +76,7 @@ def redact_proof(proof: ErasureRecord, can_view: Callable[[str], bool]) -> Erasu
     leftovers = [f"{len(proof['left'])} findings; ask an operator for the details"]
     proof.pop("backups", None)
     proof.pop("confirmedFollowers", None)
+    proof.pop("followerLeases", None)
     if count := len(proof.get("unconfirmedFollowers", ())):
         proof["unconfirmedFollowers"] = [f"{count} in all; ask an operator for their names"]
     proof.pop("keysWithoutRows", None)

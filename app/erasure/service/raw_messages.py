@@ -28,19 +28,35 @@ _JSON_ESCAPE_PATTERN = re.compile(rb'(?:\\u[0-9a-fA-F]{4}|\\["\\/bfnrt])+')
 _MAX_ESCAPE_DEPTH = 4
 
 
-def is_in_logged_message(subject: Subject, row: Mapping[str, Any]) -> bool:
-    """Checks whether an event log row is a dead letter that contains the subject's key."""
-    return MESSAGE_FIELD in row and _contains_key(
-        subject, {**row, **decode_binary_fields(row[MESSAGE_FIELD])}
-    )
+def is_in_logged_message(
+    subject: Subject, row: Mapping[str, Any], other_keys: frozenset[str]
+) -> bool:
+    """Like ``match_dead_letters``, for a dead letter in an event log."""
+    return _contains_key(subject, {**row, **decode_binary_fields(row[MESSAGE_FIELD])}, other_keys)
 
 
-def match_dead_letters(subject: Subject, dead_letters: pa.Table) -> pa.Array:
-    """Returns a mask of the dead letters whose raw message contains the subject's key."""
-    return pa.array([_contains_key(subject, row) for row in dead_letters.to_pylist()], pa.bool_())
+def match_dead_letters(
+    subject: Subject, dead_letters: pa.Table, other_keys: frozenset[str] = frozenset()
+) -> pa.Array:
+    """Returns a mask of the dead letters whose raw message has the subject's key.
+
+    The key does not count inside one of ``other_keys``.
+    """
+    matches = [_contains_key(subject, row, other_keys) for row in dead_letters.to_pylist()]
+    return pa.array(matches, pa.bool_())
 
 
-def _contains_key(subject: Subject, dead_letter: Mapping[str, Any]) -> bool:
+def texts_with_key(subject: Subject, texts: Iterable[str]) -> pa.Array:
+    """Returns a mask of the texts that mention a key, except for a number, which may be chance."""
+    finders = _create_finders(subject.keys, frozenset())
+    values = ((finder.find([text.encode()]) for finder in finders) for text in texts)
+    keys = (subject.keys.intersection(product(*each)) for each in values)
+    return pa.array([not all(map(_is_numeric, each)) for each in keys], pa.bool_())
+
+
+def _contains_key(
+    subject: Subject, dead_letter: Mapping[str, Any], other_keys: frozenset[str]
+) -> bool:
     if not subject.columns:
         return False
     parts = [
@@ -49,10 +65,12 @@ def _contains_key(subject: Subject, dead_letter: Mapping[str, Any]) -> bool:
         if dead_letter.get(name)
         for form in _unescape_layers(dead_letter[name])
     ]
-    values = (finder.find(parts) for finder in _create_finders(subject.keys))
-    keys = subject.keys.intersection(product(*values))
-    # A numeric key could match any amount, so it counts only if the dead letter's key is unknown.
+    # If its own key was read, we know whose it is. It then goes only for a field that equals the
+    # key, and not for a number, which could be any amount.
     has_key = all(dead_letter.get(name) is not None for names in subject.columns for name in names)
+    finders = _create_finders(subject.keys, other_keys)
+    values = (finder.find(parts, whole_fields=has_key) for finder in finders)
+    keys = subject.keys.intersection(product(*values))
     return any(not (has_key and _is_numeric(key)) for key in keys)
 
 
@@ -63,7 +81,7 @@ def _is_numeric(key: Key) -> bool:
 class _ValueFinder:
     """Finds the values of one key column in raw messages, in text and binary encodings."""
 
-    def __init__(self, values: Iterable[Any]) -> None:
+    def __init__(self, values: Iterable[Any], other_keys: Iterable[str]) -> None:
         self._by_text, self._by_uuid, self._by_binary = (
             defaultdict[bytes, set[Any]](set) for _ in range(3)
         )
@@ -76,15 +94,19 @@ class _ValueFinder:
                 uuid = UUID(str(value)).bytes
                 self._by_uuid[uuid].add(value)
                 self._by_uuid[b64encode(uuid)].add(value)
-        self._text_matcher = KeyMatcher(list(self._by_text))
+        self._text_matcher = KeyMatcher(
+            list(self._by_text), (each for key in other_keys for each in _text_encodings(key))
+        )
         self._uuids, self._binaries = PatternSet(self._by_uuid), PatternSet(self._by_binary)
 
-    def find(self, parts: Sequence[bytes]) -> set[Any]:
+    def find(self, parts: Sequence[bytes], *, whole_fields: bool = False) -> set[Any]:
         """Returns the values that occur in any part of a message."""
         values = set[Any]()
         for data in parts:
-            matches = self._text_matcher.iter_matches(data)
-            values.update(*(self._by_text[e] for e, match in matches if match is KeyMatch.KEY))
+            for text, match in self._text_matcher.iter_matches(data, is_value=True):
+                is_field = data == text or b'"%s"' % text in data
+                if match is KeyMatch.KEY and (is_field or not whole_fields):
+                    values.update(self._by_text[text])
             values.update(*(self._by_uuid[e] for _, e in self._uuids.find(data)))
             if _is_binary(data):
                 values.update(*(self._by_binary[e] for _, e in self._binaries.find(data)))
@@ -92,8 +114,8 @@ class _ValueFinder:
 
 
 @lru_cache(maxsize=1)
-def _create_finders(keys: frozenset[Key]) -> list[_ValueFinder]:
-    return [_ValueFinder(set(values)) for values in zip(*keys, strict=True)]
+def _create_finders(keys: frozenset[Key], other_keys: frozenset[str]) -> list[_ValueFinder]:
+    return [_ValueFinder(set(values), other_keys) for values in zip(*keys, strict=True)]
 
 
 def _unescape_layers(data: bytes) -> Iterator[bytes]:

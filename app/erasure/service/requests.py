@@ -7,7 +7,12 @@ from dataclasses import replace
 from itertools import chain
 from pathlib import Path
 
-from tondo.app.erasure.results import ErasureRecord, ErasureStatus, UnfinishedErasure
+from tondo.app.erasure.results import (
+    ErasureRecord,
+    ErasureStatus,
+    UnfinishedErasure,
+    describe_unconfirmed,
+)
 from tondo.app.erasure.service import job
 from tondo.app.erasure.service.feature_values import view_key_features
 from tondo.app.erasure.service.key_file import MAX_KEYS
@@ -137,5 +142,4 @@ def list_erasures(home: Home) -> list[ErasureStatus]:
 def _open_findings(proof: ErasureRecord) -> list[str]:
     if proof["state"] == "begun":
         return []
-    followers = proof.get("unconfirmedFollowers", ())
-    return [*proof["left"], *(f"follower {name} has not confirmed" for name in followers)]
+    return [*proof["left"], *describe_unconfirmed(proof)]

@@ -10,6 +10,8 @@ from functools import cached_property
 from itertools import chain
 from pathlib import Path
 
+from tondo.app.catalog.inventory import Inventory
+from tondo.app.catalog.key_lineage import KeyLineage, KeyOwnership, KeyVerdict
 from tondo.app.data.service.served_log import load_version_plans
 from tondo.app.erasure.results import ErasurePlan
 from tondo.app.erasure.service import feature_values
@@ -17,13 +19,13 @@ from tondo.app.erasure.service.audit import record_attempt
 from tondo.app.erasure.service.copies import CopiedData, CopyTracer
 from tondo.app.erasure.service.feature_values import KeyBearingColumns
 from tondo.app.erasure.service.found_rows import FoundRows
-from tondo.app.erasure.service.inventory import Inventory, read_inventory
-from tondo.app.erasure.service.lineage import KeyLineage, KeyOwnership, KeyVerdict
+from tondo.app.erasure.service.inventory import read_inventory
 from tondo.app.erasure.service.runtime import ErasureRuntime
 from tondo.app.errors import BadInput, Conflict, DamagedData
 from tondo.app.installation.audit_log.entries import REFUSED
 from tondo.app.installation.audit_log.record import mark_recorded
 from tondo.app.installation.compose import Platform
+from tondo.app.monitoring.service.history import HISTORY_SUFFIX
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import from_data
@@ -362,21 +364,10 @@ class ErasureScope:
 
     def statistics_include_entity(self, path: Path) -> bool:
         """Checks whether a view statistics or drift file may include the entity's data."""
-        if path.suffix != ".drift":
+        if path.suffix != HISTORY_SUFFIX:
             return self.reads_entity(path.stem)
-        monitors = [each.item.spec for each in self.inventory.monitors.get(path.stem, ())]
-        for monitor in monitors:
-            family = monitor["family"]
-            uses = self.inventory.model_uses(family)
-            verdict = self.model(family)
-            is_segmented_by_key = any(
-                monitor.get("segment") in columns for columns in verdict.erased
-            )
-            if is_segmented_by_key or any(
-                self.lineage.reads_entity(use.view.source) for use in uses
-            ):
-                return True
-        return not monitors
+        families = {each.item.spec["family"] for each in self.inventory.monitors.get(path.stem, ())}
+        return not families or not all(self.is_unrelated(self.model(each)) for each in families)
 
     @cached_property
     def _models_by_log(self) -> dict[str, list[str]]:

@@ -24,7 +24,7 @@ def stored_composite_keys(scope: ErasureScope) -> tuple[list[_TableRow], list[st
             parts = [key for key in scope.lineage.view_key_columns(view) if len(key) < len(names)]
             subject = scope.subject.with_key_columns(parts)
             try:
-                for key in _scan_keys(cast(ScannableStore, store), view_id) if parts else ():
+                for key in scan_keys(cast(ScannableStore, store), view_id) if parts else ():
                     if subject.is_in(row := dict(zip(names, decode_key(key), strict=True))):
                         rows.append((view.source.table, row))
             except BadInput:  # the store keeps only a hash of a long key
@@ -32,7 +32,8 @@ def stored_composite_keys(scope: ErasureScope) -> tuple[list[_TableRow], list[st
     return rows, unlisted_views
 
 
-def _scan_keys(store: ScannableStore, view_id: str) -> Iterator[bytes]:
+def scan_keys(store: ScannableStore, view_id: str) -> Iterator[bytes]:
+    """Yields the keys in all versions of a view, some of them several times."""
     for version in store.versions(view_id):
         yield from store.scan_head_keys(version)
         for layer in store.entry(version).layers:

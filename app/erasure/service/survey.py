@@ -7,18 +7,19 @@ those pairs.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
+from functools import cache, partial
 from itertools import chain, zip_longest
 from typing import Any
 
 import pyarrow as pa
 
+from tondo.app.catalog.inventory import KeyColumns
 from tondo.app.erasure.policy.pattern_search import PatternSet
 from tondo.app.erasure.service.feature_values import cell_key_columns
 from tondo.app.erasure.service.found_rows import SubjectEvents
-from tondo.app.erasure.service.inventory import KeyColumns
 from tondo.app.erasure.service.raw_messages import is_in_logged_message
 from tondo.app.erasure.service.scope import ErasureScope, entity_views
 from tondo.app.erasure.service.stored_keys import stored_composite_keys
@@ -39,6 +40,7 @@ from tondo.features.outside.table import ExternalTable, open_external
 from tondo.features.stream.ids import id_digests
 from tondo.features.stream.intake import check_no_partial_appends
 from tondo.features.stream.log import first_retained_offset
+from tondo.features.stream.message_letters import MESSAGE_FIELD
 from tondo.features.user_code.failures import FunctionFailed, FunctionUnavailable
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.features.values.keys import key_bytes
@@ -58,6 +60,7 @@ class Survey:
         undecided: Locations where the key occurs but may belong to another entity.
         unread: Messages about logs and views that could not be searched.
         external_rows: The entity's rows that are not hidden yet, for each source and snapshot.
+        is_first_pass: Whether this attempt has not removed anything yet.
     """
 
     scope: ErasureScope
@@ -67,6 +70,7 @@ class Survey:
     undecided: set[str]
     unread: tuple[str, ...]
     external_rows: Sequence[tuple[Source, pa.Table]] = ()
+    is_first_pass: bool = True
     _keys: dict[str, frozenset[bytes]] = field(default_factory=dict)
     _views_with_broken_keys: set[FeatureView] = field(default_factory=set)
 
@@ -131,7 +135,8 @@ class Survey:
 
     def _row_key(self, view: FeatureView, row: Mapping[str, Any]) -> bytes | None:
         """Encodes a row's key. If its function is broken, the view's rebuild removes the cell."""
-        if view in self._views_with_broken_keys and not row.keys() >= {*view.event_key_columns}:
+        broken = self._views_with_broken_keys  # usually empty, and hashing a view is slow
+        if broken and view in broken and not row.keys() >= {*view.event_key_columns}:
             return None
         try:
             return _encode_row_key(view, row)
@@ -190,6 +195,7 @@ def survey_scope(scope: ErasureScope, *, is_first_pass: bool) -> Survey:
         undecided_tables,
         tuple(unread),
         external,
+        is_first_pass,
     )
 
 
@@ -259,11 +265,15 @@ def _served_snapshots(scope: ErasureScope, source: Source) -> Iterator[int]:
                     yield read_boundary(scope.platform.lake(), source, version.snapshot).snapshot
 
 
-def longer_keys(scope: ErasureScope, texts: Sequence[str]) -> frozenset[str]:
-    """Returns the other keys that contain one of ``texts``, such as c77 for c7."""
+def longer_keys(scope: ErasureScope, texts: Sequence[str] = ()) -> frozenset[str]:
+    """Returns the other keys that contain one of ``texts``, such as c77 for c7.
+
+    The texts default to the subject's keys.
+    """
     if len(scope.subject.entity.keys) > 1 or not scope.platform.has_lake:
         return frozenset()
     lake, keys = scope.platform.lake(), set[str]()
+    texts = texts or [str(key) for (key,) in scope.subject.keys]
     patterns = PatternSet(text.encode() for text in texts)
     for table in (
         n for n in lake.tables() if n.removesuffix(DEAD_LETTERS_SUFFIX) in scope.lineage.tables
@@ -376,6 +386,7 @@ def _find_events(
 ) -> Iterator[SubjectEvents]:
     """Yields the entity's events per stream, including streams that may only store its state."""
     platform, lineage = scope.platform, scope.lineage
+    other_keys = cache(partial(longer_keys, scope))
     for source, verdict in scope.streams():
         reads_entity = lineage.reads_entity(source)
         if not (reads_entity or verdict.erased or verdict.undecided):
@@ -392,17 +403,18 @@ def _find_events(
             unreadable_logs.append(f"{error.what}: delete that log and {folder}, then erase again")
             continue
         with closing(log):
-            events = _scan_log(log, source, scope.subject.with_key_columns(verdict.erased))
+            scan = partial(_scan_log, log, source, other_keys=other_keys)
+            events = scan(scope.subject.with_key_columns(verdict.erased))
             undecided_subject = scope.subject.with_key_columns(verdict.undecided)
             if lineage.has_column(source.table, undecided_subject.columns):
-                undecided_tables.update(
-                    source.table for _ in _scan_log(log, source, undecided_subject).rows
-                )
+                undecided_tables.update(source.table for _ in scan(undecided_subject).rows)
         if reads_entity or events.rows:
             yield events
 
 
-def _scan_log(log: Any, source: Source, subject: Subject) -> SubjectEvents:
+def _scan_log(
+    log: Any, source: Source, subject: Subject, other_keys: Callable[[], frozenset[str]]
+) -> SubjectEvents:
     offsets: dict[int, frozenset[int]] = {}
     first_offsets: dict[int, int] = {}
     rows: list[Mapping[str, Any]] = []
@@ -413,7 +425,11 @@ def _scan_log(log: Any, source: Source, subject: Subject) -> SubjectEvents:
             events += [
                 event
                 for event in batch
-                if subject.is_in(event.row) or is_in_logged_message(subject, event.row)
+                if subject.is_in(event.row)
+                or (
+                    MESSAGE_FIELD in event.row
+                    and is_in_logged_message(subject, event.row, other_keys())
+                )
             ]
             offset = batch[-1].offset + 1
         offsets[partition] = frozenset(event.offset for event in events)

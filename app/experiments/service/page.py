@@ -9,6 +9,7 @@ from tondo.app.experiments.results import ArmComparison, ExperimentReport
 from tondo.app.experiments.service.comparing import BETTER, BROKEN, WORSE
 from tondo.app.times import parse_time
 from tondo.features.durations import DAY
+from tondo.features.system.privacy import write_private_text
 from tondo.training.evaluation_page.charts import Axis, Chart, Series, fit_axis
 from tondo.training.evaluation_page.rendering import load_template
 
@@ -22,7 +23,7 @@ class _ComparisonWithBar(ArmComparison):
 
 def write_report(path: Path, report: ExperimentReport) -> Path:
     """Writes a report as HTML and returns the path."""
-    path.write_text(render_report_page(report), encoding="utf-8")
+    write_private_text(path, render_report_page(report))
     return path
 
 

@@ -14,18 +14,16 @@ from tondo.app.erasure.service.followers import record_confirmation
 from tondo.app.errors import Conflict, DamagedData, NotFound, Unavailable
 from tondo.app.followers.results import FollowedView, FollowerState
 from tondo.app.followers.service.messages import Heartbeat
-from tondo.app.followers.service.permissions import FollowScope, follow_scope
+from tondo.app.followers.service.permissions import check_packages, follow_scope
 from tondo.app.followers.service.served_state import ServedState
 from tondo.app.installation.audit_log.record import PLATFORM_KIND, try_record_change
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.follower_registry import Follower, FollowerRegistry
 from tondo.app.installation.pending_erasures import PendingErasures, encode_pending, read_pending
+from tondo.features.durations import SECOND
 from tondo.serving.arms.split import CURRENT_ARM
 from tondo.serving.models.desired import DesiredState
 from tondo.serving.prediction_logs.buffer import table_name
-from tondo.serving.web.project_keys import display_patterns
-
-_FOLLOWED_KINDS = ("Deployment", "Chain")
 
 
 def receive_heartbeat(
@@ -38,15 +36,20 @@ def receive_heartbeat(
     if follower.is_removed:
         return _state_of_removed_follower()
     _check_same_follower(platform, caller, follower, heartbeat)
-    resources = _find_resources(platform, scope, heartbeat.deployments)
+    resources = scope.find_resources(platform, heartbeat.deployments)
     missing = [name for name, resource in resources.items() if resource is None]
     if missing and known is None:
         raise NotFound(f"deployment {missing[0]!r} not found", "Run: tondo get deployments")
     names, serving = served.serving(map(_served_name, filter(None, resources.values())))
     keeps_all = not missing and {*follower.report.get("deployments", ())} <= resources.keys()
     _grant_access(served, follower, serving, heartbeat.digests if keeps_all else ())
+    check_packages(served, caller.name, follower.digests)
     # The serving state names no projects while the platform is starting.
-    projects = {*serving.projects.values(), *(each.project for each in resources.values() if each)}
+    own_projects = {each.project for each in resources.values() if each}
+    projects = {
+        name: {project} if (project := serving.projects.get(f"models/{name}")) else own_projects
+        for name in names
+    }
 
     # In this order: whatever is no longer pending is then part of the epochs and the views.
     pending = read_pending(platform.home)
@@ -58,8 +61,10 @@ def receive_heartbeat(
     view_ids = served.views(follower.digests)
     views = _describe_views(served, view_ids)
 
-    follower.actor = caller.name
-    _record_report(follower, heartbeat, serving, views, platform.clock.now())
+    follower.actor, now = caller.name, platform.clock.now()
+    lease = int(platform.settings.followers.lease_s * SECOND)
+    _record_report(follower, heartbeat, serving, views, now)
+    _renew_lease(follower, heartbeat, lease, now)
     registry.save(follower)
     if known is None:
         details = ", ".join(heartbeat.deployments)
@@ -76,6 +81,7 @@ def receive_heartbeat(
         "keys": [*_prediction_keys(platform, projects)],
         "pending": encode_pending(_relevant_erasures(pending, view_ids, follower.tables)),
         "erasures": sorted(erasures),
+        "lease": lease,
     }
 
 
@@ -98,20 +104,6 @@ def _check_same_follower(
                 f"follower {follower.name} is registered with another API key",
                 f"To replace that key, run: tondo keys revoke {name}",
             )
-
-
-def _find_resources(
-    platform: Platform, scope: FollowScope, references: Collection[str]
-) -> dict[str, Resource | None]:
-    """Looks up deployments and chains. Raises Forbidden if one is outside the caller's scope."""
-    resources = dict[str, Resource | None]()
-    with platform.catalog() as catalog:
-        for reference in references:
-            stored = (catalog.find(kind, reference) for kind in _FOLLOWED_KINDS)
-            resource = resources[reference] = next((s.resource for s in stored if s), None)
-            if not scope.allows(reference, resource.project if resource else None):
-                raise scope.refusal(reference)
-    return resources
 
 
 def _served_name(resource: Resource) -> str:
@@ -157,20 +149,35 @@ def _record_report(
     watermarks = {name: t for name, view in views.items() if (t := view["watermark"]) is not None}
     lags = [max(watermarks[v] - t, 0) for v, t in heartbeat.watermarks.items() if v in watermarks]
     follower.seen_at, follower.feature_lag = now, max(lags, default=None)
-    follower.report = heartbeat.model_dump(exclude={"confirmed", "digests", "watermarks"})
+    follower.report = heartbeat.model_dump(
+        exclude={"confirmed", "digests", "watermarks", "lease_left"}
+    )
     follower.behind_since = (follower.behind_since or now) if is_behind else None
     follower.failing_since = (follower.failing_since or now) if heartbeat.problems else None
 
 
-def _prediction_keys(platform: Platform, projects: Collection[str]) -> Iterator[dict[str, Any]]:
+def _renew_lease(follower: Follower, heartbeat: Heartbeat, lease: int, now: int) -> None:
+    """Records the latest time until which it can serve, whether or not the response arrives."""
+    left = heartbeat.lease_left
+    follower.lease_ends_at = None if left is None else now + max(lease, left)
+
+
+def _prediction_keys(
+    platform: Platform, projects_by_model: Mapping[str, Collection[str]]
+) -> Iterator[dict[str, Any]]:
+    """Yields the keys that reach one of these models. The follower has no use for the others."""
     for key in platform.keys().list():
-        kinds = {pattern.partition("/")[0] for pattern in display_patterns(key.only)}
-        may_predict = not kinds or not kinds.isdisjoint({"models", "features"})
-        if may_predict and (not key.project or key.project in projects):
+        scope = key.scope
+        if any(
+            scope.reaches(f"models/{name}", project)
+            for name, projects in projects_by_model.items()
+            for project in projects
+        ):
             yield {
                 "name": key.name,
                 "sha256": key.sha256,
                 "only": list(key.only),
+                "projects": list(key.projects),
                 "expires_at": key.expires_at,
             }
 
@@ -213,4 +220,5 @@ def _state_of_removed_follower() -> FollowerState:
         "keys": [],
         "pending": encode_pending(PendingErasures()),
         "erasures": [],
+        "lease": 0,
     }

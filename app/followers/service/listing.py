@@ -39,6 +39,7 @@ def _describe(registry: FollowerRegistry, follower: Follower, now: int) -> Liste
         "key": follower.actor,
         "release": report["release"],
         "lastSeen": format_time(follower.seen_at),
+        "leaseEnds": format_time(follower.lease_ends_at) if follower.lease_ends_at else None,
         "deployments": report["deployments"],
         "models": report["models"],
         "modelLag": (now - (follower.behind_since or now)) / SECOND,

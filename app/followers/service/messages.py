@@ -27,6 +27,9 @@ class Heartbeat(BaseModel):
     dropped_predictions: _Count = 0
     problems: Annotated[list[_Text], Field(max_length=20)] = []
     confirmed: Annotated[list[_Text], Field(description="Tokens of completed erasures.")] = []
+    lease_left: Annotated[
+        _Count | None, Field(description="The rest of its lease. Without it, it obeys none.")
+    ] = None
 
 
 class FeatureRequest(BaseModel):

@@ -2,51 +2,53 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from fnmatch import fnmatchcase
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, replace
 
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
+from tondo.app.catalog.resources import Resource
 from tondo.app.errors import NotFound
+from tondo.app.followers.service.served_state import ServedState
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.follower_registry import Follower, FollowerRegistry
 from tondo.serving.errors import Forbidden
 from tondo.serving.web.access import FOLLOW_KIND
-from tondo.serving.web.project_keys import display_patterns, matches_project_scope
+from tondo.serving.web.project_keys import KeyScope
+
+_FOLLOWED_KINDS = ("Deployment", "Chain")
 
 
 @dataclass(frozen=True, slots=True)
 class FollowScope:
-    """The deployments and chains that a caller may follow; all of ``project``, if it is set."""
+    """The deployments and chains that a caller may follow."""
 
     actor: str
-    patterns: tuple[str, ...]
-    project: str = ""
+    key: KeyScope
 
-    def allows(self, name: str, project: str | None = None) -> bool:
-        """Whether the caller may follow a resource. Omit ``project`` if it does not exist."""
-        resource = f"{FOLLOW_KIND}/{name}"
-        if self.project:
-            is_in_project = project in (None, self.project)
-            return is_in_project and matches_project_scope(self.project, resource, self.patterns)
-        return any(fnmatchcase(resource, pattern) for pattern in self.patterns)
-
-    def refusal(self, name: str) -> Forbidden:
-        """Returns the error for a resource that the caller may not follow."""
-        return Forbidden(
-            f"{self.actor} may not follow {name}",
-            f"Create a key for it: tondo keys create NAME --only {FOLLOW_KIND}/{name}",
-        )
+    def find_resources(
+        self, platform: Platform, references: Collection[str]
+    ) -> dict[str, Resource | None]:
+        """Looks up deployments and chains. Raises Forbidden if one is outside the scope."""
+        resources = dict[str, Resource | None]()
+        with platform.catalog() as catalog:
+            for name in references:
+                stored = (catalog.find(kind, name) for kind in _FOLLOWED_KINDS)
+                resource = resources[name] = next((s.resource for s in stored if s), None)
+                is_foreign = resource is not None and not self.key.includes(resource.project)
+                if is_foreign or not self.key.matches(f"{FOLLOW_KIND}/{name}"):
+                    raise _refusal(self.actor, name)
+        return resources
 
 
 def follow_scope(platform: Platform, caller: Identity) -> FollowScope:
     """Returns what a caller may follow. Raises Forbidden if that is nothing."""
     if caller.may(Role.OPERATOR, ALL_PROJECTS):
-        return FollowScope(caller.name, (f"{FOLLOW_KIND}/*",))
+        return FollowScope(caller.name, KeyScope())
     for key in platform.keys().list():
-        patterns = tuple(p for p in display_patterns(key.only) if p.startswith(f"{FOLLOW_KIND}/"))
+        patterns = tuple(p for p in key.scope.patterns if p.startswith(f"{FOLLOW_KIND}/"))
         if patterns and key.identity.name == caller.name:
-            return FollowScope(caller.name, patterns, key.project)
-    raise FollowScope(caller.name, ()).refusal("DEPLOYMENT")
+            return FollowScope(caller.name, replace(key.scope, patterns=patterns))
+    raise _refusal(caller.name, "DEPLOYMENT")
 
 
 def registered_follower(platform: Platform, caller: Identity, follower_id: str) -> Follower:
@@ -55,7 +57,35 @@ def registered_follower(platform: Platform, caller: Identity, follower_id: str) 
     follower = FollowerRegistry(platform.home).find(follower_id)
     if follower is None or follower.is_removed or follower.actor != caller.name:
         raise NotFound("follower not found", "A follower must send a heartbeat first.")
-    for name in follower.report["deployments"]:  # a new key may have the name of a revoked one
-        if not scope.allows(name):
-            raise scope.refusal(name)
+    # A new key may have the name of a revoked one.
+    scope.find_resources(platform, follower.report["deployments"])
     return follower
+
+
+def check_packages(served: ServedState, actor: str, digests: Iterable[str]) -> None:
+    """Raises Forbidden unless these models and their views are in the key's projects, or shared.
+
+    A deployment can lead to other projects through its family, service, fallback or parts.
+    """
+    keys = served.platform.keys().list()
+    scope = next((key.scope for key in keys if key.identity.name == actor), KeyScope())
+    if not scope.projects:
+        return
+    rights, packages = served.rights(scope.projects), [*map(served.package, digests)]
+    may_copy_models = all(rights.can_refer_to(f"ModelFamily/{each.family}") for each in packages)
+    # A view is copied whole, so a shared service that reads a part of it is not enough.
+    views = {view.name for each in packages for view in each.views.values()}
+    if not (may_copy_models and all(rights.can_read(f"FeatureView/{name}") for name in views)):
+        raise Forbidden(
+            f"{actor} may not copy a model or view that the followed deployments need, "
+            "because another project has not shared it",
+            "Ask that project to list it under shared, or an operator for a key with both "
+            "projects: tondo keys create NAME --only follow/DEPLOYMENT --project A --project B",
+        )
+
+
+def _refusal(actor: str, name: str) -> Forbidden:
+    return Forbidden(
+        f"{actor} may not follow {name}",
+        f"Create a key for it: tondo keys create NAME --only {FOLLOW_KIND}/{name}",
+    )

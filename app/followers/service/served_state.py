@@ -8,6 +8,8 @@ from dataclasses import dataclass, replace
 from functools import cached_property, lru_cache
 from pathlib import Path
 
+from tondo.app.access.roles import Identity, Role
+from tondo.app.catalog.data_rights import DataRights
 from tondo.app.followers.results import FollowedView
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.follower_registry import FollowerRegistry
@@ -29,9 +31,10 @@ _MAX_PACKAGES = 16_384
 
 @dataclass(frozen=True, slots=True)
 class PackageFacts:
-    """A package's model family, and the online views that it reads, by id."""
+    """A package's model family and feature service, and the online views that it reads, by id."""
 
     family: str
+    service: str
     views: Mapping[str, FeatureView]
 
 
@@ -42,6 +45,7 @@ class ServedState:
         self.platform = platform
         self.package = lru_cache(_MAX_PACKAGES)(self._read_package)
         self._probes: dict[str, tuple[int, EntityCells]] = {}
+        self._rights: dict[tuple[str, ...], tuple[int, DataRights]] = {}
 
     @cached_property
     def online(self) -> PlacedStore:
@@ -53,21 +57,28 @@ class ServedState:
         state = self._desired_state()
         policies = {policy.model: policy for policy in state.policies}
         followed = with_dependencies(names, policies)
-        projects = {state.projects.get(f"models/{name}") for name in followed}
+        models = [model for model in state.models if strip_arm_suffix(model.name) in followed]
+        subjects = {f"models/{name}" for name in followed}
+        subjects.update(f"features/{self.package(model.digest).service}" for model in models)
         return followed, DesiredState(
-            models=tuple(
-                replace(model, path="")
-                for model in state.models
-                if strip_arm_suffix(model.name) in followed
-            ),
+            models=tuple(replace(model, path="") for model in models),
             policies=tuple(policies[name] for name in sorted(followed & policies.keys())),
             splits=tuple(split for split in state.splits if split.model in followed),
-            projects={n: project for n, project in state.projects.items() if project in projects},
+            projects={n: project for n, project in state.projects.items() if n in subjects},
         )
 
     def views(self, digests: Collection[str]) -> dict[str, FeatureView]:
         """Returns the online views that these packages read, by id."""
         return {name: view for each in digests for name, view in self.package(each).views.items()}
+
+    def rights(self, projects: tuple[str, ...]) -> DataRights:
+        """Returns what a viewer of these projects may read now."""
+        with self.platform.catalog() as catalog:
+            position, cached = catalog.position(), self._rights.get(projects)
+            if cached is None or cached[0] != position:
+                viewer = Identity("", dict.fromkeys(projects, Role.VIEWER))
+                cached = self._rights[projects] = position, DataRights.load(catalog, viewer)
+        return cached[1]
 
     def epochs(self) -> Epochs:
         """Returns the epochs of the platform's online views."""
@@ -96,7 +107,7 @@ class ServedState:
     def _read_package(self, digest: str) -> PackageFacts:
         path = self.platform.artifacts().path(digest)
         manifest = parse_manifest(read_json(path / MANIFEST_FILE))
-        return PackageFacts(manifest.family, served_views(manifest))
+        return PackageFacts(manifest.family, manifest.plan.name, served_views(manifest))
 
 
 @lru_cache(1)

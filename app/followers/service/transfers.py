@@ -18,6 +18,7 @@ from tondo.app.erasure.service.followers import ErasedRows
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.followers.results import LogReceipt, RefusalReceipt
 from tondo.app.followers.service.messages import FeatureRequest, LookupReport, RefusalReport
+from tondo.app.followers.service.permissions import check_packages
 from tondo.app.followers.service.served_state import ServedState
 from tondo.app.installation.audit_log.reads import record_reads
 from tondo.app.installation.audit_log.record import record_refusals
@@ -44,6 +45,7 @@ def write_package(platform: Platform, follower: Follower, digest: str, folder: P
     """Writes a package and its features' functions as a signed file in ``folder``."""
     if digest not in {each.partition("/")[0] for each in follower.digests}:
         raise NotFound(f"package {digest[:12]} is not part of the followed deployments")
+    check_packages(ServedState(platform), follower.actor, follower.digests)
     package, file = platform.artifacts().path(digest), folder / "package.tondo"
     artifacts = {"package": package, **export_code(platform, package, folder)}
     write_bundle(file, {"version": {}, "held": ""}, artifacts, platform.home.signing_key)
@@ -57,6 +59,7 @@ def feature_frames(
     view = served.views(follower.digests).get(request.view)
     if view is None:
         raise NotFound(f"view {request.view} is not part of the followed deployments")
+    check_packages(served, follower.actor, follower.digests)
     try:
         since = None if request.since is None else CopyState.from_data(request.since)
     except (TypeError, ValueError):
@@ -94,7 +97,7 @@ def append_predictions(
         for index, rows in enumerate(batches):
             if not lake.has_batch(table, f"{digest}-{index}"):
                 for erasure in erasures:
-                    rows = erasure.remove_from(table, rows)
+                    rows = erasure.remove_from(table, rows, platform.lake_location.keyring)
                 if not _is_recent(rows, platform.clock.now()):
                     rows = lake.drop_stored(table, rows)
                 lake.append(table, rows, f"{digest}-{index}")

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from tondo.app.access.keys import Key
+from tondo.app.access.keys import CONTROL_API_PATTERN, Key
+from tondo.app.access.roles import ALL_PROJECTS
 from tondo.app.control.service import KEY_KIND
 from tondo.app.installation.audit_log.record import audit_attempt
 from tondo.app.installation.compose import Platform
 from tondo.app.keys.results import ListedApiKey
 from tondo.app.times import format_time
-from tondo.serving.web.project_keys import display_patterns
+from tondo.serving.web.project_keys import NO_PROJECT, display_patterns, stored_patterns
 
 
 def create_key(
@@ -20,11 +21,25 @@ def create_key(
     length: int | None = None,
     role: str = "",
     projects: Sequence[str] = (),
-) -> str:
-    """Creates an API key and returns its secret, which is not stored; see ``KeyFile.create``."""
-    details = f"{role} of {', '.join(projects) or 'all projects'}" if role else ", ".join(only)
-    with audit_attempt(platform, KEY_KIND, name, "grant", details):
-        return platform.keys().create(name, only, length, role, projects)
+) -> tuple[str, str]:
+    """Creates an API key, and returns its secret and what it reaches; see ``KeyFile.create``."""
+    key = Key(name, "", 0, stored_patterns(name, only, projects), None, role, tuple(projects))
+    with audit_attempt(platform, KEY_KIND, name, "grant", reach := describe_reach(key)):
+        return platform.keys().create(name, only, length, role, projects), reach
+
+
+def describe_reach(key: Key) -> str:
+    """Says what a key reaches, such as ``viewer of shop`` or ``models/fraud in shop``."""
+    scope, parts = key.scope, []
+    if roles := key.identity.roles:
+        projects = "all projects" if ALL_PROJECTS in roles else ", ".join(roles)
+        parts.append(f"{max(roles.values()).word} of {projects}")
+    if patterns := ", ".join(each for each in scope.patterns if each != CONTROL_API_PATTERN):
+        if NO_PROJECT in scope.projects:
+            parts.append(f"{patterns} in no project, only at tondo serve FILE")
+        else:
+            parts.append(f"{patterns} in {', '.join(scope.projects) or 'all projects'}")
+    return "; ".join(parts) or "all models, features and sources in all projects, and the gateway"
 
 
 def active_keys(platform: Platform) -> list[ListedApiKey]:
@@ -38,6 +53,7 @@ def _key_row(key: Key) -> ListedApiKey:
         "sha256": key.sha256,
         "project": key.project,
         "createdAt": format_time(key.created_at),
+        "reach": describe_reach(key),
     }
     if not key.project:
         del row["project"]
@@ -45,7 +61,7 @@ def _key_row(key: Key) -> ListedApiKey:
         row["only"] = list(display_patterns(key.only))
     if key.role:
         row["role"] = key.role
-    if key.projects:
+    if any(key.projects):
         row["projects"] = list(key.projects)
     if key.expires_at:
         row["expiresAt"] = format_time(key.expires_at)

@@ -260,7 +260,9 @@ def audit(output: OutputOption = Output.table) -> None:
 @keys.command()
 def create(
     name: KeyNameArgument,
-    project: Annotated[str, typer.Option(help="The project to charge usage to.")] = "default",
+    project: Annotated[
+        str, typer.Option(help="The project whose rights and budget the key has. Default: none.")
+    ] = "",
     user: Annotated[str, typer.Option(help="Also charge usage to this user's budget.")] = "",
     models: Annotated[str, typer.Option(help="Allowed models, as comma-separated patterns.")] = "*",
     scopes: Annotated[str, typer.Option(help="Comma-separated scopes.")] = "chat,embeddings,models",
@@ -296,7 +298,7 @@ def list_keys(output: OutputOption = Output.table) -> None:
     """List API keys, without their secrets."""
     columns: Columns[ListedLlmKey] = {
         "NAME": lambda row: row["name"],
-        "PROJECT": lambda row: row.get("project", "default"),
+        "PROJECT": lambda row: row.get("project") or "-",
         "MODELS": lambda row: ",".join(row.get("models", ["*"])),
         "SCOPES": lambda row: ",".join(row.get("scopes", ["*"])),
         "USD/MONTH": lambda row: row.get("usd_per_month") or "-",

@@ -50,6 +50,7 @@ class PromptContent(TypedDict):
     variables: NotRequired[dict[str, PromptVariable] | None]
     settings: NotRequired[dict[str, Any] | None]
     features: NotRequired[PromptFeatureLookup | None]
+    caller_features: NotRequired[bool | None]
 
 
 class PromptVersion(PromptContent):

@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from secrets import token_hex
 
 import yaml
 
@@ -32,6 +33,7 @@ from tondo.app.installation.settings import CONFIG_DIR
 from tondo.app.llm.results.gateway import LlmModel
 from tondo.app.llm.service.audit_spool import SEND_INTERVAL_S, AuditSpool
 from tondo.app.llm.service.ledger import carry_over_spending, open_ledger, start_ledger
+from tondo.app.llm.service.prompt_rights import publish_service_readers
 from tondo.app.llm.service.propagation import FOLLOW_INTERVAL_S
 from tondo.features.system.files import write_private_file
 from tondo.features.values.yaml_text import read_yaml_text
@@ -125,7 +127,7 @@ def create_gateway_app(
     secrets = secrets or {}
     files, clock = LlmHome.of(platform), SystemClock()
     metrics = MetricsRecorder(meters)
-    keys = FileKeyStore([files.keys, platform.home.keys], clock)
+    keys = FileKeyStore([files.keys], clock, platform.home.keys)
     is_auth_disabled = platform.settings.http.auth == "off"
     anonymous_caller = (
         Caller("anonymous", "default", is_everywhere=True) if is_auth_disabled else None
@@ -147,8 +149,17 @@ def create_gateway_app(
         hosted_models=files.hosted_models,
         relay=relay,
         secrets=secrets,
+        service_readers=files.service_readers,
+        pseudonym_key=_pseudonym_key(files),
     )
     return open_gateway(config, parts)
+
+
+def _pseudonym_key(files: LlmHome) -> bytes:
+    """Returns the installation's key, which the first call creates."""
+    if not files.pseudonym_key.exists():
+        write_private_file(files.pseudonym_key, token_hex(), overwrite=False)
+    return files.pseudonym_key.read_bytes()
 
 
 def _with_default_features(
@@ -195,6 +206,9 @@ def deploy_gateway(platform: Platform, cluster: Cluster, timeout_s: float = math
     """Deploys the gateway and its ledger on the cluster. Raises Unavailable on failure."""
     save_provider_secrets(platform.home.gateway, platform.home.provider_secrets, os.environ)
     start_ledger(platform)
+    # Before the home is copied to other nodes, whose replicas need both.
+    _pseudonym_key(LlmHome.of(platform))
+    publish_service_readers(platform)
     roll_out_replicas(platform, cluster.home, timeout_s)
     carry_over_spending(platform)
 

@@ -140,7 +140,7 @@ def read_cases(
     """Reads test cases (``variables`` and ``expected``) from a JSON Lines or YAML file.
 
     Variable types are taken from ``templates``. Raises BadInput if a case is invalid or is missing
-    an ``expected`` value that the grader requires.
+    an ``expected`` value that the grader requires, or has a feature that a template looks up.
     """
     try:
         text = path.read_text()
@@ -160,6 +160,11 @@ def read_cases(
         if grader_config.name in ("exact", "regex") and case.get("expected") is None:
             raise BadInput(f"case {number} has no expected output", _CASE_FORMAT_HINT)
         variables = case["variables"]
+        for template in templates:
+            try:
+                template.check_supplied(variables)
+            except BadRequest as error:  # or the version would get a score of 0
+                raise BadInput(f"{path}: case {number}: {error.what}", error.hint) from None
         variables |= {
             name: unquoted_to_json(variables[name]) for name in variables.keys() - text_variables
         }

@@ -10,6 +10,7 @@ import orjson
 
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.current_user import reader_header
 from tondo.genai_gateway.clock import Clock, SystemClock
 from tondo.genai_gateway.errors import GatewayError, UpstreamFailed
 
@@ -34,7 +35,7 @@ class LlmClient:
         import httpx
 
         self._clock = clock or SystemClock()
-        headers = {"content-type": "application/json"}
+        headers = {"content-type": "application/json", **reader_header()}
         if key:
             headers["authorization"] = f"Bearer {key}"
         self._http = httpx.AsyncClient(

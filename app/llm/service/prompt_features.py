@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
 from functools import lru_cache
@@ -38,14 +39,19 @@ class AdapterServices:
 
     def __call__(self) -> list[dict[str, Any]]:
         """Returns the serialized plans, sorted by name."""
-        plans = {}
+        plans = {data["name"]: data for _, (_, data) in self._plans()}
+        return [plans[name] for name in sorted(plans)]
+
+    def by_project(self) -> list[tuple[str, ServicePlan]]:
+        """Returns the plans under their original names, each with its adapter's project."""
+        return [(project, plan) for project, (plan, _) in self._plans()]
+
+    def _plans(self) -> Iterator[tuple[str, tuple[ServicePlan, dict[str, Any]]]]:
         for adapter in self._catalog.list("Adapter"):
             for version in adapter_versions(adapter, self._gallery):
                 with suppress(NotFound, FileNotFoundError):  # the adapter's status reports this
-                    plan = self._plan(version.digest)
-                    plans[plan["name"]] = plan
-        return [plans[name] for name in sorted(plans)]
+                    yield adapter.resource.project, self._plan(version.digest)
 
-    def _read_plan(self, digest: str) -> dict[str, Any]:
+    def _read_plan(self, digest: str) -> tuple[ServicePlan, dict[str, Any]]:
         plan = trained_plan(self._artifacts.path(digest))
-        return dict(to_data(replace(plan, name=pinned_service(plan))))
+        return plan, dict(to_data(replace(plan, name=pinned_service(plan))))

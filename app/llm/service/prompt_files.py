@@ -26,8 +26,8 @@ def read_prompt(file: Path) -> Any:
             variable |= {
                 name: unquoted_to_json(variable[name]) for name in typed_fields if name in variable
             }
-    if "settings" in prompt:
-        prompt["settings"] = _resolve_scalars(prompt["settings"])
+    for name in prompt.keys() & {"settings", "caller_features"}:
+        prompt[name] = _resolve_scalars(prompt[name])
     return unquoted_to_strings(prompt)
 
 

@@ -57,6 +57,7 @@ from tondo.features.offline.outputs import (
 )
 from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.format import Format
+from tondo.features.system.file_locks import file_lock
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.storage import open_storage
 from tondo.serving.batch import OUTPUT_COLUMNS, BatchCounts, BatchModel, check_columns, predict_file
@@ -177,6 +178,8 @@ def _write_predictions(
         path.parent.mkdir(parents=True, exist_ok=True)
     check_output(path, pa.schema([(PREDICTION, output_spec.arrow)]))
     with sibling_scratch_dir(path) as folder, ExitStack() as stack:
+        if is_table:  # an erasure removes the folder unless it is in use
+            stack.enter_context(file_lock(folder, create=False))
         rows = folder / "rows.parquet"
         remarks, origin = ConversionWarnings(), RowLineage(family=version.family)
         sources = [each.view.source for each in plan.views]

@@ -36,6 +36,7 @@ from tondo.app.runs.service.request import RunRequest
 from tondo.app.times import format_time, parse_time
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
+from tondo.features.system.privacy import make_private
 from tondo.features.system.progress import ProgressCallback
 from tondo.training.gallery import ModelVersion, check_not_pruned, from_data, to_data
 from tondo.training.package import load_package, validate_in_child
@@ -81,6 +82,7 @@ def export_version(
             for view in (each for each in views if each["view"] in times):
                 view["asOf"] = format_time(min(parse_time(view["asOf"]), times[view["view"]]))
         key = write_bundle(file, record, paths, platform.home.signing_key)
+        make_private(file)  # it has sample rows, and may have features
         file.replace(out)
     size = out.stat().st_size
     result: ExportedModel = {"version": version.name, "file": str(out), "bytes": size, "key": key}

@@ -16,6 +16,8 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
+from tondo.app.catalog.automation_rights import check_running_automation
+from tondo.app.catalog.data_rights import project_identity
 from tondo.app.catalog.resources import StoredResource, is_default_monitor
 from tondo.app.catalog.selecting import FamilyScope, family_scopes, rule_applies_to
 from tondo.app.catalog.served_models import label_delay
@@ -44,6 +46,7 @@ from tondo.app.monitoring.service.segments import reference_rows, segment_histog
 from tondo.app.monitoring.service.served_rows import input_histograms, read_served_rows
 from tondo.app.monitoring.service.training_rows import sample_training_rows
 from tondo.app.monitoring.service.watched_version import resolve_monitored_version
+from tondo.app.operations.data_access import DataAccess
 from tondo.app.runs.service.training_quota import TrainingQuotas
 from tondo.app.times import format_time
 from tondo.features.algebra.view import to_micros_array
@@ -53,6 +56,7 @@ from tondo.features.errors import DamagedData
 from tondo.features.offline.shuffle.row_sample import RowSample
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import did_you_mean
+from tondo.serving.errors import Forbidden
 from tondo.serving.monitoring import (
     DriftPolicy,
     DriftReport,
@@ -203,6 +207,8 @@ def check_drift(
         family = catalog.find("ModelFamily", spec.family)
         with platform.gallery() as gallery:
             version, remarks = resolve_monitored_version(catalog, gallery, resource)
+    if not is_default_monitor(resource):  # whose results quote no values
+        DataAccess(platform, project_identity(resource.project)).require_versions([version])
     package = load_package(platform.artifacts().path(version.digest), version.digest)
     on_progress("read", 0, 2)
     string_columns = [
@@ -272,7 +278,9 @@ def check_drift(
         )
     if report.score_failure:
         omissions.append(f"scores could not be computed: {report.score_failure}")
-    is_segmented_by_key = spec.segment in package.plan.key_columns
+    is_segmented_by_key = spec.segment in package.plan.key_columns or (
+        bool(spec.segment) and any(spec.segment in e.keys for e in platform.library().entities())
+    )
     return DriftResult(
         monitor,
         spec.family,
@@ -488,7 +496,8 @@ def evaluate_rules(platform: Platform, result: DriftResult) -> dict[str, Retrain
     now = platform.clock.now()
     rules = rules_for_monitor(stored_resources, result.monitor)
     decisions = {
-        n: apply_rule(spec, result, run_start_times(stored_resources, n), now)
+        n: _refuse_without_rights(platform, n, result)
+        or apply_rule(spec, result, run_start_times(stored_resources, n), now)
         for n, spec in rules.items()
     }
     is_retraining = any(isinstance(rule_decision, Retrain) for rule_decision in decisions.values())
@@ -499,6 +508,15 @@ def evaluate_rules(platform: Platform, result: DriftResult) -> dict[str, Retrain
         else rule_decision
         for name, rule_decision in decisions.items()
     }
+
+
+def _refuse_without_rights(platform: Platform, rule: str, result: DriftResult) -> KeepModel | None:
+    try:
+        with platform.catalog() as catalog:
+            check_running_automation(catalog, catalog.get("Rule", rule).resource, result.monitor)
+    except Forbidden as error:  # the drift must not go unnoticed because its rule cannot act
+        return KeepModel(error.what, alert=bool(result.evidence.drifted))
+    return None
 
 
 def apply_rule(

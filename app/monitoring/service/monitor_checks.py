@@ -5,10 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from typing import Any
-
-import orjson
 
 from tondo.app.catalog.documents import serialize_status
 from tondo.app.catalog.resources import Status, StatusCondition
@@ -17,7 +14,6 @@ from tondo.app.check_failures import to_inconclusive_check
 from tondo.app.control.client import Control, control
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
-from tondo.app.installation.jobs.files import write_json_atomically
 from tondo.app.monitoring.policy.retraining import KeepModel, Retrain, RetrainingDecision
 from tondo.app.monitoring.results.drift import (
     DriftRuleDecision,
@@ -26,6 +22,7 @@ from tondo.app.monitoring.results.drift import (
     RecordedDriftCheck,
 )
 from tondo.app.monitoring.service.drift import DriftResult, check_drift, evaluate_rules, run_reason
+from tondo.app.monitoring.service.history import append_to_history, load_monitor_history
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.training import start_or_run_locally
 from tondo.features.errors import is_transient
@@ -33,8 +30,6 @@ from tondo.features.system.progress import ProgressCallback
 
 TrainCallback = Callable[[RunRequest], None]
 DRIFTED, STEADY, STALE, UNKNOWN = "Drifted", "Steady", "Stale", "Unknown"
-_MAX_RESULTS = 60
-"""The number of check results retained per monitor."""
 _COMMAND = "tondo monitor"
 
 
@@ -220,23 +215,4 @@ def save_drift_result(
     data: RecordedDriftCheck = {**result.data(), "unconfirmed": list(unconfirmed_columns)}
     if not unconfirmed_columns:
         del data["unconfirmed"]
-    path = _history_path(home, result.monitor)
-    path.parent.mkdir(parents=True, exist_ok=True)
-    write_json_atomically(path, [*load_monitor_history(home, result.monitor), data][-_MAX_RESULTS:])
-
-
-def load_monitor_history(home: Home, monitor: str) -> list[RecordedDriftCheck]:
-    """Returns a monitor's recent check results, oldest first."""
-    path = _history_path(home, monitor)
-    if not path.exists():
-        return []
-    data: list[RecordedDriftCheck] = orjson.loads(path.read_bytes())
-    return data
-
-
-def _history_path(home: Home, monitor: str) -> Path:
-    """Returns the path of a monitor's history file.
-
-    The file may contain entity keys, so it is stored and erased with the statistics.
-    """
-    return home.statistics / f"{monitor}.drift"
+    append_to_history(home, data)

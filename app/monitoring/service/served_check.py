@@ -13,7 +13,7 @@ import pyarrow as pa
 from tondo.app.catalog.deployment_status import ValidationVerdict
 from tondo.app.data.service import served_log
 from tondo.app.data.service.online import flush_to_lake
-from tondo.app.data.service.served_log import FamilyFilter, find_logged_row
+from tondo.app.data.service.served_log import VersionFilter, find_logged_row
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
@@ -259,7 +259,7 @@ def get_prediction_record(
     request: str,
     *,
     has_recomputed: bool = False,
-    is_visible: FamilyFilter | None = None,
+    is_visible: VersionFilter | None = None,
 ) -> PredictionRecord:
     """Returns the model version, degradation level and feature values of a logged request.
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -84,7 +84,7 @@ class PlannedChange:
         full_reason = ": ".join(filter(None, (self.why, reason)))
         metadata = {"actor": whoami(), "planned_at": position, "reason": full_reason}
         try:
-            with applying_code(self.platform, self.resources):
+            with self._keeping_erasures(), applying_code(self.platform, self.resources):
                 result: ChangeSet = self.commands.ask("apply", {**self.arguments, **metadata})
         except Conflict:
             if (revised_change := self._replan_on_name_clash()) is None:
@@ -100,6 +100,14 @@ class PlannedChange:
         extra_warnings = () if _has_hidden_projects(self.platform) else read_findings(result)
         result["changes"] = changes
         return set_findings(result, [*read_findings(self.planned), *extra_warnings])
+
+    def _keeping_erasures(self) -> AbstractContextManager[None]:
+        from tondo.app.installation.standing_erasures import keeping_erasures  # slow to import
+
+        actions = {f"{c['kind']}/{c['name']}": c["action"] for c in self.planned["changes"]}
+        changed = [each for each in self.resources if actions.get(each.address) != "unchanged"]
+        deleted = {address for address, action in actions.items() if action == "delete"}
+        return keeping_erasures(self.platform, changed, deleted)
 
     def _replan_on_name_clash(self) -> PlannedChange | None:
         """Returns a new plan if another project has since claimed a resource name, else None.

@@ -87,9 +87,8 @@ class StorageQuota:
         lake, loads_all_rows = self.platform.lake(), reingest or span is not None
         ingest_plan = plan_ingest(lake, source, files, again=loads_all_rows, **read_options)
         tolerance = self.platform.settings.lake.future_tolerance_s * SECOND
-        max_event_time = self.platform.clock.now() + tolerance
-        validator = RowValidator(
-            ingest_plan.source, max_event_time, tolerance, ingest_plan.is_first
+        validator = RowValidator.for_lake(
+            lake, ingest_plan.source, self.platform.clock.now(), tolerance, ingest_plan.is_first
         )
         with open_duplicate_checker(lake, ingest_plan.source, reingest) as stored_rows:
             tables = (table for file in ingest_plan.todo for table in file.tables())

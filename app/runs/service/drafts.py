@@ -21,6 +21,7 @@ from tondo.app.errors import BadInput, Conflict, DamagedData
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.files import write_json_atomically
+from tondo.app.installation.standing_erasures import follow_drafts
 from tondo.app.projects.service.applying import open_change, validate_against_tables
 from tondo.app.projects.service.permissions import authorize_change
 from tondo.features.definitions.fingerprint import input_options
@@ -60,6 +61,7 @@ def check_drafts(platform: Platform, drafts: Sequence[Resource]) -> ServicePlan:
         hint = f"Run: store.{call.format(short_name(source.name))}"
         raise Conflict(f"Source/{source.name} {problem}", hint)
     validate_against_tables(platform, drafts)
+    follow_drafts(platform, extract_definitions(drafts), draft_family(drafts).project)
     return resolve(draft_library(platform, drafts), draft_family(drafts).spec["service"])
 
 

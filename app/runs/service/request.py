@@ -11,6 +11,7 @@ from typing import Any
 
 import orjson
 
+from tondo.app.access.roles import ALL_PROJECTS, caller
 from tondo.app.errors import BadInput
 from tondo.app.installation.jobs.files import write_json_atomically
 from tondo.app.installation.run_lookup import REQUEST_FILE
@@ -72,6 +73,7 @@ class RunRequest:
         backtest: The backtest to run instead of training a version.
         as_of: For delayed labels, use only the rows and labels known at this time (UTC µs).
         draft: Use the definitions in the run's folder instead of the applied ones.
+        reader_of: The requester's projects, whose data the run may read. None means all.
     """
 
     family: str
@@ -95,6 +97,7 @@ class RunRequest:
     backtest: BacktestOptions | None = None
     as_of: int | None = None
     draft: bool = False
+    reader_of: Sequence[str] | None = None
 
     def __post_init__(self) -> None:
         if self.promote and self.is_trial:
@@ -118,11 +121,6 @@ class RunRequest:
         return fields | {"job": job, "why": self.why}
 
 
-def family_from_run_id(run_id: str) -> str:
-    """Extracts the model family from a generated run ID."""
-    return run_id.rsplit("-", 3)[0]
-
-
 def new_run_id(family: str) -> str:
     """Generates a unique run ID in the form ``FAMILY-DATE-TIME-RANDOM``."""
     timestamp = datetime.now(UTC).strftime("%Y%m%d-%H%M%S")
@@ -130,10 +128,12 @@ def new_run_id(family: str) -> str:
 
 
 def save_run_request(folder: Path, request: RunRequest) -> None:
-    """Saves a request in its run's folder."""
+    """Saves a request in its run's folder, with the current caller's rights for its job."""
     folder.mkdir(parents=True, exist_ok=True)
     data = asdict(request)
-    for name in ("backtest", "as_of", "draft"):
+    if identity := caller.get():
+        data["reader_of"] = None if ALL_PROJECTS in identity.roles else sorted(identity.roles)
+    for name in ("backtest", "as_of", "draft", "reader_of"):
         if data[name] is None or data[name] is False:  # earlier releases reject the field
             del data[name]
     write_json_atomically(folder / REQUEST_FILE, data)

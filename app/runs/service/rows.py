@@ -22,6 +22,7 @@ from tondo.app.errors import BadInput
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import wait_for_erasures
+from tondo.app.installation.standing_erasures import follow_drafts
 from tondo.app.projects.service.applying import preview_library
 from tondo.app.runs.service.drafts import draft_library
 from tondo.app.runs.service.model_files import find_project_dir
@@ -108,6 +109,7 @@ class RowSource:
             library = preview_library(
                 self.platform, find_project_dir(self.file)
             )  # it is not applied
+            follow_drafts(self.platform, library.definitions(), self.platform.project)
         return library
 
     def build_frames(

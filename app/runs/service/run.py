@@ -39,6 +39,7 @@ from tondo.app.runs.service.isolated_steps import IsolatedStepRunner
 from tondo.app.runs.service.project_edits import ProjectEdits, find_project_edits
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.rows import RowSource
+from tondo.app.runs.service.run_rights import check_run_rights
 from tondo.app.runs.service.run_sharing import (
     run_exchange,
 )
@@ -214,6 +215,8 @@ class Run:
         """Says which definitions are used before the work starts, which can take hours."""
         if exchange := self._exchange:  # erasures would spare what a killed attempt left there
             open_storage(exchange).clear()
+        if self.recorded_inputs is None:
+            check_run_rights(self.request, self._row_source)
         if self.recorded_inputs is not None or self.drafts:
             return self._execute()
         run = replace(self, edits=find_project_edits(self.platform, self.model, self.file))

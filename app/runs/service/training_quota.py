@@ -16,6 +16,7 @@ from tondo.app.catalog.run_phases import (
     UNCHANGED,
     job_id_for_run,
 )
+from tondo.app.catalog.run_status import family_from_run_id
 from tondo.app.catalog.specs import QuotaSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import QuotaUsedUp
@@ -36,7 +37,6 @@ from tondo.app.quotas.policy.usage import (
 from tondo.app.quotas.service.data_usage import data_usage_by_project
 from tondo.app.runs.service.compute_usage import USAGE_FILE, iter_standalone_usage, load_usage
 from tondo.app.runs.service.costs import run_costs
-from tondo.app.runs.service.request import family_from_run_id
 from tondo.app.runs.service.run_folder import has_exited
 from tondo.app.runs.service.training_slots import (
     TrainingSlot,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -24,6 +24,7 @@ from tondo.app.streams.service.append_gate import AppendGate
 from tondo.app.streams.service.event_sources import check_no_topic, require_stream
 from tondo.app.streams.service.processors import current_node_id, source_for_stream
 from tondo.features.definitions.sources import Source
+from tondo.features.erasures.erased_keys import ErasureWatcher
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
 from tondo.features.reading.column import ConversionWarnings
@@ -61,6 +62,7 @@ class EventIntake:
     _mutex: threading.Lock = field(default_factory=threading.Lock)
     _quotas: EventQuotas = field(init=False)
     _erasures: PendingErasureCache = field(init=False)
+    _standing_erasures: ErasureWatcher | None = None
     _erasure_lock: threading.Lock = field(default_factory=threading.Lock)
     _closing_lock: threading.Lock = field(default_factory=threading.Lock)
     _replaced_topics: set[str] = field(default_factory=set)
@@ -90,16 +92,16 @@ class EventIntake:
         events = parse_events(body, lines=lines)
         remarks = ConversionWarnings()
         rows = cast_events(definition, events, self.platform.clock.now() + tolerance, remarks)
+        if (watcher := self._watch_erasures()) is not None:
+            rows = watcher.erased_keys(definition).drop(rows)
         rows_by_partition = partition_log_rows(definition, rows, definition.partitions)
         with (
             self._quotas.admit_batch(project, quotas, IncomingData(len(events), len(body))),
             self._open_appenders(definition) as appenders,
         ):
-            kept_rows = self._drop_erased_rows(definition, rows_by_partition)
+            kept_rows = self._drop_pending_rows(definition, rows_by_partition)
             partition_appends = _append_partitions(appenders, kept_rows)
-        dropped_count = sum(map(len, rows_by_partition.values())) - sum(
-            map(len, kept_rows.values())
-        )
+        dropped_count = len(events) - sum(map(len, kept_rows.values()))
         result: AppendedEvents = {
             "stream": str(definition.stream),
             "events": len(events) - dropped_count,
@@ -109,7 +111,7 @@ class EventIntake:
         if dropped_count:
             message = Finding(
                 "rejected-rows",
-                f"events dropped because their entity is being erased: {dropped_count:,}",
+                f"events dropped because their entity was erased: {dropped_count:,}",
                 subject=definition.name,
             )
             result["dropped"] = dropped_count
@@ -179,7 +181,12 @@ class EventIntake:
             )
         return cast("EventLog", log)
 
-    def _drop_erased_rows(
+    def _watch_erasures(self) -> ErasureWatcher | None:
+        if self._standing_erasures is None and self.platform.has_lake:
+            self._standing_erasures = ErasureWatcher(self.platform.lake())
+        return self._standing_erasures
+
+    def _drop_pending_rows(
         self, source: Source, rows_by_partition: Mapping[int, EventRows]
     ) -> Mapping[int, EventRows]:
         for subject in self._erasures.get().subjects_by_table().get(source.table, ()):
@@ -270,6 +277,8 @@ class EventWriter(EventIntake):
         super().__init__(platform_at(Path(home)))
         self._traces = self.platform.traces()
         self._idle_s = idle_s
+        with suppress(Unavailable):  # opening the lake is too slow for the first request
+            self._watch_erasures()
         threading.Thread(target=self._close_idle_logs, daemon=True).start()
 
     def push(

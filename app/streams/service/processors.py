@@ -24,6 +24,7 @@ from tondo.app.streams.service.feeds import open_exclusive_feed
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
+from tondo.features.system.privacy import create_private_folder
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.logs import add_log_fields, log_as_json
 
@@ -135,7 +136,7 @@ def checkpoint_folder(platform: Platform) -> Path:
     if not base_dir or cluster is None:
         return home.stream
     name = hashlib.sha256(str(home.root).encode()).hexdigest()[:12]
-    cluster_dir = Path(base_dir) / name / cluster.id
+    cluster_dir = create_private_folder(Path(base_dir) / name) / cluster.id
     for sibling_dir in cluster_dir.parent.glob("*"):
         if sibling_dir != cluster_dir:
             shutil.rmtree(sibling_dir, ignore_errors=True)

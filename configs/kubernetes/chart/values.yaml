@@ -14,7 +14,7 @@ podAnnotations: {}
 serviceAccount:
   annotations: {} # such as the cloud identity that may use the object storage
 
-# Existing Secrets of type kubernetes.io/tls.
+# Existing Secrets of type kubernetes.io/tls. Unless a proxy provides TLS, the pods generate what is missing.
 tls:
   secret: "" # the certificate for HTTP and gRPC; can be renewed in place
   nodeCaSecret: "" # a CA for this cluster alone; enables TLS between the pods
@@ -44,7 +44,7 @@ service:
 ingress:
   host: "" # enables the Ingress
   className: ""
-  tlsSecret: ""
+  tlsSecret: "" # the Ingress then provides TLS, and reaches the pods with plain HTTP
   annotations: {}
 
 networkPolicy: true # other pods reach only the API and the metrics

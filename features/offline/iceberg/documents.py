@@ -32,6 +32,8 @@ def write_document(catalog: SqlCatalog, name: str, content: str) -> None:
         for start in range(0, len(content) or 1, _PART_LENGTH)
     ]
     with catalog.engine.begin() as connection:
+        if connection.dialect.name == "sqlite":  # or the former text would stay in free pages
+            connection.exec_driver_sql("PRAGMA secure_delete = ON")
         connection.execute(_DELETE, row_key)
         connection.execute(_INSERT, parts)
 

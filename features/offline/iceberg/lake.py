@@ -144,6 +144,7 @@ class IcebergLake:
     ) -> None:
         self.place = LakeLocation.coerce(root)
         self.clock = clock or SystemClock()
+        self.keyring = self.place.keyring
         self._manifests: ManifestCache | None = None
         with translate_storage_errors(f"the lake at {self.place.tables}"):
             self.place.folder.mkdir(parents=True, exist_ok=True)

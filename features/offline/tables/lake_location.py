@@ -11,6 +11,8 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from tondo.features.system.keyring import Keyring
+
 CATALOG_FILE = "catalog.db"
 
 
@@ -25,13 +27,14 @@ class LakeLocation:
     By default, all are in ``folder``. If ``storage`` (an object storage URL) is set, the tables are
     stored there. If ``database`` (a PostgreSQL SQLAlchemy URI) is set, it holds the catalog and
     locks. ``check_writable`` raises if this process may no longer change the lake; it must be
-    picklable, because Ray tasks get the location.
+    picklable, because Ray tasks get the location. ``keyring`` has the secrets for erased keys.
     """
 
     folder: Path
     storage: str = ""
     database: str = ""
     check_writable: Callable[[], None] = field(default=_always_writable, compare=False, repr=False)
+    keyring: Keyring = field(default_factory=Keyring, compare=False, repr=False)
 
     @classmethod
     def coerce(cls, place: str | Path | LakeLocation) -> LakeLocation:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from itertools import compress
 from typing import Any
 
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN
@@ -37,8 +38,12 @@ class MessageAccounting:
         self._conversion, self._history, self._source = converter, history, history.source
 
     def convert(self, messages: Sequence[KafkaMessage], *, is_history: bool) -> list[list[Row]]:
-        """Converts each message to rows. An invalid message yields one row with an error field."""
+        """Converts each message to rows. An invalid message yields one row with an error field.
+
+        A message of an erased entity yields none, like a tombstone.
+        """
         rows_by_message, source = self._conversion(messages), self._source
+        self._drop_erased_rows(messages, rows_by_message)
         has_limits = source.lateness is not None or source.available_at != APPENDED_AT_COLUMN
         # The two images of an update are judged separately later, and cannot be replayed alone.
         if source.before_image is None and (has_limits or source.expect is not None):
@@ -189,6 +194,23 @@ class MessageAccounting:
         if not cursor.misfits:
             cursor.first_misfit = dead_letter_number
         cursor.misfits += 1
+
+    def _drop_erased_rows(
+        self, messages: Sequence[KafkaMessage], rows_by_message: list[list[Row]]
+    ) -> None:
+        if not (messages and (erased := self._history.erasures.erased_keys(self._source))):
+            return
+        history, horizon, candidates = self._history, erased.horizon, list[Event]()
+        for index, (message, rows) in enumerate(zip(messages, rows_by_message, strict=True)):
+            sent_at = message.time if message.time > 0 else history.clock.now()
+            for row in rows:
+                known_at = min(sent_at, history.known_at(row, sent_at))
+                if min(known_at, row.get(self._source.event_time) or horizon) <= horizon:
+                    candidates.append(Event(index, known_at, row))
+        if candidates:  # new events skip this conversion
+            for event in compress(candidates, erased.mask(history.screen(candidates).events)):
+                rows = rows_by_message[event.offset]
+                rows[:] = [row for row in rows if row is not event.row]
 
     def _flag_rejected_rows(self, rows: Sequence[tuple[Row, int]]) -> None:
         """Flags rows that the stream processor would reject.

@@ -13,6 +13,7 @@ import orjson
 
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Source
 from tondo.features.durations import DAY
+from tondo.features.erasures.erased_keys import ErasureWatcher
 from tondo.features.errors import Unavailable
 from tondo.features.offline.ingest import store_dead_letters
 from tondo.features.offline.lake import (
@@ -45,6 +46,7 @@ class TopicHistory:
         self.source, self.clock, self._lake = source, clock, lake
         self.screen = EventClassifier(source, partition, tolerance=tolerance, quarantined={})
         self.letters = FeedDeadLetters(source, partition, lake)
+        self.erasures = ErasureWatcher(lake)
         self._progress_key = backfill_progress_key(source, partition)
 
     def load_progress(self) -> FeedProgress:

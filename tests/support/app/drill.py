@@ -125,6 +125,7 @@ class Company:
             "TMPDIR": str(self.disk),
             "TONDO_HOME": str(self.disk / "tondo"),
             "TONDO_HTTP_HOST": "0.0.0.0",
+            "TONDO_TLS_PROXY": "true",  # the launcher's and the chart's drills use TLS
             "TONDO_SERVING_REPLICAS": str(size - 1),
             "RAY_AUTH_MODE": "token",
             "RAY_AUTH_TOKEN_PATH": str(token),

@@ -44,7 +44,8 @@ class EdgeShop(ReplayShop):
         return DesiredModel(name, version, path, digest, **fields)
 
     def serve(self, version: int, *others: DesiredModel, **fields: Any) -> None:
-        models, projects = (self.model(version), *others), {"models/returns": "shop"}
+        models = (self.model(version), *others)
+        projects = {"models/returns": "shop", "features/risk": "shop"}
         state = DesiredState(models, projects=projects, **fields)
         save_state(self.platform.home.serving_state, state)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -19,6 +20,7 @@ from tests.support.app.drill import Servers
 from tests.support.app.machines import Machine, network
 from tests.support.offline import OFFLINE_ENV
 from tests.support.paths import ROOT
+from tondo.app.installation.node_environment import LOCAL
 
 _BIN = Path(sys.executable).parent
 _SMALL = "--num-cpus=3 --object-store-memory=150000000"
@@ -97,11 +99,18 @@ class Office:
     def answers(self, model: str, body: Mapping[str, object]) -> list[object]:
         """The predictions of each machine for the same request; None if one does not answer."""
         key = (self.platform[0].root() / "tondo-home" / "keys" / "operator").read_text().strip()
+        # The head's CA must be valid for every machine.
+        authority = self.platform[0].run(
+            "cat", f"{LOCAL}/tls/ca.crt", environment=self._environment
+        )
+        trust = ssl.create_default_context(cadata=authority.stdout)
         answers: list[object] = []
         for machine in self.platform:
-            url = f"http://{machine.address}:8000/v1/models/{model}/predict"
+            url = f"https://{machine.address}:8000/v1/models/{model}/predict"
             try:
-                answer = httpx.post(url, json=body, headers={"Authorization": f"Bearer {key}"})
+                answer = httpx.post(
+                    url, json=body, headers={"Authorization": f"Bearer {key}"}, verify=trust
+                )
                 answers.append(answer.json()["predictions"] if answer.is_success else None)
             except httpx.TransportError:
                 answers.append(None)

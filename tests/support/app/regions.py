@@ -70,6 +70,7 @@ class Region:
         (other,) = set(NAMES) - {self.name}
         settings = {
             "http": {"host": "0.0.0.0"},
+            "tls": {"proxy": True},
             "ray": {"temp_dir": str(self.machine.disk / "ray"), "object_store_bytes": 150_000_000},
             "serving": {"replicas": 1},
             "state": {"url": self.postgres.url_of("tondo")},
@@ -78,7 +79,11 @@ class Region:
             "online": online | {"cassandra_other_data_centres": other, "cassandra_fencing": True},
         }
         (self.folder / "region.yaml").write_text(yaml.safe_dump(settings))
-        follower_settings = {"http": {"host": "0.0.0.0", "port": 8100}, "online": online}
+        follower_settings = {
+            "http": {"host": "0.0.0.0", "port": 8100},
+            "tls": {"proxy": True},
+            "online": online,
+        }
         (self.folder / "follower.yaml").write_text(yaml.safe_dump(follower_settings))
 
     @property

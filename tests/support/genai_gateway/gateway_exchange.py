@@ -65,7 +65,7 @@ def echo(*steps: Json) -> Json:
     target = {"provider": "echo", "model": "echo"}
     return {
         "providers": {"echo": {"schema": "echo"}},
-        "models": {"m": {"targets": [target], "policy": "p" if steps else ""}},
+        "models": {"m": {"targets": [target], "policy": "p" if steps else "none"}},
         "policies": {"p": {"steps": list(steps)}} if steps else {},
     }
 

@@ -59,7 +59,7 @@ def pieces(*texts: str) -> list[bytes]:
 def test_a_completion_reaches_the_model_as_it_is(more: Json) -> None:
     """Every field arrives, and the answer comes back with what the provider added."""
     texts = completion(*[" Paris."] * (2 if "n" in more or len(more.get("prompt", "")) == 2 else 1))
-    (got,), (received,) = exchange(texts, "completions", ASKED | more)
+    (got,), (received,) = exchange(texts, "completions", ASKED | more, policy="none")
     assert received.path == "/completions"
     assert received.json() == ASKED | more | {"model": "upstream-model"}
     assert got.json() == texts

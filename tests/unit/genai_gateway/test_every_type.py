@@ -77,7 +77,7 @@ def test_every_type_of_request(schema: str, provider: str) -> None:
     async def work() -> list[tuple[Got, Json | None]]:
         found: list[tuple[Got, Json | None]] = []
         async with model_server(answering(said(provider))) as server:
-            app = open_test_gateway(one_server(server.url, provider))
+            app = open_test_gateway(one_server(server.url, provider, policy="none"))
             for body, _ in cases:
                 server.requests.clear()
                 path = f"/llm/v1/{PATHS[schema]}"

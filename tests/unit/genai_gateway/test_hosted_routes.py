@@ -20,6 +20,7 @@ from tondo.genai_gateway.hosting import routes
 from tondo.genai_gateway.hosting.routes import HostedModel, write_hosted_models
 from tondo.genai_gateway.hosting.spec import ResponseHead
 from tondo.genai_gateway.keys import Caller
+from tondo.genai_gateway.prompts.readers import ServiceAccess, write_service_readers
 from tondo.genai_gateway.prompts.store import PromptStore
 
 BASE = HostedModel(name="smol", server="smol")
@@ -46,6 +47,8 @@ class World:
     def __init__(self, folder):
         self.file, self.prompts = folder / "hosted.json", PromptStore(folder / "prompts")
         self.values, self.problems, self.during_lookup = {"history__count": 3}, {}, lambda: None
+        self.readers = folder / "readers.json"
+        write_service_readers(self.readers, [ServiceAccess("routing", readers=("tests",))])
         self.host(adapter(1))
 
     def host(self, *adapters):
@@ -59,6 +62,7 @@ class World:
                 callers={KEY: Caller("ours", "tests"), "other": Caller("theirs", "other")},
                 prompts=self.prompts,
                 hosted_models=self.file,
+                service_readers=self.readers,
                 relay=self._relay,
             )
             yield
@@ -107,14 +111,74 @@ def test_an_adapter_exists_only_for_its_project(world):
     run(scenario())
 
 
-def test_an_adapter_can_refuse_features_from_its_callers(world):
+def hosted(*names):
+    return {"targets": [{"provider": "cluster", "model": name} for name in names]}
+
+
+@pytest.mark.parametrize(
+    ("name", "model", "keys"),
+    [
+        ("alias", hosted("triage"), [KEY]),
+        ("triage", hosted("triage"), [KEY]),
+        ("alias", hosted("triage:1"), [KEY]),
+        ("alias", hosted("smol", "triage"), [KEY]),
+        ("alias", hosted("smol", "triage:7"), [KEY]),
+        ("alias", hosted("triage", "rival"), []),
+        ("alias", hosted("smol"), [KEY, "other"]),
+        ("alias", hosted("smol") | {"projects": ["other"]}, ["other"]),
+        ("alias", hosted("triage") | {"projects": ["tests", "other"]}, [KEY, "other"]),
+        ("alias", hosted("triage") | {"projects": ["*"]}, [KEY, "other"]),
+    ],
+)
+def test_a_configured_route_belongs_to_the_project_of_its_targets(world, name, model, keys):
+    world.host(adapter(1), replace(adapter(1), name="rival", project="other"))
+
+    async def scenario():
+        async with world.gateway(models={name: model}):
+            for key in (KEY, "other"):
+                response = await world.chat({**HELLO, "model": name}, key)
+                assert response.status == (200 if key in keys else 404)
+                listed = await ask(
+                    world.app, "/v1/models", headers={"x-api-key": key, "authorization": ""}
+                )
+                assert (name in [each["id"] for each in listed.json()["data"]]) == (key in keys)
+
+    run(scenario())
+
+
+def test_an_adapters_template_has_the_rights_of_its_project(world):
+    async def scenario():
+        async with world.gateway():
+            assert await world.answer(BY_PROMPT) == "digest1: v1 3"
+            write_service_readers(world.readers, [ServiceAccess("routing", readers=("other",))])
+            refusal = await world.chat(BY_PROMPT)
+            assert (refusal.status, b"service routing" in refusal.body) == (403, True)
+
+    run(scenario())
+
+
+def test_an_unguarded_hosted_model_does_not_lift_the_guardrails_of_a_fallback(world):
+    world.host(replace(adapter(1), policy="none"))
+    cloud = {"provider": "cloud", "model": "echo", "priority": 1}
+    models = {"alias": TO_TRIAGE, "mixed": {"targets": [*TO_TRIAGE["targets"], cloud]}}
+    body = {"messages": [{"role": "user", "content": "ghp_" + "a1B2c3" * 6}]}
+
+    async def scenario():
+        async with world.gateway(models=models, providers={"cloud": {"schema": "echo"}}):
+            for model, status in {"triage": 200, "alias": 200, "mixed": 400, "smol": 400}.items():
+                assert (await world.chat(body | {"model": model})).status == status
+
+    run(scenario())
+
+
+def test_an_adapter_refuses_features_from_its_callers_unless_it_allows_them(world):
     body = {"prompt": {"id": "triage", "variables": {"customer": "c1", "count": 9}}}
 
     async def scenario():
         async with world.gateway():
-            assert await world.answer(body) == "digest1: v1 9"
-            world.host(replace(adapter(1), caller_features=False))
             assert (await world.chat(body)).status == 400
+            world.host(replace(adapter(1), caller_features=True))
+            assert await world.answer(body) == "digest1: v1 9"
             assert await world.answer(BY_PROMPT) == "digest1: v1 3"
 
     run(scenario())

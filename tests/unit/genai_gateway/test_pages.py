@@ -9,6 +9,7 @@ import yaml
 
 from tests.support.paths import ROOT
 from tondo.genai_gateway.config import read_config
+from tondo.genai_gateway.guardrails.policy import DEFAULT_POLICY
 from tondo.genai_gateway.money.price_data import PriceTable
 from tondo.genai_gateway.prompts.template import read_template
 
@@ -27,7 +28,8 @@ def test_the_examples_are_valid() -> None:
     config, clouds, prompt = blocks("reference/gateway.md")
     versions = {provider.auth: provider.api_version for provider in read_config(clouds).providers}
     assert versions == {"aws": "", "azure": "2024-10-21", "google": ""}
-    (policies,) = blocks("reference/guardrails.md")
+    default, policies = blocks("reference/guardrails.md")
+    assert read_config(default).policies["default"] == DEFAULT_POLICY
     assert read_config({**config, "policies": policies["policies"], "replicas": 3}).replicas == 3
     read = read_config({**config, **policies})
     assert read.routes["assistant"].policy == "standard"

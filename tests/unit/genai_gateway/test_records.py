@@ -59,8 +59,8 @@ def recorded(
 
 
 def test_a_whole_answer() -> None:
-    """Who asked whom, tokens, cost; without a policy nothing claims to be scanned."""
-    record = recorded(chat())
+    """Who asked whom, tokens, cost; without guardrails nothing claims to be scanned."""
+    record = recorded(chat(), route={"policy": "none"})
     assert (record.outcome, record.served) == ("answered", "server/upstream-model")
     assert (record.project, record.key, record.user) == ("p", "k", "u")
     assert (record.usage.input, record.usage.output) == (7, 3)

@@ -27,6 +27,7 @@ from tests.support.genai_gateway.gateway_world import (
 from tests.support.training.model_doubles import speak_openai
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.keys import Caller, Limits
+from tondo.genai_gateway.prompts.readers import ServiceAccess, write_service_readers
 from tondo.genai_gateway.prompts.store import PromptStore
 
 LATE: Json = {
@@ -40,6 +41,7 @@ LATE: Json = {
         "mean": {"type": "number", "feature": "carrier_delay:mean_3h"},
     },
     "settings": {"temperature": 0.25},
+    "caller_features": True,
     "features": {
         "service": "late",
         "entities": ["carrier"],
@@ -55,6 +57,12 @@ def palette(port: int) -> str:
     return f"http://127.0.0.1:{port}"
 
 
+def shared_service(folder: Path) -> Path:
+    """Writes a file of readers in which all projects may read the service ``late``."""
+    write_service_readers(folder / "readers.json", [ServiceAccess("late", readers=("*",))])
+    return folder / "readers.json"
+
+
 def called(
     folder: Path, path: str, body: Json, features: str = "", prompt: Json = LATE
 ) -> tuple[Got, Json]:
@@ -65,7 +73,8 @@ def called(
         config["features"] = {"base_url": features, "private": True}
     store = PromptStore(folder / "prompts")
     store.add("late", prompt)
-    (got,), asked = exchange(speak_openai, path, body, config=config, gateway={"prompts": store})
+    parts = {"prompts": store, "service_readers": shared_service(folder)}
+    (got,), asked = exchange(speak_openai, path, body, config=config, gateway=parts)
     return got, asked[-1].json() if asked else {}
 
 
@@ -171,7 +180,13 @@ def test_who_is_refused_costs_the_feature_store_nothing(tmp_path: Path) -> None:
             config["features"] = {"base_url": palette.url, "private": True}
             prompts = PromptStore(tmp_path)
             prompts.add("late", LATE)
-            app = open_test_gateway(config, prompts=prompts, callers=callers, clock=StoppedClock())
+            app = open_test_gateway(
+                config,
+                prompts=prompts,
+                callers=callers,
+                clock=StoppedClock(),
+                service_readers=shared_service(tmp_path),
+            )
             statuses = []
             for key in ("poor", "other", "once", "once"):
                 body = {"prompt": {"id": "late", "variables": GIVEN}}
@@ -201,7 +216,9 @@ def test_a_feature_store_that_is_away(tmp_path: Path, fault: str) -> None:
             config = echo() | {"features": {"base_url": url, "private": True}}
             prompts = PromptStore(tmp_path)
             prompts.add("late", LATE)
-            app = open_test_gateway(config, prompts=prompts)
+            app = open_test_gateway(
+                config, prompts=prompts, service_readers=shared_service(tmp_path)
+            )
             body: Json = {"prompt": {"id": "late", "variables": GIVEN}}
             away = await ask(app, "/v1/responses", body)
             body["prompt"]["variables"] = {"flight": "UA1", "mean": 2}

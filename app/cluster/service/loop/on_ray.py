@@ -85,6 +85,7 @@ from tondo.app.installation.other_nodes import (
 from tondo.app.installation.settings import Settings
 from tondo.app.llm.service.hosting.loop import host_language_models
 from tondo.app.llm.service.hosting.on_ray import forget_deployments
+from tondo.app.llm.service.prompt_rights import ReadersPublisher
 from tondo.app.llm.service.upkeep import spread_gateway
 from tondo.app.monitoring.service.regular_checks import PeriodicChecks
 from tondo.app.monitoring.service.served_check import consistency_gate
@@ -151,7 +152,8 @@ def build_plane(home: str) -> ControlPlane:
             ProxySync(platform, ledger).follow, _PROXY_POLL_INTERVAL_S, "cannot count requests"
         )
     alerting, outages = Alerting(platform, catalog), OutageDetector(platform, tables)
-    chores = _build_chores(platform, catalog, registry, alerting, outages, ledger)
+    publish_readers = ReadersPublisher(platform, catalog, registry)
+    chores = _build_chores(platform, catalog, registry, alerting, outages, ledger, publish_readers)
     validator = PackageValidator(
         platform.artifacts(),
         platform.library,
@@ -184,6 +186,7 @@ def build_plane(home: str) -> ControlPlane:
         has_proxy=haproxy_binary() is not None,
         require_primary=platform.require_primary,
         report_fenced=alerting.record_fenced,
+        after_change=publish_readers,
     )
 
 
@@ -194,6 +197,7 @@ def _build_chores(
     alerting: Alerting,
     outage_detector: OutageDetector,
     ledger: SloLedger,
+    publish_readers: ReadersPublisher,
 ) -> PeriodicTasks:
     clock, keep_logs_s = platform.clock, platform.settings.control.keep_logs_s
     maintenance_interval = platform.settings.lake.maintain_s * SECOND
@@ -213,6 +217,7 @@ def _build_chores(
     return PeriodicTasks(
         clock,
         {
+            "PublishReaders": (1, publish_readers),  # every step
             "MaintainLake": (maintenance_interval, partial(jobs.start, "maintain")),
             "TakeSnapshot": (10 * MINUTE, lambda: needs_snapshot() and jobs.start("snapshot")),
             "EndLostRun": (_CHORE_INTERVAL, partial(close_lost_runs, platform, catalog)),

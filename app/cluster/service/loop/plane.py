@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app.catalog.chains import chain_policies
+from tondo.app.catalog.data_rights import READ_KINDS, readable_subjects
 from tondo.app.catalog.definitions import build_library
 from tondo.app.catalog.deployment_status import (
     PENDING,
@@ -20,7 +21,6 @@ from tondo.app.catalog.deployment_status import (
     progress_from_status,
     status_from_progress,
 )
-from tondo.app.catalog.ownership import SERVED_KINDS, projects_by_subject
 from tondo.app.catalog.production import gate_block_reason, was_champion
 from tondo.app.catalog.resources import DEFINITIONS, StoredResource
 from tondo.app.catalog.run_status import has_active_run
@@ -99,6 +99,7 @@ class ControlPlane:
     instead of reading a shared path. ``report`` is called after each step with its error, or None.
     ``check_gpu`` refuses versions that cannot use a GPU. Dedicated replicas need ``has_proxy``.
     ``require_primary`` raises while this region may not write; ``report_fenced`` gets its error.
+    ``after_change`` runs before a command that changed the catalog returns.
     """
 
     catalog: Catalog
@@ -123,6 +124,7 @@ class ControlPlane:
     report: Callable[[Exception | None], None] = lambda error: None
     require_primary: Callable[[], None] = lambda: None
     report_fenced: Callable[[TondoError], None] = lambda error: None
+    after_change: Callable[[], None] = lambda: None
 
     def __post_init__(self) -> None:
         self._service = ControlService(self.catalog, self.gallery, self.sizes)
@@ -130,6 +132,7 @@ class ControlPlane:
         self._load_tracker = LoadTracker()
         self._idle_tracker = IdleTracker()
         self._gpu_models: set[str] = set()
+        self._subjects_by_revision: dict[str, Mapping[str, str]] = {}
         self._has_seen_replicas = False
         self._experiments = ExperimentReconciler(
             self.catalog, self.gallery, self.world, self._validate_version, self.clock
@@ -139,7 +142,14 @@ class ControlPlane:
     def ask(self, command: str, arguments: Mapping[str, Any]) -> Any:
         """Runs a control service command and returns its result."""
         self.require_primary()
-        return self._service.ask(command, arguments)
+        revision = self.catalog.revision()
+        result = self._service.ask(command, arguments)
+        if self.catalog.revision() != revision:
+            try:
+                self.after_change()
+            except Exception as error:  # the change is stored, and the next step tries again
+                _log.warning("cannot publish a change at once: %s", error)
+        return result
 
     def close(self) -> None:
         """Closes the catalog and model registry, releasing their writer locks."""
@@ -442,7 +452,10 @@ class ControlPlane:
         return estimated_bytes(self.artifacts.size(root_digest))
 
     def _projects(self) -> Mapping[str, str]:
-        projects = projects_by_subject(self.catalog.resources(*SERVED_KINDS))
+        if (revision := self.catalog.revision()) not in self._subjects_by_revision:
+            subjects = readable_subjects(self.catalog.resources(*READ_KINDS))
+            self._subjects_by_revision = {revision: subjects}
+        projects = dict(self._subjects_by_revision[revision])
         for subject in (f"features/{plan['name']}" for plan in self._adapter_services()):
             if owner := projects.get(subject.partition("@")[0]):
                 projects[subject] = owner

@@ -22,6 +22,7 @@ from tondo.app.followers.service.messages import NAME_PATTERN
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.tls import open_certificate
+from tondo.features.durations import SECOND
 from tondo.features.online.copying.store import FeatureCopy
 from tondo.features.online.store import OnlineReads
 from tondo.serving.logs import log_as_json
@@ -108,6 +109,7 @@ def create_follower(
 
     def export_metrics() -> None:
         export_age(exporter, platform, "tondo_follower_silence_s", follower.contacted_at)
+        exporter.level("tondo_follower_lease_s", (follower.lease.ends_at - clock.now()) / SECOND)
         exporter.level("tondo_follower_unsent_bytes", outbox.used_bytes)
         exporter.level("tondo_follower_dropped_predictions", follower.dropped_predictions())
         export_age(exporter, platform, "tondo_features_age_s", follower.updated_at)

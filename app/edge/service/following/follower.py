@@ -3,6 +3,9 @@
 Three threads share the work, so that a long download or upload delays neither revoked keys nor the
 heartbeat. An erasure is confirmed once the features have been updated *and* every prediction from
 before that has been delivered.
+
+A response renews the lease only once its keys and erasures are in force here. So however the
+follower fails, it serves a revoked key or an erased entity for no longer than one lease.
 """
 
 from __future__ import annotations
@@ -16,7 +19,7 @@ from typing import Any, Literal
 import orjson
 
 from tondo.app.edge.service.following.connection import PlatformConnection
-from tondo.app.edge.service.following.record import RecordFile
+from tondo.app.edge.service.following.record import DEFAULT_LEASE, RecordFile
 from tondo.app.edge.service.following.updates import Updater, UpdateResult
 from tondo.app.errors import Conflict, NotFound, TondoError, Unavailable
 from tondo.app.followers.results import FollowerState
@@ -26,6 +29,7 @@ from tondo.features.durations import MINUTE, SECOND
 from tondo.features.system.boundary import wrap_error
 from tondo.features.system.files import write_private_file
 from tondo.serving.arms.split import CURRENT_ARM
+from tondo.serving.lease import Lease
 from tondo.serving.models.desired import DesiredState
 from tondo.serving.prediction_logs.outbox import Outbox
 from tondo.serving.replica import Replica
@@ -37,6 +41,7 @@ _SLOW_UPDATE = MINUTE
 _SAVE_INTERVAL = MINUTE
 _DROP_MEMORY = 10 * MINUTE
 """How long dropped predictions count as a problem. It exceeds the default delay of the alert."""
+_POLLS_PER_LEASE = 3
 _FINAL_DELIVERY_S = 10.0
 _MAX_PROBLEMS, _MAX_PROBLEM_LENGTH = 20, 1_000
 _log = logging.getLogger("tondo.follower")
@@ -90,9 +95,12 @@ class Follower:
         )
         self.updated_at, self._dropped_before = record.record.updated_at, record.record.dropped
         self.contacted_at = self.updated_at or self._clock.now()
+        self.lease = Lease(record.record.lease_starts_at, record.record.lease_ends_at)
+        self._lease_lock = threading.Lock()
         self.removal: TondoError | None = None
         self.on_removed: Callable[[], None] = lambda: None
         self._latest: _Received | None = None
+        self._enforced: _Received | None = None
         self._result = UpdateResult()
         self._updating_since: int | None = None
         self._errors: dict[str, TondoError | None] = {}
@@ -103,6 +111,16 @@ class Follower:
         self._delivery_lock, self._erasure_lock = threading.Lock(), threading.Lock()
         self._stop = threading.Event()
         self._wake = {task: threading.Event() for task in ("heartbeat", "update", "deliver")}
+
+    @property
+    def lease(self) -> Lease:
+        """The period in which the replica accepts requests."""
+        return self._replica.predictor.lease or Lease()
+
+    @lease.setter
+    def lease(self, lease: Lease) -> None:
+        """Takes effect with the next request."""
+        self._replica.predictor.lease = lease
 
     def first_update(self) -> None:
         """Blocks until there is something to serve. Raises if the platform refuses the follower."""
@@ -154,12 +172,18 @@ class Follower:
                 f"follower {self._record.record.name} was removed from the platform",
                 f"Delete {self._home.root}, which may have data that was erased since.",
             )
+            with self._lease_lock:
+                self._enforced, self.lease = None, Lease()
+            self._attempt("saving the counters", self._save_counters)
             self.on_removed()
             return
-        self._attempt("saving the API keys", lambda: self._save_keys(state))
+        has_keys = self._attempt("saving the API keys", lambda: self._save_keys(state))
         self._updater.allow_splits(each.model for each in DesiredState.of(state["serving"]).splits)
         is_first, self._latest, self.contacted_at = self._latest is None, _Received(state, now), now
-        self._attempt("hiding erased keys", lambda: self._hide_pending_erasures(None))
+        is_hidden = self._attempt("hiding erased keys", lambda: self._hide_pending_erasures(None))
+        if has_keys and is_hidden:
+            self._enforced = self._latest
+            self._renew_lease()
         self._wake["update"].set()
         if had_failed or is_first:
             self._wake["deliver"].set()
@@ -187,6 +211,7 @@ class Follower:
             if erasures - self._purged:
                 self._wake["deliver"].set()
             self._purged = erasures
+            self._renew_lease()
 
     def deliver(self) -> None:
         """Sends the log, and then confirms the erasures whose features were already gone."""
@@ -219,6 +244,8 @@ class Follower:
             problems.append("an update has been running for more than a minute")
         if damaged_count := self._damaged_batches + self._outbox.damaged_files:
             problems.append(f"batches of predictions that were damaged on disk: {damaged_count:,}")
+        if self.lease.ends_at and not self.lease.is_valid(self._clock.now()):
+            problems.append("its lease has ended, so it refuses requests")
         if self._has_dropped_recently():
             problems.append("predictions were dropped from the log")
         return {
@@ -234,6 +261,7 @@ class Follower:
             "dropped_predictions": self.dropped_predictions(),
             "problems": [text[:_MAX_PROBLEM_LENGTH] for text in problems[:_MAX_PROBLEMS]],
             "confirmed": sorted(self._confirmed),
+            "lease_left": max(self.lease.ends_at - self._clock.now(), 0),
         }
 
     def _has_dropped_recently(self) -> bool:
@@ -274,17 +302,41 @@ class Follower:
                 written = encode_pending(pending)
             self._pending = written
 
+    def _renew_lease(self) -> None:
+        """Takes the lease of the last enforced response, unless erased features are still here."""
+        with self._lease_lock:
+            received = self._enforced
+            if received is None or not self._purged.issuperset(received.state["erasures"]):
+                return
+            if not self.lease.is_valid(self._clock.now()) and self._replica.refresh_erasures:
+                self._replica.refresh_erasures(True)  # before the first request gets in again
+            start = received.requested_at
+            self.lease = Lease(start, start + received.state.get("lease", DEFAULT_LEASE))
+        self._attempt("saving the counters", self._save_counters)
+
     def _save_counters(self, *, force: bool = False) -> None:
-        saved, dropped = self._record.record, self.dropped_predictions()
-        is_due = force or self.updated_at - saved.updated_at > _SAVE_INTERVAL
-        if is_due or dropped != saved.dropped:
-            self._record.update(updated_at=self.updated_at, dropped=dropped)
+        with self._lease_lock:  # so that an older lease never overwrites a newer one
+            saved, dropped, lease = self._record.record, self.dropped_predictions(), self.lease
+            # After a crash, the saved lease may be a little shorter, but never longer.
+            slack = min(_SAVE_INTERVAL, (lease.ends_at - lease.starts_at) // 10)
+            has_lease = 0 <= lease.ends_at - saved.lease_ends_at <= slack
+            is_due = force or self.updated_at - saved.updated_at > _SAVE_INTERVAL
+            if is_due or not has_lease or dropped != saved.dropped:
+                self._record.update(
+                    updated_at=self.updated_at,
+                    dropped=dropped,
+                    lease_starts_at=lease.starts_at,
+                    lease_ends_at=lease.ends_at,
+                )
 
     def _repeat(self, name: str, interval_s: float) -> None:
         while not self._stop.is_set():
             self._wake[name].clear()
             has_succeeded = self.run_task(name)
-            self._wake[name].wait(interval_s if has_succeeded else self._options.poll / SECOND)
+            wait_s = interval_s if has_succeeded else self._options.poll / SECOND
+            if name == "heartbeat" and (length := self.lease.ends_at - self.lease.starts_at):
+                wait_s = min(wait_s, length / SECOND / _POLLS_PER_LEASE)
+            self._wake[name].wait(wait_s)
 
     def _attempt(self, name: str, action: Callable[[], None]) -> bool:
         """Runs an action, and keeps its error for the log and the next report."""

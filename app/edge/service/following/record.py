@@ -12,9 +12,12 @@ from uuid import uuid4
 import orjson
 
 from tondo.app.errors import BadInput, Conflict, DamagedData
+from tondo.features.durations import DAY
 from tondo.features.system.files import write_private_file
 
-_FORMAT = 1
+_FORMAT = 2
+DEFAULT_LEASE = DAY
+"""The lease of a copy whose platform stated none, because its release had no leases."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,6 +28,8 @@ class FollowerRecord:
         signer: The platform's signing key, once it has responded.
         updated_at: When the copy of the features was last known to be current (UTC µs).
         dropped: The number of predictions that were ever dropped from the log.
+        lease_starts_at: When it last had the platform's keys and erasures (UTC µs).
+        lease_ends_at: When it must stop serving, unless it renews the lease (UTC µs).
     """
 
     id: str
@@ -32,6 +37,8 @@ class FollowerRecord:
     signer: str = ""
     updated_at: int = 0
     dropped: int = 0
+    lease_starts_at: int = 0
+    lease_ends_at: int = 0
 
 
 class RecordFile:
@@ -52,9 +59,10 @@ class RecordFile:
     def update(self, **changes: Any) -> None:
         """Changes fields, and saves the record durably."""
         with self._lock:
-            self.record = replace(self.record, **changes)
-            text = orjson.dumps({"format": _FORMAT, **asdict(self.record)}).decode()
+            record = replace(self.record, **changes)
+            text = orjson.dumps({"format": _FORMAT, **asdict(record)}).decode()
             write_private_file(self._path, text)
+            self.record = record  # only now, so that a failed write is repeated
 
     def check_signer(self, trusted: Collection[str], key: str) -> None:
         """Raises BadInput unless a key is trusted. Without any, the first one seen is trusted."""
@@ -69,7 +77,10 @@ class RecordFile:
     def _read(self) -> FollowerRecord | None:
         try:
             data = orjson.loads(self._path.read_bytes())
-            if data.pop("format") != _FORMAT:
+            version = data.pop("format")
+            if version == 1 and (updated_at := data["updated_at"]):
+                data |= {"lease_starts_at": updated_at, "lease_ends_at": updated_at + DEFAULT_LEASE}
+            if version not in (1, _FORMAT):
                 raise Conflict(f"{self._path} was written by a newer release", "Upgrade Tondo.")
             return FollowerRecord(**data)
         except FileNotFoundError:

@@ -84,7 +84,8 @@ class HostingController:
             name = stored.resource.name
             base, detail = self._reconcile_model(stored, observations.get(name))
             bases[name] = base
-            routes.append(_route(name, name, base.spec.policy, base.health))
+            route = _route(name, name, base.spec.policy, base.health)
+            routes.append(replace(route, project=stored.resource.project))
             statuses.append((stored, _with_gateway(base.health, routes[-1], gateway), detail))
         for stored in adapters:
             if base_of_adapter := bases.get(stored.resource.spec["base"]):
@@ -205,7 +206,7 @@ class HostingController:
         route = replace(
             route,
             project=resource.project,
-            caller_features=resource.spec.get("caller_features", True),
+            caller_features=resource.spec.get("caller_features", False),
         )
         if serving is None:
             return replace(route, problem=health.message, hint=health.hint), health

@@ -15,6 +15,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.installation.services import GATEWAY, enabled_services
 from tondo.features.values.yaml_text import read_yaml_text
+from tondo.genai_gateway.guardrails.policy import DEFAULT_POLICY, NO_POLICY
 from tondo.genai_gateway.hosting.routes import UNDEFINED_POLICY_HINT, HostedModel
 from tondo.genai_gateway.prompts.store import PromptStore
 
@@ -56,4 +57,8 @@ def read_gateway_facts(platform: Platform) -> GatewayFacts:
 @lru_cache(1)
 def _read_names(path: Path, modified_at: int) -> tuple[dict[str, object], list[str]]:
     data = read_yaml_text(path.read_text())
-    return dict(data.get("models") or {}), [*(data.get("policies") or ())]
+    return dict(data.get("models") or {}), [
+        DEFAULT_POLICY.name,
+        NO_POLICY,
+        *(data.get("policies") or ()),
+    ]

@@ -28,18 +28,12 @@ def work_folder(run_folder: Path) -> Iterator[Path]:
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def remove_backtest_leftovers(runs_folder: Path, *, all_predictions: bool = False) -> None:
-    """Deletes the rows that killed backtests left behind, and predictions older than a day.
-
-    An erasure deletes ``all_predictions``, since a key can also be a label or the name of a class.
-    It also deletes the answers of language models, which can mention anyone.
-    """
+def remove_backtest_leftovers(runs_folder: Path) -> None:
+    """Deletes the rows that killed backtests left behind, and predictions older than a day."""
     for folder in list(runs_folder.glob(f"*/{_WORK_FOLDER}")):
         if not is_run_active(folder.parent):
             shutil.rmtree(folder, ignore_errors=True)
-    for path in runs_folder.glob(f"*/{ANSWERS_FILE}") if all_predictions else ():
-        path.unlink(missing_ok=True)
     for path in runs_folder.glob(f"*/{PREDICTIONS_FILE}"):
         with suppress(FileNotFoundError):
-            if all_predictions or path.stat().st_mtime < time.time() - _KEEP_PREDICTIONS_S:
+            if path.stat().st_mtime < time.time() - _KEEP_PREDICTIONS_S:
                 path.unlink()

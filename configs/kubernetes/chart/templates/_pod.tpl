@@ -88,6 +88,10 @@ spec:
     image: {{ $image }}
     resources: {{ toJson .group.resources }}
     {{- include "tondo.container" .root | nindent 4 }}
+    {{- if not $hasStorage }}
+    # The kubelet has just opened its files to the group, and `tondo env` closes them again.
+    - {name: home, mountPath: /var/lib/tondo}
+    {{- end }}
     command: [bash, -ec]
     args:
     - |
@@ -96,12 +100,15 @@ spec:
       install -m 600 /etc/tondo/secrets/ray-token ~/.ray/auth_token
       # Without this file, Ray's head queries the metadata addresses of several clouds.
       echo '{}' > ~/ray_bootstrap_config.yaml
-      {{- with .address }}
-      # Workers use the Service's full name. The first search domain is NAMESPACE.svc.DOMAIN.
+      # The first search domain is NAMESPACE.svc.DOMAIN.
       domain=$(awk '$1 == "search" {print $2}' /etc/resolv.conf)
+      {{- with .address }}
+      # Workers use the Service's full name.
       tondo env --name "{{ . }}.$domain" > "$BASH_ENV"
       {{- else }}
-      tondo env > "$BASH_ENV"
+      # Clients use any name of the Service.
+      service={{ $release }}{{ if eq .name "tier-1" }}-tier-1{{ end }} namespace=${domain%%.*}
+      tondo env --name=$service{,.$namespace,.$namespace.svc,.$domain} > "$BASH_ENV"
       {{- end }}
   containers:
   - name: ray-{{ if .name }}worker{{ else }}head{{ end }}

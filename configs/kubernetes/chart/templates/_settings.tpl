@@ -9,11 +9,28 @@
 {{- if .Values.tls.nodeCaSecret }}
 {{- $chart = merge $chart (dict "tls" (dict "node_ca_file" "/etc/tondo/node-ca/tls.crt" "node_ca_key_file" "/etc/tondo/node-ca/tls.key")) }}
 {{- end }}
+{{- if include "tondo.isBehindIngress" . }}
+{{- $chart = merge $chart (dict "tls" (dict "proxy" true)) }}
+{{- end }}
 {{- merge $chart .Values.settings | toJson }}
 {{- end }}
 
+{{- define "tondo.hasCertificate" }}
+{{- if or .Values.tls.secret (dig "tls" "certificate_file" "" .Values.settings) }}true{{ end }}
+{{- end }}
+
+{{/* Whether the only way in from outside the cluster is an Ingress that ends TLS for the pods. */}}
+{{- define "tondo.isBehindIngress" }}
+{{- $ingress := .Values.ingress | default (dict) }}
+{{- if and (and $ingress.host $ingress.tlsSecret) (eq .Values.service.type "ClusterIP") }}
+{{- if not (include "tondo.hasCertificate" .) }}true{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* Without a certificate or a proxy, each pod generates a certificate. */}}
 {{- define "tondo.scheme" }}
-{{- if or .Values.tls.secret (dig "tls" "certificate_file" "" .Values.settings) }}https{{ else }}http{{ end }}
+{{- $hasProxy := or (include "tondo.isBehindIngress" .) (dig "tls" "proxy" false .Values.settings) }}
+{{- if and $hasProxy (not (include "tondo.hasCertificate" .)) }}http{{ else }}https{{ end }}
 {{- end }}
 
 {{- define "tondo.validate" }}
@@ -23,6 +40,11 @@
 {{- end }}
 {{- if and (dig "serving" "reserved_nodes" false $settings) (not (hasKey .Values.pools "tier-1")) }}
 {{- fail "serving.reserved_nodes needs a pool for tier 1: add pools.tier-1, as in configs/kubernetes/large.yaml" }}
+{{- end }}
+{{- if and (dig "host" "" (.Values.ingress | default (dict))) (eq (include "tondo.scheme" .) "https") }}
+{{- if not (include "tondo.hasCertificate" .) }}
+{{- fail "API keys could reach the pods without TLS: set ingress.tlsSecret and keep service.type ClusterIP, or set settings.tls.proxy=true if your proxy gets its certificate in another way" }}
+{{- end }}
 {{- end }}
 {{- if gt (len .Release.Name) 40 }}
 {{- fail "the release's name is too long for KubeRay: use at most 40 characters" }}

@@ -89,6 +89,7 @@ BODIES: dict[tuple[str, str], dict[str, Any]] = {
     ("POST", "/code/missing"): {"digests": [CODE.digest]},
     ("POST", "/erasures"): {"entity": "nobody", "keys": [["a"]]},
     ("POST", "/erasures/entity"): {"entity": "card"},
+    ("POST", "/erasures/readmit"): {"entity": "card", "keys": [["a"]]},
     ("POST", "/erasures/plan"): {"entity": "card", "keys": [["a"]]},
     ("POST", "/plan"): {"resources": []},
     ("POST", "/diff"): {"resources": []},
@@ -127,7 +128,7 @@ BODIES: dict[tuple[str, str], dict[str, Any]] = {
     ("POST", "/llm/prompts/{prompt}/label"): {"label": "test"},
     ("POST", "/tables/maintenance"): {"dryRun": True},
     ("POST", "/silences"): {"resource": "Deployment/fraud", "for": "1h"},
-    ("POST", "/keys"): {"name": "another"},
+    ("POST", "/keys"): {"name": "another", "projects": ["shop"]},
     ("POST", "/mcp"): {"jsonrpc": "2.0", "id": 1, "method": "tools/list"},
 }
 FOLLOWING = (

@@ -44,7 +44,7 @@ def version_of(family: str, **more: Any) -> ModelVersion:
         ("shop", "shop.*", True),
         ("ads", "*", False),
         ("ads", "shop.frau?", False),
-        ("ads", FAMILY, True),
+        ("ads", FAMILY, False),
     ],
 )
 def test_a_pattern_stays_within_the_project(

@@ -23,7 +23,7 @@ def test_a_restored_home_answers_as_before(shop: Path, tondo: Tondo) -> None:
     """Whatever happened to the home since, even if nothing is left of it."""
     assert tondo("backup", "../backups").code == 0
     shutil.rmtree(shop / ".tondo")
-    ran = tondo("restore", "../backups", "-o", "json")
+    ran = tondo("restore", "../backups", "--yes", "-o", "json")
     assert (ran.code, ran.data) == (0, [])
     for read in ANSWERS["reads"]:
         said = tondo(*read["run"], "-o", "json")
@@ -65,7 +65,7 @@ def test_a_restored_home_has_no_revoked_key(shop: Path, tondo: Tondo) -> None:
     assert [key["name"] for key in tondo("keys", "list", "-o", "json").data] == ["checkout", "new"]
     assert tondo("audit", "--of", "platform", "-o", "json").data[-1]["action"] == "restore"
     shutil.rmtree(open_platform().home.root)
-    assert tondo("restore", "../backups").code == 0
+    assert tondo("restore", "../backups", "--yes").code == 0
     assert [key["name"] for key in tondo("keys", "list", "-o", "json").data] == [
         "checkout",
         "leaked",

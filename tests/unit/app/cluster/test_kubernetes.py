@@ -123,6 +123,35 @@ def test_pods_read_the_same_settings(objects: Objects, tmp_path: Path) -> None:
     }
 
 
+INGRESS = "ingress: {host: tondo.example.com, tlsSecret: public}\n"
+
+
+@pytest.mark.parametrize(
+    ("values", "has_proxy"),
+    [("{}", False), (INGRESS, True), (INGRESS + "tls: {secret: own}", False)],
+)
+def test_pods_serve_tls_unless_an_ingress_does(values: str, has_proxy: bool, tmp_path: Path):
+    (file := tmp_path / "values.yaml").write_text(values)
+    objects = exported(tmp_path, {}, file)
+    pod = groups(objects)["serving"]["template"]
+    file.write_text(pod["metadata"]["annotations"]["tondo/settings"])
+    settings = load_settings(file, {})
+    assert (settings.tls.proxy, settings.serves_tls) == (has_proxy, not has_proxy)
+    scheme = pod["spec"]["containers"][0]["readinessProbe"]["httpGet"]["scheme"].lower()
+    port_name = objects["Service", "tondo"]["spec"]["ports"][0]["name"]
+    assert scheme == port_name == ("http" if has_proxy else "https")
+
+
+@pytest.mark.parametrize(
+    "values", ["ingress: {host: tondo.example.com}", INGRESS + "service: {type: LoadBalancer}"]
+)
+def test_a_way_in_without_tls_needs_a_declared_proxy(values: str, tmp_path: Path) -> None:
+    (file := tmp_path / "values.yaml").write_text(values)
+    with pytest.raises(BadInput, match="without TLS"):
+        exported(tmp_path, {}, file)
+    assert ("Ingress", "tondo") in exported(tmp_path, {"TONDO_TLS_PROXY": "true"}, file)
+
+
 REDIS = {
     "TONDO_STREAM_LOG": "redis",
     "TONDO_STREAM_REDIS_URL": "rediss://ray@redis.data:6380/2",

@@ -25,7 +25,6 @@ from tests.conftest import Tondo
 from tests.support.app.installation import wait_until
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
-from tondo.app.access.keys import ensure_operator_key
 from tondo.app.access.provider_secrets import load_provider_secrets
 from tondo.app.cluster.service.down import down
 from tondo.app.cluster.service.head import head_environment
@@ -403,13 +402,13 @@ def _keys_in(environment: Mapping[str, str]) -> set[str]:
 
 
 def test_a_new_home_is_private(tondo: Tondo) -> None:
-    """It gets keys and all data; the doctor says so of one that others can read."""
+    """It gets keys and all data; any command closes one that others can read."""
     home = open_platform().home
     assert tondo("keys", "create", "ci").code == 0
     assert home.root.stat().st_mode & 0o777 == 0o700
     home.root.chmod(0o755)
-    (found,) = (row for row in tondo("doctor", "-o", "json").data if row["check"] == "home")
-    assert (found["state"], found["hint"]) == ("notice", f"Run: chmod 700 {home.root}")
+    assert tondo("keys", "list").code == 0
+    assert home.root.stat().st_mode & 0o777 == 0o700
 
 
 @pytest.mark.thorough
@@ -468,14 +467,14 @@ def test_a_healthy_installation_has_nothing_broken(platform: Platform) -> None:
     assert {"python", "packages", "home", "disk", "online store", "lake", "operator key"} <= names
 
 
-def test_the_doctor_sees_a_key_that_others_can_read(platform: Platform) -> None:
-    """An operator key of mode 644, or one that is not in force, is broken and can be mended."""
+def test_the_doctor_checks_the_operator_key(platform: Platform) -> None:
+    """One of mode 644 becomes private. One that is not in force is broken and can be mended."""
     path = platform.home.operator_key
     path.parent.mkdir(parents=True)
     path.write_text(platform.keys().create("operator"))
     path.chmod(0o644)
     found = {f.check: f for f in run_doctor_checks(platform)}["operator key"]
-    assert (found.state, found.hint) == ("broken", f"Run: chmod 600 {path}")
+    assert (found.state, path.stat().st_mode & 0o777) == ("ok", 0o600)
     path.chmod(0o600)
     assert {f.check: f for f in run_doctor_checks(platform)}["operator key"].state == "ok"
     platform.keys().revoke("operator")
@@ -499,22 +498,13 @@ def _mended(platform: Platform, finding: CheckOutcome) -> list[CheckOutcome]:
 
 @pytest.mark.thorough
 def test_the_command_of_a_finding_mends_it(
-    platform: Platform, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    platform: Platform, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Run as it stands, by a shell, it leaves nothing to complain of."""
-    token, key = tmp_path / "a token", platform.home.operator_key
-    ensure_operator_key(platform.keys(), key)
-    for path in (token, key):
-        path.touch()
-        path.chmod(0o644)
-    monkeypatch.setenv("RAY_AUTH_TOKEN_PATH", str(token))
-    monkeypatch.setenv("TONDO_HTTP_HOST", "0.0.0.0")
     with socket.create_server(("127.0.0.1", platform.settings.dashboard.port)):
         found = {f.check: f for f in run_doctor_checks(open_platform()) if f.state != "ok"}
         port = f"port {platform.settings.dashboard.port}"
-        assert {"operator key", "predictions", "ray token", port} <= found.keys()
-        for check in ("operator key", "predictions", "ray token", port):
-            assert _mended(platform, found[check]) == [], found[check]
+        assert _mended(platform, found[port]) == [], found[port]
     monkeypatch.setenv("RAY_AUTH_MODE", "disabled")
     (exposed,) = [f for f in run_doctor_checks(open_platform()) if f.check == "ray token"]
     assert (exposed.state, _mended(platform, exposed)) == ("notice", [])

@@ -19,7 +19,7 @@ from tondo.app.diagnostics.service.dashboards import load_metric_descriptions
 
 ROOMS = ("actors", "app", "features", "genai_gateway", "serving")
 IN_CODE = re.compile(
-    r'"(tondo_[a-z_]+_(?:total|ms|share|loaded|bytes|age_s|silence_s|predictions))"'
+    r'"(tondo_[a-z_]+_(?:total|ms|share|loaded|bytes|age_s|silence_s|lease_s|predictions))"'
 )
 STREAMS = {f"tondo_stream_{n}" for n in ("behind_seconds", "lag_seconds", "backlog_events")}
 STREAMS |= {"tondo_stream_quarantined_events"}

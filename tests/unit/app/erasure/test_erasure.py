@@ -41,6 +41,7 @@ from tondo.app.erasure.service.job import erase, parse_subject
 from tondo.app.erasure.service.locations import erase_from_checkpoint
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform, open_platform
+from tondo.app.times import format_time
 from tondo.features.algebra.view import event_ids
 from tondo.features.offline.ingest import ERASED_AT_KEY
 from tondo.features.offline.training_set import (
@@ -155,10 +156,14 @@ def test_training_sets_say_that_they_are_erased(erased: Platform, tmp_path: Path
 
 
 def test_the_stream_goes_on(erased: Platform, tondo: Tondo, tmp_path: Path) -> None:
-    """What was erased stays gone, what comes next counts from there, and a resend is new."""
+    """What was erased stays gone, what comes next counts from there, also under an erased id."""
     before = values_of(erased, "c2")
     path = write_csv(tmp_path / "d.csv", taps("b", 4, KEY)[3:])
-    assert tondo("features", "ingest", "taps", path, "--stream").code == 0
+    header, old_row = path.read_text().splitlines()
+    new_row = old_row.replace("2013-11-01T11:00:00Z", format_time(erased.clock.now()))
+    path.write_text("\n".join([header, old_row, new_row]))
+    result = tondo("features", "ingest", "taps", path, "--stream", "-o", "json").data
+    assert (result["rows"], result["erased"], result["duplicates"]) == (1, 1, 0)
     assert values_of(erased, "c2") == before
     log = erased.event_log("taps", 2)
     events = [event for p in range(2) for event in log.read(p, 0, 999)]

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from tests.support.app.erasure_teams import SCHEMA, resources, source, view
+from tondo.app.catalog.inventory import Inventory
+from tondo.app.catalog.key_lineage import KeyLineage
 from tondo.app.catalog.resources import Resource, StoredResource, make
-from tondo.app.erasure.service.inventory import Inventory
-from tondo.app.erasure.service.lineage import KeyLineage
 from tondo.features import Entity, FeatureService, RequestView, ref
 
 CARD, RIVAL = Entity("card", key="card"), Entity("rival", key="card")

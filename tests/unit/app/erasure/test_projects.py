@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shlex
 import subprocess
@@ -88,7 +89,7 @@ def test_another_entity_with_the_same_key_keeps_every_byte(
     assert "affects project ann" in ran.err
     assert {name: digest for name, digest in digests(home).items() if is_bobs(name)} == before
     assert held(home, KEY) == with_key
-    assert not (home / "statistics/ann_tapping.json").exists()
+    assert json.loads((home / "statistics/ann_tapping.json").read_text())["rows"] == 12
     (row,) = ran.data["backups"]
     assert (row["rows"] > 0, row["left"]) == (True, "")
     assert [is_bobs(name) for name in held(tmp_path / "backups", KEY)] == [True] * in_backup

@@ -109,7 +109,7 @@ def test_leftovers_in_the_home_and_a_backup_are_one_failure(
 
 @pytest.mark.sampled
 @pytest.mark.parametrize(("folder", "is_undone"), [("backups", False), ("copy", True)])
-def test_restore_asks_for_an_erasure_again_unless_it_cleaned_that_backup(
+def test_restore_repeats_an_erasure_unless_it_cleaned_that_backup(
     platform: Platform, tondo: Tondo, tmp_path: Path, folder: str, is_undone: bool
 ) -> None:
     """A copy from before the erasure has the same name, and still has the key."""
@@ -119,7 +119,7 @@ def test_restore_asks_for_an_erasure_again_unless_it_cleaned_that_backup(
     assert tondo(*ERASE).code == 0
     lost = tondo("restore", tmp_path / folder, "-o", "json").data
     assert ("erasure" in [row["what"] for row in lost]) == is_undone
-    assert bool(held(platform.home.root, KEY)) == is_undone
+    assert held(platform.home.root, KEY) == []
 
 
 def test_cleaning_only_a_backup_works_with_a_proof_of_an_earlier_release(

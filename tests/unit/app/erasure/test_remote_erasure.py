@@ -39,6 +39,7 @@ pairs = f.FeatureView("pairs", entity=pair, source=orders, features={"n": f.coun
 PROJECT = "apiVersion: tondo/v1\nkind: Project\nmetadata: {name: %s}\nspec: {owner: ann}"
 KEY = "leaving-customer"
 ERASE = ("features", "erase", "customer", "--key", f"customer={KEY}", "-o", "json")
+READMIT = ("features", "readmit", *ERASE[2:])
 ERASURES = ("features", "erasures", "-o", "json")
 
 
@@ -164,9 +165,18 @@ def test_another_project_needs_the_flag(platform, remote, tondo, tmp_path, monke
     assert "accepted" in tondo(*shlex.split(ran.err.partition("Run: tondo")[2])).out
 
 
+def test_a_key_is_readmitted_only_after_its_erasure(platform, remote, tondo):
+    assert "no erasure of customer has such a key" in tondo(*READMIT).err
+    with background_job(platform):
+        assert tondo(*ERASE, "--yes").code == 0
+    assert tondo(*READMIT).data == {"entity": "customer", "keys": 1}
+    assert "no secret is missing" in tondo(*ERASURES, "--forget-lost").err
+
+
 def test_it_is_for_operators_and_not_for_agents(platform, remote, tondo, monkeypatch):
     monkeypatch.setenv("TONDO_API_KEY", platform.keys().create("ann", role="owner"))
-    for command in ((*ERASE, "--yes"), ERASURES, (*ERASURES, "--resume")):
+    listings = ERASURES, (*ERASURES, "--resume"), (*ERASURES, "--forget-lost")
+    for command in ((*ERASE, "--yes"), READMIT, *listings):
         ran = tondo(*command)
         assert (ran.code, "operator" in ran.err) == (1, True)
     assert not [name for name, tool in TOOLS.items() if "erasure" in tool.operation.path]

@@ -1,8 +1,8 @@
 """The request fields of ``including_request()`` hold the same keys as the source's columns."""
 
 import tondo.features as f
-from tondo.app.erasure.service.inventory import Inventory
-from tondo.app.erasure.service.lineage import KeyLineage
+from tondo.app.catalog.inventory import Inventory
+from tondo.app.catalog.key_lineage import KeyLineage
 
 
 def test_a_key_is_found_in_the_requests_of_another_project():

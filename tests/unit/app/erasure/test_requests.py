@@ -243,10 +243,11 @@ def test_a_key_that_a_stream_joined_leaves_no_trace(platform, tondo, keys, tmp_p
     assert held(platform.home.root, "leaving-customer") == []
 
 
-def test_outage_snapshots_are_rebuilt_under_their_readers(platform, tondo, keys, monkeypatch):
+@pytest.mark.parametrize("is_live", [True, False])
+def test_outage_snapshots_keep_all_other_entities(platform, tondo, keys, monkeypatch, is_live):
     store, cut = LmdbStore(platform.home.outage), platform.clock.now()
     monkeypatch.setattr(Platform, "outage_store", lambda _: store)
-    monkeypatch.setattr(ErasureRuntime, "is_live", True)
+    monkeypatch.setattr(ErasureRuntime, "is_live", is_live)
     for view in VIEWS:
         materialize(platform.library().view(view), platform.lake(), store, cut, now=cut)
     assert tondo(*ERASE, "--keys", keys).code == 0

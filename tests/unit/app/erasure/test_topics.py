@@ -41,6 +41,8 @@ buying = f.FeatureView("buying", entity=buyer, source=orders, features={"n": f.c
     [
         *((place, ("buyer-77", "buyer-770")) for place in ("history", "log", "log and lake")),
         ("log and lake", ("jörg@example.com", "björg@example.com")),
+        ("log and lake", ("ann@example.com", "jo.ann@example.com")),
+        ("history", ("buyer-77", "buyer-77-b")),
     ],
 )
 def test_only_the_entitys_dead_letters_are_erased(tmp_path, monkeypatch, place, keys):
@@ -83,6 +85,20 @@ def test_only_the_entitys_dead_letters_are_erased(tmp_path, monkeypatch, place, 
     assert [(letter["__key"], letter["__value"]) for letter in letters] == pairs[4:]
     with closing(feeds.open_feed(str(platform.home.root), 0, source)) as feed:
         assert [n for why, n in feed.replay()["reasons"].items() if "erased" in why] == [4]
+
+
+@pytest.mark.parametrize(
+    ("value", "is_erased"),
+    [
+        (b'{"buyer": "b2", "order": "b1-001"}', False),
+        (b'{"buyer": "b2", "note": "shelf b1"}', False),
+        (b'{"buyer": "b2", "referrer": "b1"}', True),
+    ],
+)
+def test_a_dead_letter_of_another_entity_goes_only_if_a_field_is_the_key(value, is_erased):
+    subject = Subject.from_key(Entity("buyer", key="buyer"), ["b1"])
+    letters = pa.table({"buyer": ["b2", None], "__value": [value] * 2})
+    assert match_dead_letters(subject, letters).to_pylist() == [is_erased, True]
 
 
 @given(st.integers(-(2**63), 2**63 - 1) | st.text(min_size=1, max_size=80))

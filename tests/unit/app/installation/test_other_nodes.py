@@ -94,7 +94,8 @@ def test_prompts_and_gateway_keys_are_copied_and_removed(ray: Ray, homes: dict[s
     prompts, copies = PromptStore(head / "prompts"), PromptStore(worker / "prompts")
     for name, text in (("hi", "shared"), ("shop/hi", "Grüß dich"), ("shop/hi", "newer")):
         prompts.add(name, {"model": "m", "messages": [{"role": "user", "content": text}]})
-    for name in ("gateway.yaml", "keys.json", "hosted.json", "ledger.db"):
+    files = {"gateway.yaml", "keys.json", "hosted.json", "readers.json", "pseudonym.key"}
+    for name in (*files, "ledger.db"):
         (head / name).write_bytes(b"\xff")
     ray.here = OTHER
 
@@ -106,7 +107,7 @@ def test_prompts_and_gateway_keys_are_copied_and_removed(ray: Ray, homes: dict[s
 
     for version in (1, 2):
         promoted = prompts.promote("shop/hi", version)
-        assert copy() == {"gateway.yaml", "keys.json", "hosted.json", "prompts"}
+        assert copy() == {*files, "prompts"}
         assert copies.get("hi", project="shop").digest == promoted.digest
     shutil.rmtree(head / "prompts" / "shop@hi")
     (head / "keys.json").unlink()

@@ -92,7 +92,7 @@ def test_a_key_loses_a_name_that_another_project_takes(teams: TwoProjects, tmp_p
 def test_key_names_are_per_project(teams: TwoProjects, tondo: Tondo) -> None:
     """The same name works for both projects and the operators, and each sees only their own."""
     for who in (SHOP, GARDEN, "operator"):
-        create(teams, who, name="ci", role="developer")
+        create(teams, who, name="ci", role="developer", all_projects=who == "operator")
     create(teams, GARDEN, name="cj")
     (key,) = teams.get(SHOP, "/keys")
     assert (key["name"], key["role"], key["projects"]) == ("ci", "developer", ["shop"])

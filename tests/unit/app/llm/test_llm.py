@@ -60,7 +60,7 @@ def test_a_key_without_optional_fields_is_listed(
     said(capsys, "init")
     (tondo_home / "llm/keys.json").write_text(json.dumps([{"name": "ci", "sha256": "a" * 64}]))
     row = said(capsys, "keys", "list").splitlines()[1]
-    assert row.split() == ["ci", "default", "*", "*", "-", "a" * 12]
+    assert row.split() == ["ci", "-", "*", "*", "-", "a" * 12]
 
 
 @pytest.mark.parametrize("command", [("start",), ("test-policy", "p", "gateway.yaml")])

@@ -295,9 +295,9 @@ def test_a_request_id_of_a_hidden_model_is_not_found() -> None:
     """The error is that of an unknown id."""
     platform = open_platform()
     observe(platform, "text", "shop")
-    assert find_logged_row(platform.lake(), "r1", lambda family: True).num_rows == 1
+    assert find_logged_row(platform.lake(), "r1", lambda *version: True).num_rows == 1
     with pytest.raises(NotFound, match="request 'r1' not found"):
-        find_logged_row(platform.lake(), "r1", lambda family: False)
+        find_logged_row(platform.lake(), "r1", lambda *version: False)
 
 
 @pytest.mark.parametrize("kind", ["views", "Deployment", "views, services and sources", ""])

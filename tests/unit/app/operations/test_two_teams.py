@@ -264,6 +264,7 @@ def test_every_changing_operation_and_route_has_a_case(tondo: Tondo) -> None:
     routes = {route for group in ROUTE_GROUPS for route in group.needs if route[0] != "GET"}
     # These have no tool and no Python method. Their cases are in test_remote_erasure.py.
     erasures = {"/erasures", "/erasures/entity", "/erasures/plan", "/erasures/resume"}
+    erasures |= {"/erasures/readmit", "/erasures/forget-lost"}
     assert {path for _, path in routes - declared} == SESSION_ROUTES | erasures
     console = (route for part in (actions, observation_pages, pages) for route in part.routes.needs)
     assert {path for method, path in console if method != "GET"} == FORMS.keys()

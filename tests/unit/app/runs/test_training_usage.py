@@ -12,7 +12,7 @@ import pytest
 
 import tondo as python_api
 from tests.support.app.released_home import unpacked
-from tondo.app.access.roles import Identity, caller
+from tondo.app.access.roles import Identity, Role, caller
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.documents import serialize_status
 from tondo.app.catalog.resources import make
@@ -39,7 +39,7 @@ FAMILY = "shop.returned"
 def platform(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Platform]:
     """An installation with data and a model, during a call of the control API."""
     monkeypatch.setenv("TONDO_HOME", str(unpacked(tmp_path) / ".tondo"))
-    token = caller.set(Identity("key:bob", {}))
+    token = caller.set(Identity("key:bob", {"shop": Role.DEVELOPER}))
     yield open_platform()
     caller.reset(token)
 

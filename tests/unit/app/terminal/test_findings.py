@@ -10,7 +10,8 @@ import yaml
 
 from tests.support.findings.cases import Lab, row
 from tondo.app.installation import entry_point
-from tondo.app.terminal.findings import MAX_SHOWN
+from tondo.app.terminal.finding_history import FindingHistory
+from tondo.app.terminal.findings import MAX_SHOWN, format_findings, printing_findings
 from tondo.features.findings import Finding, FindingError, TondoWarning
 from tondo.features.findings.severities import with_severities
 
@@ -80,6 +81,28 @@ def test_a_warning_is_repeated_only_by_the_command_that_showed_it(lab, tondo):
     applied = tondo("apply", lab.project, "--yes")
     assert (applied.out + applied.err).count("count-of-condition") == 1
     assert "Not shown: 1 count-of-condition" in applied.out
+
+
+def test_messages_that_quote_rows_are_kept_only_where_an_erasure_removes_them(lab, tondo, tmp_path):
+    def files_with_key():
+        return [path for path in tmp_path.rglob("findings/*") if "u4711" in path.read_text()]
+
+    lab.apply("count().where(col('k') == 'U4711')").load(row(k="u4711"))
+    assert "u4711" in tondo("features", "materialize", "v").err
+    assert "u4711" in tondo("findings").out
+    assert [path.parent.parent.name for path in files_with_key()] == ["run"]
+    assert tondo("features", "erase", "user", "--key", "k=u4711", "--yes").code == 0
+    assert files_with_key() == []
+    assert "[unmatched-constant" in tondo("findings").out
+
+
+def test_without_a_home_messages_that_may_quote_rows_are_all_printed_and_not_kept(lab, tmp_path):
+    findings = [Finding("key-spelling", f"found the key 4711.{n}") for n in range(9)]
+    with printing_findings(FindingHistory(lambda: None)):
+        assert len(format_findings(findings)) == 9
+    (path,) = (tmp_path / "cache").rglob("*.json")
+    assert "4711." not in path.read_text()
+    assert [each.code for each in FindingHistory(lambda: None).last()] == ["key-spelling"] * 9
 
 
 def test_a_note_is_shown_once(lab, tondo):

@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 from tests.support.features.memory_log import MemoryLog
 from tondo.features import Source
+from tondo.features.erasures.erased_keys import ErasedKeys
 from tondo.features.errors import BadInput, Conflict, Interrupted, Unavailable
 from tondo.features.offline.ingest import open_rows
 from tondo.features.offline.memory import MemoryLake
@@ -30,7 +31,9 @@ SOURCE = Source("s", table="lake.s", stream="s", event_time="at", available_at="
 def append_files(log: MemoryLog, files: Sequence[Path], folder: Path, **more: Any) -> AppendResult:
     """Opens the files and appends their rows."""
     _, opened, _ = open_rows(MemoryLake(), SOURCE, files)
-    return intake.append_files(log, SOURCE, opened, folder, **more)
+    return intake.append_files(
+        log, SOURCE, opened, folder, erased=ErasedKeys(SOURCE, MemoryLake()), **more
+    )
 
 
 class TornLog(MemoryLog):

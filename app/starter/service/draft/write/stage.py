@@ -22,6 +22,7 @@ from tondo.app.starter.service.draft.write.report import REPORT_FILE, DraftRepor
 from tondo.app.starter.service.gitignore import write_gitignore
 from tondo.app.terminal.text import escape_control_chars
 from tondo.features.system.files import is_partition
+from tondo.features.system.privacy import make_private
 
 
 def column_files(draft: Draft, project: str) -> dict[str, str]:
@@ -89,6 +90,8 @@ def write_project(
             _copy_files(table, folder / "data")
     for table in script.inputs:
         _copy_files(table, folder / RAW_FOLDER)
+    for file in (*(folder / "data").rglob("*"), *(folder / RAW_FOLDER).rglob("*")):
+        make_private(file)
 
 
 def _require_writable(table: Table) -> None:

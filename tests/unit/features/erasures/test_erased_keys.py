@@ -1,9 +1,9 @@
-"""Which rows of an external table an erasure hides."""
+"""Which rows an erasure keeps out, and what its ledger reveals."""
 
 from __future__ import annotations
 
 import pickle
-import shutil
+import zlib
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -17,12 +17,18 @@ from hypothesis import strategies as st
 
 from tondo.features import Entity, Parquet, Source
 from tondo.features.definitions.subject import Subject
+from tondo.features.erasures.erased_keys import ErasedKeys, ErasureWatcher, micros_or
+from tondo.features.erasures.hashes import KeyHashes
+from tondo.features.erasures.key_text import subject_texts
+from tondo.features.erasures.ledger import ErasureLedger
+from tondo.features.erasures.rules import KeyColumns
+from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.offline.iceberg import IcebergLake, copy_lake
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.tables.lake_location import LakeLocation
-from tondo.features.outside.erased_keys import hide_keys
 from tondo.features.outside.table import open_external
+from tondo.features.system.keyring import Keyring
 from tondo.features.values.dtypes import to_arrow
 
 TYPES = {"n": "int", "a": "str", "b": "str", "ts": "time", "seen": "time"}
@@ -37,6 +43,20 @@ def write(folder: Path, rows: list[Any], **changed_types: str) -> Source:
     records = [dict(zip(types, (n, *row), strict=True)) for n, row in enumerate(rows)]
     pq.write_table(pa.Table.from_pylist(records, schema), path := folder / "rows.parquet")
     return Source("s", at=Parquet(path), event_time="ts", available_at="seen", schema=types)
+
+
+def hide_keys(lake: Lake, source: Source, subject: Subject, now: int, rows: Any = ()) -> str:
+    ledger, names = ErasureLedger(lake), subject.entity.keys
+    name = ledger.open_rule(subject.entity, "")
+    hashes = ledger.hashes(name).with_keys(subject_texts(subject), now, frozenset())
+    for table in rows:
+        keys = [table[column].combine_chunks() for column in names]
+        hashes = hashes.with_future_events(keys, micros_or(table["ts"], 0))
+    ledger.set_hashes(name, hashes, now)
+    types = tuple(source.columns[column] for column in names)
+    ledger.rules[name].add_erased_columns([KeyColumns(source.table, names, types)])
+    ledger.save()
+    return name
 
 
 def visible(source: Source, lake: Lake) -> list[int]:
@@ -86,16 +106,46 @@ def test_a_key_is_found_in_any_type(tmp_path: Path, dtype: str, key: Any, other:
         assert visible(source, lake) == [1, 2]
 
 
-def test_the_keys_follow_the_table_the_name_and_a_copy_of_the_lake(tmp_path: Path) -> None:
-    source = write(tmp_path, [("7", "", 1, 1), ("700", "", 1, 1)])
-    original = IcebergLake(tmp_path / "a")
+def test_a_copy_of_the_lake_needs_the_secret_and_a_task_gets_it(tmp_path: Path) -> None:
+    source, keyring = write(tmp_path, [("7", "", 1, 1), ("700", "", 1, 1)]), Keyring(tmp_path / "s")
+    original = IcebergLake(LakeLocation(tmp_path / "a", keyring=keyring))
     hide_keys(original, source, Subject.from_keys(CARD, zip(range(500))), 5)
     copy_lake(original, LakeLocation(tmp_path / "b"), print)
-    lake = IcebergLake(tmp_path / "b")
+    with pytest.raises(DamagedData, match="lacks the secret"):
+        visible(source, IcebergLake(tmp_path / "b"))
+    sent = pickle.dumps(IcebergLake(LakeLocation(tmp_path / "b", keyring=keyring)))
+    (tmp_path / "s").unlink()
     without_key = replace(source, name="t", schema={n: TYPES[n] for n in ("n", "ts", "seen")})
-    moved = replace(source, table="", at=Parquet(shutil.copy(source.table, tmp_path / "c.parquet")))
-    assert visible(without_key, lake) == visible(moved, lake) == [1]
-    assert visible(replace(moved, name="unrelated"), lake) == [0, 1]
+    assert visible(without_key, pickle.loads(sent)) == [1]
+
+
+def test_the_stored_keys_differ_with_the_secret_and_have_no_plain_checksum(tmp_path: Path) -> None:
+    source, documents = write(tmp_path, []), []
+    for lake in (MemoryLake(), MemoryLake()):
+        name = hide_keys(lake, source, Subject.from_key(CARD, [4711]), 5)
+        documents.append(lake.read_document(name))
+        assert lake.keyring.own_secret() not in documents[-1] + lake.read_document("erased-keys")
+    checksum = {zlib.crc32(b"4711") % 2**20}
+    known, guessed = (KeyHashes.decode(each, lake.keyring.own_secret()) for each in documents[::-1])
+    assert (known.has_key("4711"), known.buckets == checksum) == (True, True)
+    assert (guessed.has_key("4711"), guessed.buckets == checksum) == (False, False)
+
+
+def test_a_stream_sees_each_new_erasure_and_outlasts_the_catalog(
+    tmp_path: Path, monkeypatch
+) -> None:
+    source = write(tmp_path, [("1", "", 1, 1), ("2", "", 1, 1)])
+    rows, watcher = pq.read_table(source.table), ErasureWatcher(lake := MemoryLake())
+    for key, expected in ((1, [True, False]), (2, [True, True])):
+        hide_keys(lake, source, Subject.from_key(CARD, [key]), 5)
+        assert watcher.erased_keys(source).mask(rows).tolist() == expected
+    assert ErasedKeys(source, lake, before=5).mask(rows).tolist() == [False, False]
+
+    def fail(name: str) -> str:
+        raise Unavailable("the catalog is down")
+
+    monkeypatch.setattr(lake, "read_document", fail)
+    assert watcher.erased_keys(source).mask(rows).tolist() == [True, True]
 
 
 def test_rows_cannot_be_read_without_the_lake(tmp_path: Path) -> None:

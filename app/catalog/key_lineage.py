@@ -13,9 +13,9 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain, product
+from typing import TYPE_CHECKING
 
-from tondo.app.data.service.origins import RowLineage
-from tondo.app.erasure.service.inventory import (
+from tondo.app.catalog.inventory import (
     BatchTable,
     EntityId,
     Inventory,
@@ -29,6 +29,9 @@ from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Entity, Sour
 from tondo.features.definitions.views import FeatureView
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import declared_table
+
+if TYPE_CHECKING:
+    from tondo.app.data.service.origins import RowLineage
 
 KeyOwnership = dict[KeyColumns, bool | None]
 """Maps columns to whether they contain the entity's keys, or to None if undecided."""
@@ -52,6 +55,7 @@ class KeyLineage:
 
     ``choices`` resolves undecided locations by name: True if their keys belong to the entity. If
     ``is_exact_as_float`` is False, float columns cannot distinguish the key from its neighbors.
+    ``project`` owns the entity; by default, it is the one that defined its name last.
     """
 
     def __init__(
@@ -60,10 +64,11 @@ class KeyLineage:
         entity: Entity,
         choices: Mapping[str, bool],
         is_exact_as_float: bool = True,
+        project: str | None = None,
     ) -> None:
         self._is_exact_as_float = is_exact_as_float
         self.inventory, self._entity, self._choices = inventory, entity, choices
-        self.project = inventory.entities[entity.name][-1].project
+        self.project = inventory.entities[entity.name][-1].project if project is None else project
         """The project that owns the entity."""
         self.sources = defaultdict[str, list[OwnedVersion[Source]]](list)
         """All versions of all sources, by table."""
@@ -86,6 +91,16 @@ class KeyLineage:
         self._table_verdicts: dict[str, KeyVerdict] = {}
         self._key_columns_by_project: dict[str, dict[KeyColumns, bool]] = {}
         self._classify_tables()
+
+    @property
+    def entity(self) -> Entity:
+        """The definition, whose order of key columns all verdicts have."""
+        return self._entity
+
+    @property
+    def entity_names(self) -> set[str]:
+        """The entity's name, and the other names that it has had."""
+        return {each.name for each in self._equivalent_entities}
 
     def table(self, name: str) -> KeyVerdict:
         """Classifies a table's key columns. Dead-letter tables follow their source table."""

@@ -1,0 +1,282 @@
+"""Keeps the standing rules of erasures in step with the definitions.
+
+Rows are filtered by table and column, far below any code that knows the definitions. Whatever adds
+definitions therefore records here where they put an erased entity's key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from itertools import chain
+
+import orjson
+
+from tondo.app.catalog.inventory import INVENTORY_KINDS, EntityId, Inventory
+from tondo.app.catalog.key_lineage import KeyLineage
+from tondo.app.catalog.resources import Resource, StoredResource
+from tondo.app.errors import Conflict
+from tondo.app.installation.compose import Platform
+from tondo.features.definitions.derivations import upstream_sources
+from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import Definition, FeatureView
+from tondo.features.erasures.erased_keys import ErasedKeys
+from tondo.features.erasures.ledger import ErasureLedger
+from tondo.features.erasures.rules import ErasureRule, KeyColumns, source_addresses
+from tondo.features.offline.events import EventTable, LakeEvents
+from tondo.features.offline.lake import with_table_schema
+from tondo.features.offline.memory import MemoryLake
+from tondo.features.outside.erased_rows import with_key_columns
+from tondo.features.outside.table import open_external
+from tondo.features.system.file_locks import file_lock
+
+
+@contextmanager
+def edit_ledger(platform: Platform) -> Iterator[ErasureLedger]:
+    """Yields the ledger under a lock, and saves it afterward."""
+    platform.home.run.mkdir(parents=True, exist_ok=True)
+    with file_lock(platform.home.run / "erased-keys.lock"):
+        yield (ledger := ErasureLedger(platform.lake()))
+        ledger.save()
+
+
+def has_erasures(platform: Platform) -> bool:
+    """Whether any key has been erased."""
+    return platform.has_lake and bool(ErasureLedger(platform.lake()).rules)
+
+
+def key_columns(lineage: KeyLineage, since: int = 0) -> list[KeyColumns]:
+    """Returns the columns of all sources, past and present, that hold an entity's key."""
+    found = list[KeyColumns]()
+    for table, versions in lineage.sources.items():
+        for source in (each.item for each in reversed(versions)):
+            for names in lineage.table(table).erased:
+                if source.schema is None or source.schema.keys() >= set(names):
+                    types = tuple(source.columns[name] for name in names if source.schema)
+                    found += (KeyColumns(a, names, types, since) for a in source_addresses(source))
+    return sorted(set(found))
+
+
+def rule_lineage(inventory: Inventory, rule: ErasureRule, *, include: bool = False) -> KeyLineage:
+    """Returns the lineage of a rule's entity, even if that or its project has another name by now.
+
+    With ``include``, undecided columns count as the entity's in the tables that it was erased from.
+    """
+    choices = dict.fromkeys((each.address for each in rule.erased_columns if include), True)
+    project = inventory.current_project_name(rule.project) or inventory.only_project or ""
+    entity = from_data(rule.entity)
+    if inventory.is_deleted(EntityId(entity.name, project)):
+        for version in chain(*inventory.entities.values()):
+            is_comparable = version.project == project and len(version.item.keys) == len(
+                entity.keys
+            )
+            if version.is_current and is_comparable:
+                lineage = KeyLineage(inventory, version.item, choices, project=project)
+                if not lineage.entity_names.isdisjoint(rule.entity_names):
+                    return lineage
+    return KeyLineage(inventory, entity, choices, project=project)
+
+
+def follow_definitions(platform: Platform) -> None:
+    """Updates the rules from the applied definitions. This also upgrades their format."""
+    if has_erasures(platform):
+        with edit_ledger(platform) as ledger:
+            _follow(platform, ledger, _read_inventory(platform))
+
+
+@contextmanager
+def keeping_erasures(
+    platform: Platform, changed: Sequence[Resource], deleted: Collection[str]
+) -> Iterator[None]:
+    """Makes the rules hold for a change of definitions before the block applies it.
+
+    ``deleted`` has addresses. Raises Conflict if the change would bring erased rows back.
+    """
+    if not any(each.definition is not None for each in changed):
+        yield
+        return
+    if has_erasures(platform):
+        with edit_ledger(platform) as ledger:
+            applied, planned = (
+                _read_inventory(platform),
+                _read_inventory(platform, changed, deleted),
+            )
+            if any(rule.entity is None for rule in ledger.rules.values()):
+                _follow(platform, ledger, applied)
+            had_keys = _sources_with_keys(platform, ledger, applied, changed)
+            new_columns = _follow(platform, ledger, planned)
+            for source, name, columns in had_keys:
+                _check_keeps_key(platform, ledger, source, ledger.rules[name], columns)
+            # To finish an erasure that reported such rows, their column must get its view first.
+            reported = _reported_tables(platform, planned) if new_columns else set()
+            for source in _current_sources(planned):
+                if source.has_lake_table and source.table not in reported:
+                    _check_no_erased_rows(platform, ledger, source, new_columns)
+    try:
+        yield
+    finally:  # the change may have failed, or overlapped with an erasure
+        follow_definitions(platform)
+
+
+def follow_drafts(platform: Platform, definitions: Iterable[Definition], project: str) -> None:
+    """Makes the rules hold for a project's unapplied definitions, which have their stored names.
+
+    A draft must not decide which rows an applied source has. Raises Conflict if it would read
+    erased rows there.
+    """
+    if not (has_erasures(platform) and (drafts := list(definitions))):
+        return
+    with edit_ledger(platform) as ledger:
+        inventory = _read_inventory(platform)
+        if any(rule.entity is None for rule in ledger.rules.values()):
+            _follow(platform, ledger, inventory)
+        applied = _all_addresses(inventory)
+        inventory.add_definitions(drafts, project or inventory.only_project or "")
+        viewed = {each.source.table for each in drafts if isinstance(each, FeatureView)}
+        external = {each.table for each in drafts if isinstance(each, Source) and each.at} - applied
+        before = {name: rule.current_columns for name, rule in ledger.rules.items()}
+        new_columns = _follow(platform, ledger, inventory)
+        for source in (each for each in drafts if isinstance(each, Source)):
+            if source.table not in external:
+                _check_no_erased_rows(platform, ledger, source, new_columns)
+        for name, rule in ledger.rules.items():
+            kept = (each for each in before[name] if each.address not in external & viewed)
+            added = (each for each in rule.current_columns if each.address in external)
+            rule.current_columns = sorted({*kept, *added})
+
+
+def _read_inventory(
+    platform: Platform, changed: Sequence[Resource] = (), deleted: Collection[str] = ()
+) -> Inventory:
+    """Returns the definitions as they will be after a change."""
+    with platform.catalog() as catalog:
+        stored = catalog.list(*INVENTORY_KINDS)
+        former = [resource for kind in INVENTORY_KINDS for resource in catalog.replaced(kind)]
+    replaced = {*deleted, *(each.address for each in changed)}
+    former += [each.resource for each in stored if each.resource.address in replaced]
+    current = [each for each in stored if each.resource.address not in replaced]
+    current += [StoredResource(each, 0, 0, 0, platform.clock.now()) for each in changed]
+    return Inventory(current, former)
+
+
+def _current_sources(inventory: Inventory) -> list[Source]:
+    return [each.item for each in chain(*inventory.sources.values()) if each.is_current]
+
+
+def _reported_tables(platform: Platform, inventory: Inventory) -> set[str]:
+    """Returns the tables in which incomplete erasures say that data is left, with their inputs."""
+    proofs = (orjson.loads(path.read_bytes()) for path in platform.home.erasures.glob("*.json"))
+    words = {word for proof in proofs for line in proof.get("left", ()) for word in line.split()}
+    named = (source for source in _current_sources(inventory) if source.table in words)
+    return {each.table for source in named for each in (source, *upstream_sources(source))}
+
+
+def _all_addresses(inventory: Inventory) -> set[str]:
+    return {a for each in chain(*inventory.sources.values()) for a in source_addresses(each.item)}
+
+
+def _follow(platform: Platform, ledger: ErasureLedger, inventory: Inventory) -> list[KeyColumns]:
+    """Updates each rule's columns at the addresses of known sources, and returns the new ones."""
+    addresses, now, new_columns = _all_addresses(inventory), platform.clock.now(), []
+    for rule in ledger.rules.values():
+        if rule.entity is None:
+            _identify_entity(inventory, rule)
+        if rule.entity is None:
+            continue
+        lineage = rule_lineage(inventory, rule)
+        earlier = {each: each.since for each in rule.current_columns}
+        columns = sorted({*key_columns(lineage, now)}.difference(rule.erased_columns))
+        new_columns += [each for each in columns if each not in earlier]
+        rule.current_columns = sorted(
+            [replace(each, since=earlier.get(each, now)) for each in columns]
+            + [each for each in earlier if each.address not in addresses]
+        )
+        name, names = lineage.entity.name, {*rule.entity_names, *lineage.entity_names}
+        rule.entity_names = [name, *sorted(names - {name})]
+    return new_columns
+
+
+def _identify_entity(inventory: Inventory, rule: ErasureRule) -> None:
+    """Format 1 knew only a table and its columns. Their entity has its key there."""
+    for version in (versions[-1] for versions in [*inventory.entities.values()] if versions):
+        lineage = KeyLineage(inventory, version.item, {}) if version.item.keys else None
+        if lineage is not None and not {*key_columns(lineage)}.isdisjoint(rule.erased_columns):
+            rule.entity, rule.project = to_data(version.item), version.project
+            return
+
+
+def _known_columns(platform: Platform, source: Source) -> Collection[str] | None:
+    """Returns the columns in which a source's rows can be checked, or None if any may come."""
+    if source.schema is None:
+        return None
+    if source.has_lake_table:
+        return source.columns
+    return with_key_columns(open_external(source, platform.lake())).source.columns
+
+
+def _declared_key(platform: Platform, source: Source, rule: ErasureRule) -> KeyColumns | None:
+    if not (candidates := rule.columns_of(source)):
+        return None
+    known = _known_columns(platform, source)
+    return next((c for c in candidates if known is None or set(c.names) <= set(known)), None)
+
+
+def _sources_with_keys(
+    platform: Platform, ledger: ErasureLedger, applied: Inventory, changed: Sequence[Resource]
+) -> list[tuple[Source, str, KeyColumns]]:
+    """Returns the changed sources that had an erased key so far, with its rule and columns."""
+    current = {each.name: each for each in _current_sources(applied)}
+    return [
+        (source, name, columns)
+        for source in (each.definition for each in changed)
+        if isinstance(source, Source) and source.derived is None
+        for name, rule in ledger.rules.items()
+        for former in [current.get(source.name, source)]
+        for columns in rule.columns_of(former)
+        if columns.types and (former is source or {*columns.names} <= {*(former.schema or ())})
+    ]
+
+
+def _check_keeps_key(
+    platform: Platform, ledger: ErasureLedger, source: Source, rule: ErasureRule, former: KeyColumns
+) -> None:
+    if _declared_key(platform, source, rule) is None and rule.entity_names:
+        entity, names = rule.entity_names[0], ", ".join(former.names)
+        raise Conflict(
+            f"without column {names}, source {source.name!r} would let erased rows in",
+            f"Declare {names} in its schema. If the column has a new name, add a view of entity "
+            f"{entity} whose key= names it. If the rows no longer identify anybody, give the "
+            "source a new name and table.",
+        )
+
+
+def _check_no_erased_rows(
+    platform: Platform, ledger: ErasureLedger, source: Source, new_columns: Sequence[KeyColumns]
+) -> None:
+    """Raises Conflict if rows of erased keys got in before their column was known as a key."""
+    key_names = {
+        name for each in new_columns if each.address == source.table for name in each.names
+    }
+    if not key_names or (source.has_lake_table and source.table not in platform.tables()):
+        return
+    lake = platform.lake()
+    table: EventTable
+    if source.has_lake_table:
+        source, table = with_table_schema(source, lake), LakeEvents(lake, source.table)
+        hint = (
+            "Give the source a new table=, and load its rows again, which leaves those out. Or "
+            "first erase those keys again, with --project and the folder of these definitions."
+        )
+    else:
+        table = open_external(source, MemoryLake())
+        hint = "Apply the definition that reads the column as the key, which hides those rows."
+    names = {*key_names, source.event_time, source.available_at}.intersection(table.names())
+    erased = ErasedKeys(source, ledger)
+    if any(erased.mask(rows).any() for rows in table.pieces(table.latest(), sorted(names))):
+        raise Conflict(
+            f"{source.table} has rows from before an erasure, with an erased key in "
+            f"{', '.join(sorted(key_names))}",
+            hint,
+        )

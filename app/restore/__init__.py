@@ -1,0 +1,1 @@
+"""``tondo restore``: brings back a backup, without what has been erased since."""
