@@ -11,7 +11,6 @@ from functools import partial
 from pathlib import Path
 from typing import Protocol, TypeVar
 
-import numpy as np
 import orjson
 import pyarrow as pa
 
@@ -26,31 +25,25 @@ from tondo.training.caching.keys import digest_with_environment, frame_digest
 from tondo.training.candidates.run_candidates import RunCandidates
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.checks.candidate import CANDIDATE_CHECKS, Candidate
-from tondo.training.dataset import Dataset, TrainingFrame, row_slices
+from tondo.training.dataset import Dataset, TrainingFrame
 from tondo.training.evaluation_page import build_page_data, measured, write_numbers, write_page
 from tondo.training.evaluation_page.importance import tree_importances
 from tondo.training.evaluation_page.remarks import feature_warnings
 from tondo.training.evaluation_page.results import PageMeasurements
 from tondo.training.gallery import Gallery, Lineage, Metric, ModelVersion
 from tondo.training.gates.comparison import (
-    Champion,
     Comparison,
     FeatureJoiner,
-    compare_with_champion,
     evaluate_baseline,
     frame_for_service,
 )
-from tondo.training.gates.constant import check_against_constant
-from tondo.training.gates.import_leakage import (
-    describe_test_overlap,
-    import_leakage_warning,
-)
 from tondo.training.gates.learned_rows import SeenRows, training_cutoff_override
-from tondo.training.gates.naive import best_rule, check_against_rules
-from tondo.training.gates.promotion import Decision, Hold, Promote, decide
+from tondo.training.gates.naive import best_rule
+from tondo.training.gates.promotion import Decision, Hold, Promote
+from tondo.training.gates.verdict import Scores, Verdict, judge
 from tondo.training.head_start import head_starts, result_of, start_early
 from tondo.training.package import Package, load_package, validate_in_child
-from tondo.training.package.arrays import Floats, Ints, Matrix
+from tondo.training.package.arrays import Floats, Ints
 from tondo.training.package.candidates.writing import add_candidates
 from tondo.training.package.child import with_retries
 from tondo.training.package.memory import profile_package
@@ -288,9 +281,8 @@ def _evaluate(
     baselines = _evaluate_baselines(stepper, frames, ports)
     plotted = evaluation, *baselines.values()
     start_early(_draw_curves, context, plotted)
-    comparison, decision, naive, remarks = _apply_gates(
-        model, inputs, dataset, fitted_model, package, evaluation
-    )
+    verdict, remarks = _apply_gates(model, inputs, dataset, fitted_model, package, evaluation)
+    comparison, decision, naive = verdict.comparison, verdict.decision, verdict.naive
     stepper.remarks.extend(remarks)
     evaluation, measurements, popularity = _measure(stepper, joined_segments, inputs.recommender)
     notes = _notes(model, inputs, dataset, refit, comparison)
@@ -419,8 +411,8 @@ def _apply_gates(
     fitted_model: FittedModel,
     package: Package,
     evaluation: Evaluation,
-) -> tuple[Comparison, Decision, NaiveScore | None, list[Finding]]:
-    """Returns the champion comparison, the gates' decision, the best naive rule and warnings."""
+) -> tuple[Verdict, list[Finding]]:
+    """Returns the gates' verdict, and the warnings about the model."""
     package_dataset = dataset.for_package(package)
     runtime = evaluation_runtime(package, retrieval_items(dataset))
     scores = runtime.predict(package_dataset.test.matrix)
@@ -433,10 +425,7 @@ def _apply_gates(
             else runtime.predict(package_dataset.validate.matrix)
         )
 
-    constant_check = check_against_constant(model, dataset, scores, score_validation)
-    naive_check = check_against_rules(model, dataset, scores, inputs.labeled_rows)
-    comparison, decision = _compare_and_decide(model, inputs, dataset, scores, evaluation)
-    hold_reason = constant_check.hold_reason(model.gates)
+    verdict = judge(model, inputs, dataset, Scores(scores, evaluation.numbers(), score_validation))
     candidate = Candidate(
         model=model,
         dataset=dataset,
@@ -444,80 +433,15 @@ def _apply_gates(
         package=package,
         runtime=runtime,
         scores=scores,
-        comparison=comparison,
+        comparison=verdict.comparison,
         champion=inputs.champion,
         champion_recorded=inputs.champion_recorded,
         has_parents=bool(inputs.parents),
-        is_useless=bool(hold_reason),
+        is_useless=verdict.is_useless,
         candidates=inputs.recommender.plan if inputs.recommender else None,
     )
-    remarks = [
-        *fitted_model.remarks,
-        *run_checks(CANDIDATE_CHECKS, candidate),
-        *naive_check.remarks,
-    ]
-    hold_reason = hold_reason or naive_check.hold_reason(model.gates)
-    if hold_reason and isinstance(decision, Promote):
-        decision = Hold(hold_reason)
-    elif doubt := constant_check.problem or naive_check.problem or constant_check.doubt:
-        remarks.append(Finding("weak-model", doubt))
-    return comparison, decision, naive_check.best, remarks
-
-
-def _compare_and_decide(
-    model: CanvasModel, inputs: RunInputs, dataset: Dataset, scores: Floats, evaluation: Evaluation
-) -> tuple[Comparison, Decision]:
-    comparison = Comparison()
-    if inputs.champion and inputs.label_change:
-        comparison = Comparison(
-            problem=f"{inputs.label_change}, so the versions are not comparable"
-        )
-    elif inputs.champion and (import_warning := import_leakage_warning(model, dataset)):
-        comparison = Comparison(problem=str(import_warning))
-    elif inputs.recommender and inputs.recommender.champion_problem:
-        comparison = Comparison(problem=inputs.recommender.champion_problem)
-    elif inputs.champion:
-        ranks = inputs.recommender.champion_ranks if inputs.recommender else None
-        champion = Champion(inputs.champion, inputs.champion_learned, inputs.join, ranks)
-        comparison = with_retries(lambda: compare_with_champion(model, dataset, scores, champion))
-    apply_gates = partial(
-        decide,
-        evaluation.numbers(),
-        gates=model.gates,
-        primary=model.metric,
-        unfit=_missing_features_problem(dataset)
-        or describe_test_overlap(model.parameters, dataset, model.spine.time),
-        most_lost=inputs.most_lost,
-    )
-    decision = apply_gates(
-        comparison.champion,
-        not_compared=comparison.problem,
-        compared=comparison.candidate,
-        rows=comparison.note or "the same rows",
-        margin=comparison.margin,
-    )
-    if comparison.flattered is not None:
-        fallback_decision = apply_gates(
-            comparison.flattered, rows="rows that the champion may have been trained on"
-        )
-        decision = fallback_decision if isinstance(fallback_decision, Promote) else decision
-    return comparison, decision
-
-
-def _missing_features_problem(dataset: Dataset) -> str:
-    """Returns a message if all features are missing throughout any split; else ""."""
-    empty_splits = [
-        name for name, split in dataset.splits().items() if _is_all_missing(split.matrix)
-    ]
-    return (
-        f"all features are missing in all rows for {', '.join(empty_splits)}"
-        if empty_splits
-        else ""
-    )
-
-
-def _is_all_missing(matrix: Matrix) -> bool:
-    return all(np.isnan(matrix[part]).all() for part in row_slices(len(matrix), matrix[:1].size))
+    checked = run_checks(CANDIDATE_CHECKS, candidate)
+    return verdict, [*fitted_model.remarks, *checked, *verdict.remarks]
 
 
 def _build_draft(

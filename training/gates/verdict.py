@@ -1,0 +1,123 @@
+"""Applies a model's gates to a candidate's predictions, in a training or before a promotion."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+from tondo.features.findings import Finding
+from tondo.training.canvas import CanvasModel
+from tondo.training.dataset import Dataset, row_slices
+from tondo.training.gates.comparison import Champion, Comparison, compare_with_champion
+from tondo.training.gates.constant import check_against_constant
+from tondo.training.gates.import_leakage import describe_test_overlap, import_leakage_warning
+from tondo.training.gates.naive import check_against_rules
+from tondo.training.gates.promotion import Decision, Hold, MetricValues, Promote, decide
+from tondo.training.package.arrays import Floats, Matrix
+from tondo.training.package.child import with_retries
+from tondo.training.results import NaiveScore
+
+if TYPE_CHECKING:
+    from tondo.training.run import RunInputs
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Scores:
+    """A candidate's predictions for the test rows, and their metrics.
+
+    ``validation`` returns those for the validation rows, or None if it was trained on them.
+    """
+
+    test: Floats
+    metrics: MetricValues
+    validation: Callable[[], Floats | None] = lambda: None
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Verdict:
+    """What the gates say about a candidate.
+
+    Attributes:
+        decision: Whether it may replace the champion.
+        alone: Whether it may serve where it replaces nothing.
+        is_useless: Whether it fails the gate that compares it with a constant.
+    """
+
+    decision: Decision
+    alone: Decision
+    comparison: Comparison
+    naive: NaiveScore | None
+    is_useless: bool
+    remarks: tuple[Finding, ...]
+
+
+def judge(model: CanvasModel, inputs: RunInputs, dataset: Dataset, scores: Scores) -> Verdict:
+    """Compares a candidate with a constant, the naive rules, its limits and the champion."""
+    constant_check = check_against_constant(model, dataset, scores.test, scores.validation)
+    naive_check = check_against_rules(model, dataset, scores.test, inputs.labeled_rows)
+    comparison = _compare(model, inputs, dataset, scores.test)
+    apply_gates = partial(
+        decide,
+        scores.metrics,
+        gates=model.gates,
+        primary=model.metric,
+        unfit=_missing_features_problem(dataset)
+        or describe_test_overlap(model.parameters, dataset, model.spine.time),
+        most_lost=inputs.most_lost,
+    )
+    alone = apply_gates(None)
+    decision = apply_gates(
+        comparison.champion,
+        not_compared=comparison.problem,
+        compared=comparison.candidate,
+        rows=comparison.note or "the same rows",
+        margin=comparison.margin,
+    )
+    if comparison.flattered is not None:
+        fallback_decision = apply_gates(
+            comparison.flattered, rows="rows that the champion may have been trained on"
+        )
+        decision = fallback_decision if isinstance(fallback_decision, Promote) else decision
+    uselessness, remarks = constant_check.hold_reason(model.gates), [*naive_check.remarks]
+    hold_reason = uselessness or naive_check.hold_reason(model.gates)
+    if hold_reason and isinstance(alone, Promote):
+        alone = Hold(hold_reason)
+    if hold_reason and isinstance(decision, Promote):
+        decision = Hold(hold_reason)
+    elif doubt := constant_check.problem or naive_check.problem or constant_check.doubt:
+        remarks.append(Finding("weak-model", doubt))
+    return Verdict(decision, alone, comparison, naive_check.best, bool(uselessness), (*remarks,))
+
+
+def _compare(model: CanvasModel, inputs: RunInputs, dataset: Dataset, scores: Floats) -> Comparison:
+    if inputs.champion is None:
+        return Comparison()
+    if inputs.label_change:
+        return Comparison(problem=f"{inputs.label_change}, so the versions are not comparable")
+    if import_warning := import_leakage_warning(model, dataset):
+        return Comparison(problem=str(import_warning))
+    if inputs.recommender and inputs.recommender.champion_problem:
+        return Comparison(problem=inputs.recommender.champion_problem)
+    ranks = inputs.recommender.champion_ranks if inputs.recommender else None
+    champion = Champion(inputs.champion, inputs.champion_learned, inputs.join, ranks)
+    return with_retries(lambda: compare_with_champion(model, dataset, scores, champion))
+
+
+def _missing_features_problem(dataset: Dataset) -> str:
+    """Returns a message if all features are missing throughout any split; else ""."""
+    empty_splits = [
+        name for name, split in dataset.splits().items() if _is_all_missing(split.matrix)
+    ]
+    return (
+        f"all features are missing in all rows for {', '.join(empty_splits)}"
+        if empty_splits
+        else ""
+    )
+
+
+def _is_all_missing(matrix: Matrix) -> bool:
+    return all(np.isnan(matrix[part]).all() for part in row_slices(len(matrix), matrix[:1].size))
