@@ -82,7 +82,7 @@ class RolloutProgress:
     Attributes:
         target: The version to roll out.
         serving: The last version that reached Steady.
-        previous: The steady version before ``serving``.
+        previous: The steady version before ``serving``, unless it was rolled back.
         since: When the phase started (UTC µs).
         apart: The status of the model's dedicated replicas, if any.
         stage: The rollout stage while both versions are served; otherwise negative.
@@ -91,6 +91,7 @@ class RolloutProgress:
         counts: Each version's request counts in the latest stage.
         retries: The number of retries after transient failures.
         outage: The cause of the current outage, if any. An outage can occur in any phase.
+        is_rollback: Whether ``tondo rollout undo`` chose the target, which then skips the stages.
     """
 
     phase: str = PENDING
@@ -110,6 +111,13 @@ class RolloutProgress:
     counts: RequestCounts = field(default_factory=dict)
     retries: int = 0
     outage: str = ""
+    is_rollback: bool = False
+
+    @property
+    def is_returning(self) -> bool:
+        """Whether a rollback is under way, and nothing has held it up."""
+        is_checking = self.phase == VALIDATING and not self.hint
+        return self.is_rollback and (is_checking or self.phase == STAGING)
 
     @property
     def is_serving(self) -> bool:
@@ -230,6 +238,7 @@ def _serialize_progress(progress: RolloutProgress) -> dict[str, Any]:
         **({"counts": progress.counts} if progress.counts else {}),
         **({"transient": True} if is_transient else {}),
         **({"retries": progress.retries} if progress.retries else {}),
+        **({"rollback": True} if progress.is_rollback else {}),
     }
 
 
@@ -257,6 +266,7 @@ def progress_from_status(status: Status) -> RolloutProgress:
         paused="paused" in detail,
         counts=detail.get("counts", {}),
         retries=int(detail.get("retries", 0)),
+        is_rollback="rollback" in detail,
         outage=serving_condition.message.partition(_OUTAGE_PREFIX)[2] if serving_condition else "",
     )
 

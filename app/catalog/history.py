@@ -18,6 +18,31 @@ from tondo.app.times import format_time
 CREATE, UPDATE, DELETE = "create", "update", "delete"
 CHANGE_ACTIONS = (CREATE, UPDATE, DELETE)
 """Actions that change the desired state. All other events record what the platform did."""
+_UNDO_PREFIX = "undone to "
+
+
+def undo_reason(target: str, reason: str = "") -> str:
+    """Returns the reason to record with a change that returns to a generation or a version."""
+    return f"{_UNDO_PREFIX}{target}" + (f": {reason}" if reason else "")
+
+
+def is_undo(reason: str) -> bool:
+    """Whether the change with this recorded reason was an undo."""
+    return reason.startswith(_UNDO_PREFIX)
+
+
+def resource_changes(
+    events: Sequence[CatalogEvent], stored_resource: StoredResource
+) -> list[tuple[CatalogEvent, Resource]]:
+    """Returns the retained generations, oldest first, each with the event that wrote it."""
+    generations = _resources_by_generation(events, stored_resource)
+    first_events: dict[int, CatalogEvent] = {}
+    for event in events:
+        if event.action == CREATE:
+            first_events = {}
+        if event.action in (CREATE, UPDATE):
+            first_events.setdefault(event.generation, event)
+    return [(event, each) for n, event in first_events.items() if (each := generations.get(n))]
 
 
 def resource_history(catalog: Catalog, kind: str, name: str) -> list[ResourceEvent]:
@@ -52,16 +77,17 @@ def find_earlier_generation(
 ) -> tuple[int, Resource]:
     """Returns an earlier generation of a resource as a (generation number, resource) pair.
 
-    Defaults to the previous generation, or to the last generation of a deleted resource. Raises
-    NotFound if the generation does not exist or was not retained.
+    Defaults to the previous generation, or to the last generation of a deleted resource. If an
+    undo wrote the current generation, that is the default, so that repeating it changes nothing.
+    Raises NotFound if the generation does not exist or was not retained.
     """
     stored_resource, events = catalog.find(kind, name), catalog.events(kind, name)
     if stored_resource is None and not events:
         catalog.get(kind, name)
     generations = _resources_by_generation(events, stored_resource)
-    number = (
-        (max(generations) - (stored_resource is not None)) if generation is None else generation
-    )
+    changes = resource_changes(events, stored_resource) if stored_resource else []
+    can_step_back = bool(changes) and not is_undo(changes[-1][0].data.get("reason", ""))
+    number = max(generations) - can_step_back if generation is None else generation
     if number not in generations:
         label = "earlier generation" if generation is None else f"generation {number}"
         raise NotFound(

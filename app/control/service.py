@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
-from tondo.app.catalog.changes import Delete, Put
+from tondo.app.catalog.changes import Delete
 from tondo.app.catalog.dependents import find_dependents
 from tondo.app.catalog.deployment_status import progress_from_status, status_from_progress
 from tondo.app.catalog.documents import (
@@ -27,26 +27,26 @@ from tondo.app.catalog.experiment_status import (
     stored_experiment_state,
     to_experiment_status,
 )
-from tondo.app.catalog.language_models import adapter_state
 from tondo.app.catalog.resources import (
     DEFINITIONS,
     Resource,
     Status,
     StatusCondition,
-    StoredResource,
 )
 from tondo.app.catalog.results import (
     ChangeSet,
     ResourceDocument,
 )
 from tondo.app.catalog.run_status import save_run
-from tondo.app.catalog.specs import DRIFT, AdapterSpec, DeploymentSpec
+from tondo.app.catalog.specs import DRIFT
 from tondo.app.catalog.store import Catalog
 from tondo.app.catalog.view_versions import view_version_consumers
 from tondo.app.control.concurrent_changes import plan_against_catalog, reject_stale_plan
 from tondo.app.control.plan import Plan
+from tondo.app.control.rollbacks import read_undo_options, write_rollback
 from tondo.app.deployments.policy.checks import check_node_pools
 from tondo.app.deployments.policy.state_machine import ROLLOUT_ACTIONS
+from tondo.app.deployments.policy.undo import AlreadyUndone, decide_undo
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.installation.table_size import TableSize
 from tondo.app.monitoring.policy.retraining import ACTED_CONDITION, WAITED_CONDITION, WATCHING
@@ -192,52 +192,29 @@ class ControlService:
             self.catalog.order("Deployment", name, apply_command, actor, data)
         )
 
-    def undo_rollout(self, name: str, reason: str, actor: str = "") -> UndoneRollout:
-        """Rolls back a deployment by reverting its alias or pinned version."""
-        deployment = self.catalog.get("Deployment", name)
-        progress = progress_from_status(deployment.status)
-        spec = DeploymentSpec.model_validate(deployment.resource.spec)
-        last_good_version = (
-            progress.previous if progress.target == progress.serving else progress.serving
-        )
-        if last_good_version is None or progress.target is None:
-            raise Conflict(f"Deployment/{name} has no previous version", "Nothing was changed.")
-        result: UndoneRollout = {"from": progress.target.version, "to": last_good_version.version}
-        audit_data = {"order": "undo", "reason": reason}
-        self.catalog.order("Deployment", name, lambda status, _: status, actor, audit_data)
-        self._revert(deployment, spec.reference, result["from"], result["to"], actor, reason)
-        return result
-
-    def undo_adapter(self, name: str, reason: str, actor: str = "") -> UndoneRollout:
-        """Rolls back a fine-tuned language model, as ``undo_rollout`` does a deployment."""
-        adapter = self.catalog.get("Adapter", name)
-        spec, state = AdapterSpec.model_validate(adapter.resource.spec), adapter_state(adapter)
-        current = self.gallery.get(spec.family, spec.reference).version
-        is_serving = state.serving is not None and state.serving.version == current
-        if (last_good := state.previous if is_serving else state.serving) is None:
-            raise Conflict(f"Adapter/{name} has no previous version", "Nothing was changed.")
-        audit_data = {"order": "undo", "reason": reason}
-        self.catalog.order("Adapter", name, lambda status, _: status, actor, audit_data)
-        self._revert(adapter, spec.reference, current, last_good.version, actor, reason)
-        return {"from": current, "to": last_good.version}
-
-    def _revert(
+    def undo_rollout(
         self,
-        stored: StoredResource,
-        reference: int | str,
-        current: int,
-        version: int,
-        actor: str,
+        name: str,
         reason: str,
-    ) -> None:
-        """Moves the alias that a resource follows, or changes the version that it pins."""
-        resource = stored.resource
-        if isinstance(reference, str):
-            family = resource.spec["family"]
-            self.gallery.move_alias(family, reference, version, current, actor=actor, reason=reason)
-        else:
-            pinned = replace(resource, spec={**resource.spec, "version": version})
-            self.catalog.write([Put(pinned, stored.version)], actor, reason)
+        actor: str = "",
+        from_version: int | None = None,
+        to_version: int | None = None,
+        kind: str = "Deployment",
+    ) -> UndoneRollout:
+        """Rolls back a deployment or an adapter, unless that was done; see ``decide_undo``."""
+        with self.catalog.transaction():
+            stored = self.catalog.get(kind, name)
+            options = read_undo_options(self.catalog, self.gallery, stored)
+            decision = decide_undo(options, from_version, to_version)
+            if isinstance(decision, AlreadyUndone):
+                return {
+                    "from": decision.from_version,
+                    "to": decision.current,
+                    "nothingToDo": True,
+                    "hint": decision.hint,
+                }
+            write_rollback(self.catalog, self.gallery, stored, decision, actor, reason)
+        return {"from": decision.from_version, "to": decision.to_version}
 
     def end_experiment(
         self, name: str, why: str, data: Mapping[str, Any], actor: str = ""

@@ -33,7 +33,13 @@ class DeploymentMethods(OperationClient):
 
     @overload
     def rollout(
-        self, deployment: str, order: Literal["undo"], *, reason: str = ""
+        self,
+        deployment: str,
+        order: Literal["undo"],
+        *,
+        reason: str = "",
+        from_version: int | None = None,
+        to_version: int | None = None,
     ) -> UndoneRollout: ...
 
     @overload
@@ -47,26 +53,42 @@ class DeploymentMethods(OperationClient):
 
     @overload
     def rollout(
-        self, deployment: str, order: str, *, reason: str = ""
+        self,
+        deployment: str,
+        order: str,
+        *,
+        reason: str = "",
+        from_version: int | None = None,
+        to_version: int | None = None,
     ) -> RolloutStatus | UndoneRollout: ...
 
     def rollout(
-        self, deployment: str, order: str = "", *, reason: str = ""
+        self,
+        deployment: str,
+        order: str = "",
+        *,
+        reason: str = "",
+        from_version: int | None = None,
+        to_version: int | None = None,
     ) -> RolloutStatus | UndoneRollout:
         """Returns a rollout's status, or controls the rollout.
 
         Args:
             deployment: The deployment's name. For ``undo``, it can also be an adapter's.
             order: ``pause``, ``resume``, ``promote``, ``abort``, or ``undo`` to return to the
-                previous version. Omit it to get the status.
+                previous version, which is safe to repeat. Omit it to get the status.
             reason: The reason, for the audit log. Required for all actions except ``resume``.
+            from_version: The version to undo. It is an error if a newer one has taken over.
+            to_version: The earlier version that ``undo`` returns to.
         """
         if not order:
             return as_result(self._run_operation(operations.rollout, deployment=deployment))
+        versions = {"from": from_version, "to": to_version}
+        body = {"reason": reason, **{key: v for key, v in versions.items() if v is not None}}
         if order == "undo" and self._is_adapter(deployment):
-            undo, body = operations.undo_adapter, {"reason": reason}
+            undo = operations.undo_adapter
             return as_result(self._run_operation(undo, adapter=deployment, request=body))
-        request = {"order": order, "reason": reason}
+        request = {"order": order, **body}
         return as_result(
             self._run_operation(operations.order_rollout, deployment=deployment, request=request)
         )

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Annotated, Literal
 from urllib.parse import quote
 
-from pydantic import BaseModel, ConfigDict
+from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.hints import adapt_hint_to_role
 from tondo.app.access.roles import Identity, Role
@@ -30,8 +30,9 @@ from tondo.app.deployments.service.rollouts import (
     check_outcomes,
     get_rollout_status,
     order,
-    revert_adapter,
+    undo_rollout,
 )
+from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.http import post_to_service
 from tondo.app.operations.data_access import DataAccess, logged_features_filter
@@ -52,21 +53,25 @@ from tondo.features.system.progress import ProgressCallback
 from tondo.serving.results import PredictionResponse
 
 
-class Order(BaseModel):
-    """An action to apply to a deployment's rollout, with a reason."""
+class AdapterUndo(BaseModel):
+    """A rollback, with its reason. Repeating it changes nothing."""
 
     model_config = ConfigDict(extra="forbid")
+
+    reason: str = ""
+    from_version: Annotated[
+        int | None,
+        Field(alias="from", ge=1, description="The version to roll back, if it is still current."),
+    ] = None
+    to_version: Annotated[
+        int | None, Field(alias="to", ge=1, description="The earlier version to return to.")
+    ] = None
+
+
+class Order(AdapterUndo):
+    """An action to apply to a deployment's rollout, with a reason. Only undo takes versions."""
 
     order: Literal["pause", "resume", "promote", "abort", "undo"]
-    reason: str = ""
-
-
-class AdapterUndo(BaseModel):
-    """The reason to roll back a fine-tuned language model."""
-
-    model_config = ConfigDict(extra="forbid")
-
-    reason: str = ""
 
 
 class Question(BaseModel):
@@ -90,8 +95,12 @@ def order_rollout(
     """Pauses, resumes, promotes, aborts or undoes a rollout."""
     with platform.catalog() as catalog:
         spec = catalog.get("Deployment", deployment).resource.spec
+    versions = request.from_version, request.to_version
     if request.order == "undo":
         check_alias_owner(platform, who, DeploymentSpec.model_validate(spec))
+        return undo_rollout(platform, "Deployment", deployment, request.reason, *versions)
+    if any(versions):
+        raise BadInput(f"{request.order} takes no versions", "Name versions only with undo.")
     return order(platform, deployment, request.order, request.reason)
 
 
@@ -103,7 +112,8 @@ def undo_adapter(
     with platform.catalog() as catalog:
         spec = catalog.get("Adapter", adapter).resource.spec
     check_alias_owner(platform, who, AdapterSpec.model_validate(spec))
-    return revert_adapter(platform, adapter, request.reason)
+    versions = request.from_version, request.to_version
+    return undo_rollout(platform, "Adapter", adapter, request.reason, *versions)
 
 
 @operation("POST", "/rollouts/{deployment}/outcomes", Role.OWNER)

@@ -41,11 +41,22 @@ class RolloutOutcomes(TypedDict):
     notes: NotRequired[list[str]]
 
 
+UndoneRollout = TypedDict(
+    "UndoneRollout",
+    {"from": int, "to": int, "nothingToDo": NotRequired[bool], "hint": NotRequired[str]},
+)
+UndoneRollout.__doc__ = """The version that a rollback left, and the one that is current now.
+
+``nothingToDo`` is true if that was so already. ``hint`` then says how to go further back.
+"""
+
+
 class RolloutStatus(TypedDict):
     """The status of a rollout.
 
     ``counts`` is keyed by arm. ``candidate`` is null unless a shadow or canary stage is in
-    progress. ``warning`` names the stages that are too short for the model's label.
+    progress. ``warning`` names the stages that are too short for the model's label. ``undo`` is
+    the rollback that the order of that name would make now, if any.
     """
 
     deployment: str
@@ -58,10 +69,7 @@ class RolloutStatus(TypedDict):
     counts: dict[str, RolloutCounts]
     outcomes: RolloutOutcomes | None
     warning: NotRequired[str]
-
-
-UndoneRollout = TypedDict("UndoneRollout", {"from": int, "to": int})
-UndoneRollout.__doc__ = "The versions that a deployment reverted from and to."
+    undo: NotRequired[UndoneRollout]
 
 
 class FeatureContribution(TypedDict):

@@ -174,7 +174,8 @@ class ProjectMethods(ObjectClient):
         Args:
             kind: The resource kind, such as ``"Deployment"``.
             name: The resource name.
-            to: The generation to restore. Defaults to the previous generation.
+            to: The generation to restore. Defaults to the previous one, unless the last change
+                was an undo: then nothing changes.
             reason: The reason to record with the change.
             dry_run: Return the changes without applying them.
         """

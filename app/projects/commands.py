@@ -107,14 +107,19 @@ def undo(
 ) -> None:
     """Restore a resource's earlier spec, or a deleted resource.
 
-    The restored spec is validated as in tondo apply and saved as a new generation.
+    The restored spec is validated as in tondo apply and saved as a new generation. Repeating an
+    undo changes nothing: name a generation with --to to redo the change, or to go further back.
     """
     kind, name = parse_address(address)
     preview = current_client().undo(kind, name, to, dry_run=True)
     generation = preview["generation"]
     if not preview["fields"]:
         message = f"{kind}/{name} already matches generation {generation}"
+        if to is None:
+            message = f"nothing to do: the last change of {kind}/{name} was already undone"
         show_result(preview, output, lambda: message)
+        if to is None and generation > 1:
+            print_note(f"To redo it: tondo undo {kind}/{name} --to {generation - 1}")
         return
     print_message = echo if output is Output.table else print_note
     print_message(format_diff(preview["fields"], read_findings(preview)))

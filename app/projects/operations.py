@@ -99,7 +99,12 @@ def undo(platform: Platform, who: Identity, kind: str, name: str, request: Undoi
         fields = change.fields()
         is_preview = request.dry_run or change.is_empty
         result = change.planned if is_preview else change.apply(reason=request.reason)
-        return {**_redact_warnings(who, result), "generation": generation, "fields": fields}
+        return {
+            **_redact_warnings(who, result),
+            "generation": generation,
+            "fields": fields,
+            "nothingToDo": not fields,
+        }
 
 
 @operation("POST", "/plan", Role.VIEWER, Scope.CHOSEN, changes=False)

@@ -18,8 +18,12 @@ class ProjectDiff(TypedDict):
 
 
 class UndoResult(ChangeSet):
-    """The changes that restore an earlier ``generation`` of a resource."""
+    """The changes that restore an earlier ``generation`` of a resource.
 
+    ``nothingToDo`` is true if the resource already matches it, as after the same undo.
+    """
+
+    nothingToDo: NotRequired[bool]  # noqa: N815
     generation: int
     fields: list[ResourceDiff]
 

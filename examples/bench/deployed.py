@@ -8,7 +8,7 @@ from collections.abc import Callable
 import orjson
 
 from tondo.app.catalog.specs import CHAMPION
-from tondo.app.deployments.service.rollouts import UNDO, order
+from tondo.app.deployments.service.rollouts import undo_rollout
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
@@ -85,7 +85,13 @@ def measure_rollouts(platform: Platform) -> Json:
                     )
                 )
                 rollback_times.append(
-                    _time_switch(traffic, champion, lambda: order(platform, FAMILY, UNDO, _ACTOR))
+                    _time_switch(
+                        traffic,
+                        champion,
+                        lambda: undo_rollout(
+                            platform, "Deployment", FAMILY, _ACTOR, candidates[-1], champion
+                        ),
+                    )
                 )
         finally:
             stats = traffic.stop()

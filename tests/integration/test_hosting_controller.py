@@ -118,7 +118,10 @@ def test_a_route_changes_only_to_a_version_that_was_tried_and_can_be_undone(worl
     world.desk.clock.advance(2 * MINUTE)
     assert world.state() == "Ready: serving version 2 on tiny"
     assert world.store.rollout("triage", "undo", reason="worse") == {"from": 2, "to": 1}
-    assert world.state() == "Ready: serving version 1 on tiny"
+    for _ in range(2):  # before and after the route has changed
+        assert world.store.rollout("triage", "undo", reason="worse")["nothingToDo"]
+        assert world.store.rollout("triage", "undo", reason="worse", from_version=2)["to"] == 1
+        assert world.state() == "Ready: serving version 1 on tiny"
     assert len(world.route()["adapters"]) == 2
 
 

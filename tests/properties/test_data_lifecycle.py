@@ -175,7 +175,8 @@ class Machine:
 
     def undo(self):
         if len(self.state.queries) > 1:
-            self.shop.store.undo("Source", "clean")
+            generation = self.shop.store.resource("Source", "clean")["metadata"]["generation"]
+            self.shop.store.undo("Source", "clean", generation - 1)  # also after an undo
             self.use_query(self.state.queries[-2], apply=False)
 
     def use_query(self, query, apply):

@@ -72,7 +72,7 @@ _MAX_MODELS = 10
 _MAX_CHARTS = 3
 """The number of charts that fit in a row. The degradation chart appears only after a failure."""
 _AUTOMATION_KINDS = ("Experiment", "Monitor", "Rule", "Schedule")
-_ROLLOUT_ACTIONS = ("pause", "resume", "promote", "abort", "undo")
+_ROLLOUT_ACTIONS = ("pause", "resume", "promote", "abort")
 
 
 @routes.add("GET", "", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)

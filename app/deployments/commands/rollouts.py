@@ -13,7 +13,12 @@ from tondo.app.terminal.output import Output, OutputOption, echo, show_result
 from tondo.app.terminal.text import align_columns, format_short_time
 
 if TYPE_CHECKING:
-    from tondo.app.deployments.results import RolloutOutcomes, RolloutStage, RolloutStatus
+    from tondo.app.deployments.results import (
+        RolloutOutcomes,
+        RolloutStage,
+        RolloutStatus,
+        UndoneRollout,
+    )
 
 app = typer.Typer(help="Watch and control the rollout of new versions.", no_args_is_help=True)
 
@@ -51,11 +56,40 @@ for order, meaning in _ACTION_HELP.items():
 
 
 @app.command()
-def undo(name: DeploymentArgument, reason: ReasonOption = "") -> None:
-    """Revert to the previous version, restoring the alias or pinned version number."""
+def undo(
+    name: DeploymentArgument,
+    from_version: Annotated[
+        int | None,
+        typer.Option(
+            "--from", min=1, metavar="VERSION", help="The version to roll back (default: current)."
+        ),
+    ] = None,
+    to_version: Annotated[
+        int | None,
+        typer.Option(
+            "--to", min=1, metavar="VERSION", help="The version to return to (default: previous)."
+        ),
+    ] = None,
+    reason: ReasonOption = "",
+    output: OutputOption = Output.table,
+) -> None:
+    """Revert to the previous version, restoring the alias or pinned version number.
+
+    Repeating an undo changes nothing. To go further back, name a version.
+    """
     with usage():
-        result = current_client().rollout(name, "undo", reason=reason)
-    echo(f"{name} is reverting from version {result['from']} to version {result['to']}")
+        result = current_client().rollout(
+            name, "undo", reason=reason, from_version=from_version, to_version=to_version
+        )
+    show_result(result, output, lambda: _format_undo(name, result))
+
+
+def _format_undo(name: str, result: UndoneRollout) -> str:
+    old, new = result["from"], result["to"]
+    if not result.get("nothingToDo"):
+        return f"{name} is reverting from version {old} to version {new}"
+    done = f"version {old} was already rolled back, and " if old != new else ""
+    return f"nothing to do: {done}{name} is at version {new}\n{result['hint']}".strip()
 
 
 @app.command()

@@ -6,11 +6,12 @@ Commands must be safe to copy and paste, so each is followed by a semicolon or e
 from __future__ import annotations
 
 
-def rejected_version_hint(name: str, advice: str = "", *, has_fallback: bool) -> str:
-    """Returns the hint for a rejected version. ``has_fallback`` means that undo is possible."""
+def rejected_version_hint(name: str, advice: str = "", undo_options: str = "") -> str:
+    """Returns the hint for a rejected version. ``undo_options`` is set if undo is possible."""
     steps = f"retry: tondo rollout resume {name}"
-    if has_fallback:
-        steps += f"; to abandon the version: tondo rollout undo {name} --reason abandoned"
+    if undo_options:
+        command = f"tondo rollout undo {name} {undo_options} --reason abandoned"
+        steps += f"; to abandon the version: {command}"
     return f"{advice.removesuffix('.')}; to {steps}" if advice else f"To {steps}"
 
 

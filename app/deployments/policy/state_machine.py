@@ -8,6 +8,8 @@ A timeout is treated as transient and retried with backoff.
 In a staged rollout, the candidate first runs alongside the current version:
 ``Staging → Shadow → Canary → Promoting → Steady``. It is rolled back if it regresses. Users can
 pause it, resume it, promote the candidate early, or abort (``ORDERS``).
+
+A rollback (``start_rollback``) skips the stages, and finishes before the next rollout begins.
 """
 
 from __future__ import annotations
@@ -110,8 +112,11 @@ def advance(
     if isinstance(target, str):
         phase = DEGRADED if progress.serving else PENDING
         hint = hints.missing_version_hint(deployment.family, deployment.reference)
-        state = replace(progress, target=None, verdict=None, stage=-1, retries=0)
+        state = replace(progress, target=None, verdict=None, stage=-1, retries=0, is_rollback=False)
         return enter_phase(state, phase, now, target, hint=hint)
+    if progress.is_returning and progress.target is not None:
+        # Otherwise the version that was rolled back would serve throughout the next rollout.
+        target = progress.target
     if progress.target != target:
         return _retarget(progress, target, now)
     if progress.phase == VALIDATING:
@@ -138,11 +143,19 @@ def advance(
 
 
 def _retarget(progress: RolloutProgress, target: VersionCandidate, now: int) -> RolloutProgress:
-    state = replace(progress, target=target, verdict=None, stage=-1, retries=0)
+    state = replace(progress, target=target, verdict=None, stage=-1, retries=0, is_rollback=False)
     is_in_flight = progress.stage >= 0 or progress.phase in (VALIDATING, STAGING, PROMOTING)
     if is_in_flight and progress.target is not None:
         message = f"version {progress.target.version} was superseded by {target.version}"
         return enter_phase(state, SUPERSEDED, now, message)
+    return _start_target(state, target, now)
+
+
+def start_rollback(
+    progress: RolloutProgress, target: VersionCandidate, now: int
+) -> RolloutProgress:
+    """Abandons any rollout, and returns to an earlier version without stages."""
+    state = replace(progress, target=target, verdict=None, stage=-1, retries=0, is_rollback=True)
     return _start_target(state, target, now)
 
 
@@ -181,7 +194,7 @@ def _apply_verdict(
         )
     if deployment.rollout is None:
         return enter_phase(progress, STAGING, now, f"loading {name}")
-    if deployment.frozen:
+    if deployment.frozen and not progress.is_rollback:
         message = f"{name} is on hold because the error budget is exhausted"
         hint = hints.budget_freeze_hint(deployment.name)
         return enter_phase(replace(progress, retries=0), VALIDATING, now, message, hint)
@@ -228,14 +241,21 @@ def _retry(progress: RolloutProgress, now: int) -> RolloutProgress:
 
 def _rejection_hint(name: str, progress: RolloutProgress) -> str:
     advice = progress.verdict.hint if progress.verdict else ""
-    has_fallback = progress.serving not in (None, progress.target) or progress.previous is not None
-    return hints.rejected_version_hint(name, advice, has_fallback=has_fallback)
+    target, serving = progress.target, progress.serving
+    if target is None or serving is None or (serving == target and progress.previous is None):
+        return hints.rejected_version_hint(name, advice)
+    versions = f"--from {target.version}"
+    versions += f" --to {serving.version}" if serving.version != target.version else ""
+    return hints.rejected_version_hint(name, advice, versions)
 
 
 def start_rollout(progress: RolloutProgress, now: int) -> RolloutProgress:
     """Starts the rollout of a validated target."""
     assert progress.target is not None
     assert progress.serving is not None
+    if progress.is_rollback:
+        text = f"returning to version {progress.target.version}"
+        return enter_phase(progress, STAGING, now, text)
     text = f"loading version {progress.target.version} alongside version {progress.serving.version}"
     return enter_phase(replace(progress, stage=0), STAGING, now, text)
 
@@ -341,7 +361,11 @@ def _advance_staging(
     problem, failure = _load_status(deployment.model, target, replicas)
     if problem:
         return _wait_for_load(deployment.name, progress, problem, failure, now, timeout)
-    previous_version = progress.previous if progress.serving == target else progress.serving
+    previous_version = progress.previous
+    if progress.serving != target:
+        # A version that was rolled back needs validation and all stages to come back.
+        is_return = progress.is_rollback or target == progress.previous
+        previous_version = None if is_return else progress.serving
     steady_state = replace(progress, serving=target, previous=previous_version, retries=0)
     return enter_phase(steady_state, STEADY, now, f"version {target.version} is served")
 
@@ -360,7 +384,9 @@ def _wait_for_load(
     """
     if problem in OUTAGE_MESSAGES:
         return replace(progress, operator_message=problem)
-    if progress.operator_message in OUTAGE_MESSAGES:
+    # A rollback may have been ordered long before the loop has asked for its version.
+    is_first_wait = progress.is_rollback and not progress.operator_message
+    if progress.operator_message in OUTAGE_MESSAGES or is_first_wait:
         return replace(progress, operator_message=problem, since=now)
     if not failure and now - progress.since < timeout:
         return replace(progress, operator_message=problem)
@@ -501,6 +527,11 @@ def promote(name: str, progress: RolloutProgress, why: str, now: int) -> Rollout
 
 def abort(name: str, progress: RolloutProgress, why: str, now: int) -> RolloutProgress:
     """Rolls the new version back."""
+    if progress.is_returning:  # aborting would bring back the version that was rolled back
+        raise Conflict(
+            f"no rollout to abort: {name} is already being rolled back",
+            f"To follow it: tondo rollout status {name}",
+        )
     will_retry = progress.verdict is not None and progress.verdict.again
     is_loading = progress.phase in (VALIDATING, STAGING, PROMOTING)
     if progress.stage < 0 and not is_loading and not will_retry:

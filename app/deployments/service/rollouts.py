@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from tondo.app.catalog.deployment_status import RolloutProgress, progress_from_status
 from tondo.app.catalog.specs import DeploymentSpec, RolloutSpec
 from tondo.app.control.client import control
+from tondo.app.control.rollbacks import read_undo_options
 from tondo.app.deployments.policy.label_delays import describe_short_stages
 from tondo.app.deployments.policy.rollout import build_stages
+from tondo.app.deployments.policy.undo import Rollback, decide_undo
 from tondo.app.deployments.results import (
     RolloutOutcomes,
     RolloutStage,
@@ -14,7 +18,7 @@ from tondo.app.deployments.results import (
     UndoneRollout,
 )
 from tondo.app.deployments.service.rollout_outcomes import compare_outcomes, latest_comparison
-from tondo.app.errors import BadInput
+from tondo.app.errors import BadInput, Conflict
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs.records import clear_record
@@ -27,9 +31,10 @@ UNDO = "undo"
 def get_rollout_status(platform: Platform, name: str) -> RolloutStatus:
     """Returns a rollout's status, with its stages and the results of the latest stage."""
     name = platform.resolve_name("Deployment", name)
-    with platform.catalog() as catalog:
+    with platform.catalog() as catalog, platform.gallery() as gallery:
         deployment = catalog.get("Deployment", name)
         family = catalog.find("ModelFamily", deployment.resource.spec["family"])
+        undo_options = read_undo_options(catalog, gallery, deployment)
     spec = DeploymentSpec.model_validate(deployment.resource.spec).rollout
     progress, ready_condition = (
         progress_from_status(deployment.status),
@@ -49,32 +54,46 @@ def get_rollout_status(platform: Platform, name: str) -> RolloutStatus:
     model = family.resource if family else None
     if spec and (warning := describe_short_stages(build_stages(spec), model)):
         status["warning"] = warning
+    with suppress(Conflict):  # there is no version to return to
+        if isinstance(rollback := decide_undo(undo_options), Rollback):
+            status["undo"] = {"from": rollback.from_version, "to": rollback.to_version}
     return status
 
 
-def order(platform: Platform, name: str, action: str, reason: str) -> RolloutStatus | UndoneRollout:
-    """Pauses, resumes, promotes, aborts or undoes the rollout of a deployment.
+def order(platform: Platform, name: str, action: str, reason: str) -> RolloutStatus:
+    """Pauses, resumes, promotes or aborts the rollout of a deployment.
 
     Raises Conflict if the action is not possible in the current phase.
     """
     if action != "resume":
         _require_reason(action, reason)
     name = platform.resolve_name("Deployment", name)
-    arguments = {"name": name, "reason": reason, "actor": whoami()}
+    arguments = {"name": name, "order": action, "reason": reason, "actor": whoami()}
     with control(platform, "tondo rollout") as control_service:
-        if action == UNDO:
-            result: UndoneRollout = control_service.ask("undo_rollout", arguments)
-            return result
-        control_service.ask("rollout", {**arguments, "order": action})
+        control_service.ask("rollout", arguments)
     return get_rollout_status(platform, name)
 
 
-def revert_adapter(platform: Platform, name: str, reason: str) -> UndoneRollout:
-    """Undoes the last change of an adapter's version. Raises Conflict if there was none."""
+def undo_rollout(
+    platform: Platform,
+    kind: str,
+    name: str,
+    reason: str,
+    from_version: int | None = None,
+    to_version: int | None = None,
+) -> UndoneRollout:
+    """Rolls back a deployment or an adapter. Raises Conflict if it has no version to return to."""
     _require_reason(UNDO, reason)
-    arguments = {"name": platform.resolve_name("Adapter", name), "reason": reason}
+    arguments = {
+        "kind": kind,
+        "name": platform.resolve_name(kind, name),
+        "reason": reason,
+        "actor": whoami(),
+        "from_version": from_version,
+        "to_version": to_version,
+    }
     with control(platform, "tondo rollout") as control_service:
-        result: UndoneRollout = control_service.ask("undo_adapter", arguments | {"actor": whoami()})
+        result: UndoneRollout = control_service.ask("undo_rollout", arguments)
     return result
 
 

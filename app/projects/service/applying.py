@@ -10,7 +10,7 @@ from typing import Any
 
 from tondo.app.catalog.definitions import build_library, extract_views, refresh_nested_definitions
 from tondo.app.catalog.differences import diff_planned_changes
-from tondo.app.catalog.history import find_earlier_generation
+from tondo.app.catalog.history import find_earlier_generation, undo_reason
 from tondo.app.catalog.names import assign_stored_names
 from tondo.app.catalog.resources import Resource, resource_from_definition
 from tondo.app.catalog.results import (
@@ -158,7 +158,7 @@ def open_undo(
         change_set = _plan_change(platform, commands, resources, arguments)
         yield (
             target_generation,
-            replace(change_set, why=f"undone to generation {target_generation}"),
+            replace(change_set, why=undo_reason(f"generation {target_generation}")),
         )
 
 

@@ -80,10 +80,14 @@ def test_hints_of_generated_rollouts_run_as_printed(tmp_path: Path) -> None:
             assert_runs(command)
         own = [command for command in commands_in(hints[0]) if command[0] == "rollout"]
         if own and pick([True, True, False]):
-            _, order, name, *_ = pick(own)
+            _, order, name, *options = pick(own)
             orders.add(order)
             if order == "undo":
-                bench.plane.ask("undo_rollout", {"name": name, "reason": "a test"})
+                versions = {
+                    f"{k[2:]}_version": int(v)
+                    for k, v in zip(options[:-2:2], options[1:-2:2], strict=True)
+                }
+                bench.plane.ask("undo_rollout", {"name": name, "reason": "a test", **versions})
             else:
                 bench.plane.ask("rollout", {"name": name, "order": order, "reason": "a test"})
         elif status.phase in ("Shadow", "Canary") and pick([True, False]):

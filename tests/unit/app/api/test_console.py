@@ -19,11 +19,19 @@ from tondo.app.api.application import build_app
 from tondo.app.api.console import actions, observation_pages, pages
 from tondo.app.api.console.rendering import CONSOLE_PATH
 from tondo.app.audit.service.log import list_changes
+from tondo.app.catalog.deployment_status import (
+    STEADY,
+    RolloutProgress,
+    VersionCandidate,
+    status_from_progress,
+)
+from tondo.app.catalog.resources import Status
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.service.drift import DriftResult
 from tondo.app.monitoring.service.monitor_checks import save_drift_result
 from tondo.features.testing import ManualClock
 from tondo.serving.monitoring import DriftReport, FeatureDrift
+from tondo.training.gallery import ModelVersion
 
 
 @pytest.fixture
@@ -96,6 +104,31 @@ def test_no_page_is_open_by_mistake() -> None:
     declared = {path for router in routers for _, path in router.needs}
     served = {route.path for router in routers for route in router.routes}  # type: ignore
     assert served - declared == {"/enter", "/live.js", "/sign-in", "/sign-out"}
+
+
+def test_undo_names_its_versions_and_can_be_pressed_twice(
+    browser: TestClient, platform: Platform
+) -> None:
+    """The second press comes from a page that was loaded before the first."""
+    sign_in(browser, platform, "owner", "shop")
+    with platform.catalog_writer("a test") as catalog:
+        version = VersionCandidate(1, read_version(platform, 1).digest)
+        steady = RolloutProgress(STEADY, 1, version, version)
+        catalog.set_status("Deployment", "fraud", status_from_progress(steady, 0, Status()))
+    browser.post(f"{CONSOLE_PATH}/models/shop.fraud:2", data={"reason": "better"})
+    url = f"{CONSOLE_PATH}/deployments/fraud"
+    fields = re.findall(r'type="hidden" name="(\w+)" value="(\d+)"', browser.get(url).text)
+    assert fields == [("from", "2"), ("to", "1")]
+    for _ in range(2):
+        page = browser.post(url, data={"order": "undo", "reason": "worse", **dict(fields)})
+        assert "returning to version 1" in page.text
+        assert 'value="undo"' not in page.text
+        assert read_version(platform, "champion").version == 1
+
+
+def read_version(platform: Platform, reference: int | str) -> ModelVersion:
+    with platform.gallery() as gallery:
+        return gallery.get("shop.fraud", reference)
 
 
 def test_buttons_are_for_who_may_use_them(browser: TestClient, platform: Platform) -> None:

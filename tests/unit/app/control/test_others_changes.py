@@ -137,7 +137,10 @@ def test_an_earlier_spec_comes_back(tondo: Tondo, shop: Path) -> None:
     assert "files" in done.err
     assert "reverts to" not in done.out + done.err
     assert tondo("undo", "Project/shop", "--to", 1).out.startswith("Project/shop already matches")
-    assert tondo("undo", "Project", "shop", "--yes").code == 0
+    repeated = tondo("undo", "Project", "shop", "--yes")
+    assert (repeated.code, "already undone" in repeated.out) == (0, True)
+    assert "To redo it: tondo undo Project/shop --to 3" in repeated.err
+    assert tondo("undo", "Project/shop", "--to", 3, "--yes").code == 0
     described = tondo("describe", "Project/shop", "-o", "json").data
     assert (described["spec"]["tier"], described["metadata"]["generation"]) == (3, 5)
     fourth = described["events"][3]
@@ -173,6 +176,7 @@ def test_a_deleted_resource_comes_back(tondo: Tondo, applied: Path) -> None:
     assert "tondo undo Source/payments" in tondo("undo", "FeatureView/spending", "--yes").err
     for address in ("Source/payments", "FeatureView/spending", *reversed(gone)):
         assert tondo("undo", address, "--yes").code == 0, address
+        assert tondo("undo", address, "-o", "json").data["nothingToDo"]
     assert tondo("get", "Deployment", "fraud", "-o", "json").data["spec"] == wanted
     assert tondo("apply", applied).out == "nothing to do: everything is already applied\n"
 
@@ -186,10 +190,9 @@ def test_a_spec_comes_back_without_its_file(tondo: Tondo, shop: Path) -> None:
     tondo("apply", shop, "--yes")
     for text in ("- broken: [", "- 1", ""):
         file.write_text(text)
-        assert (
-            f"{file}: Deployment/fraud references" in tondo("undo", "Deployment/fraud", "--yes").out
-        )
-        assert tondo("undo", "Deployment/fraud", "--yes").code == 0
+        done = tondo("undo", "Deployment/fraud", "--to", 1, "--yes")
+        assert f"{file}: Deployment/fraud references" in done.out
+        assert tondo("undo", "Deployment/fraud", "--to", 2, "--yes").code == 0
 
 
 def test_a_definition_comes_back_with_all_that_contain_it(tondo: Tondo, applied: Path) -> None:

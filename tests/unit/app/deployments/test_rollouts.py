@@ -267,7 +267,7 @@ def test_undo_moves_the_alias_back(rolling: Rollouts) -> None:
     rolling.plane.step()
     assert (rolling.phase, rolling.served) == ("Steady", {1})
     last = rolling.gallery.history(FAMILY)[-1]
-    assert (last.to, last.actor, last.reason) == (1, "ann", "worse")
+    assert (last.to, last.actor, last.reason) == (1, "ann", "undone to version 1: worse")
 
 
 def test_undo_of_a_pinned_version_changes_the_deployment(bench: Rollouts) -> None:
