@@ -50,6 +50,8 @@ class ModelInputs(TypedDict, total=False):
     refit: ModelRefit
     population: Population
     definition: dict[str, str]
+    described: dict[str, Any]  # the definition as a ModelFamily stores it, before any --set
+    bundle: str  # the digest of the applied code, if the version was trained from that
     item: str  # the key of the items, if the model has candidates
     towers: str  # the two-tower version that finds them
 

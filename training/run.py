@@ -480,6 +480,7 @@ def _build_draft(
             **(ModelInputs(definition=definition) if definition else ModelInputs()),
             **(ModelInputs(item=candidates.item) if candidates else ModelInputs()),
             **(ModelInputs(towers=towers) if towers else ModelInputs()),
+            **inputs.code.version_inputs(),
             **population_inputs(model),
             **_unused_features(model, dataset),
             **training_cutoff_override(model, dataset),

@@ -9,6 +9,7 @@ from typing import Any
 from tondo.app.catalog.changes import UNCHANGED
 from tondo.app.catalog.default_slo import with_default_slo
 from tondo.app.catalog.derivations import describe_derivation
+from tondo.app.catalog.model_differences import CODE_FIELD, format_value
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.results import (
     FieldDifference,
@@ -103,9 +104,19 @@ def _flatten_resource(resource: Resource | None) -> dict[str, Any]:
         content = _definition_fields(definition)
     else:
         metadata = {"owner": resource.owner, "description": resource.description, **metadata}
-        content = _flatten("spec", readable_spec(resource.kind, resource.spec))
+        spec = readable_spec(resource.kind, resource.spec)
+        content = _model_fields(spec) if resource.kind == "ModelFamily" else _flatten("spec", spec)
     pairs = (*content, *_flatten("metadata", metadata))
     return {name: value for name, value in pairs if value not in (None, "", [])}
+
+
+def _model_fields(spec: dict[str, Any]) -> Iterator[tuple[str, Any]]:
+    """Names a model's fields as its file does. Its code is one short digest."""
+    definition, code = spec.pop("definition", {}), spec.pop("code", {})
+    yield from _flatten("spec", spec | {"code": code.get("digest", "")[:12]})
+    for name in (each for each in definition if each != CODE_FIELD):
+        for path, value in _flatten(name, definition[name]):
+            yield path, format_value(value) if isinstance(value, float) else value
 
 
 def _definition_fields(definition: Definition) -> Iterator[tuple[str, Any]]:

@@ -7,6 +7,7 @@ from typing import Any, cast
 
 from tondo.app.catalog.resources import (
     API_VERSION,
+    DEFINITIONS,
     Resource,
     Status,
     StatusCondition,
@@ -39,7 +40,9 @@ def to_resource_document(stored_resource: StoredResource) -> ResourceDocument:
             "createdAt": iso_time(stored_resource.created_at),
             "updatedAt": iso_time(stored_resource.updated_at),
         },
-        "spec": dict(resource.spec.get("definition") or resource.spec),
+        "spec": dict(
+            resource.spec["definition"] if resource.kind in DEFINITIONS else resource.spec
+        ),
         "status": _status_document(stored_resource.status),
     }
 

@@ -70,7 +70,7 @@ class Resource:
     @property
     def definition(self) -> Definition | None:
         """The parsed feature definition, or None for other resource kinds."""
-        data = self.spec.get("definition")
+        data = self.spec.get("definition") if self.kind in DEFINITIONS else None
         return None if data is None else _parse_definition(_DefinitionData(repr(data), data))
 
     @property

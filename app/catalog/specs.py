@@ -278,12 +278,22 @@ class QuotaSpec(Spec):
         return self
 
 
+class ModelCodeSpec(Spec):
+    """The bundle that has a model's files, and the Git commit that they were applied from."""
+
+    digest: Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
+    commit: Annotated[str, Field(pattern=r"^[0-9a-f]{0,64}$")] = ""
+    dirty: bool = True
+
+
 class ModelFamilySpec(Spec):
     """A group of model versions for one prediction task, defined in ``models/*/model.py``.
 
     ``answer`` is the output kind for multi-output and language models, and "" for scalar models.
     ``label_delay`` is the time from a prediction until its label is complete, if that is declared.
     ``label_sources`` has the columns that its ``Label`` and regular rows read, by source.
+    ``definition`` has the model's fields, and under ``code`` a digest of each file that its
+    functions use. ``code`` is what schedules, rules and monitors run.
     """
 
     service: Name
@@ -292,12 +302,22 @@ class ModelFamilySpec(Spec):
     answer: str = ""
     label_delay: Duration = 0
     label_sources: dict[Name, tuple[str, ...]] = Field(default_factory=dict)
+    definition: dict[str, Any] = Field(default_factory=dict)
+    code: ModelCodeSpec | None = None
+
+    @field_validator("definition")
+    @classmethod
+    def _check_digests(cls, definition: dict[str, Any]) -> dict[str, Any]:
+        if not isinstance(definition.get("code", {}), Mapping):
+            raise ValueError("its code must map file names to digests")
+        return definition
 
     @model_serializer(mode="wrap")
     def _omit_defaults(self, write: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """Omits unset fields of labels, so that older stored specs compare equal."""
+        """Omits newer fields if they are not set, so that older stored specs compare equal."""
         data: dict[str, Any] = write(self)
-        return {n: v for n, v in data.items() if not n.startswith("label_") or getattr(self, n)}
+        optional = ("label_delay", "label_sources", "definition", "code")
+        return {n: v for n, v in data.items() if n not in optional or getattr(self, n)}
 
 
 class FallbackSpec(Spec):

@@ -13,6 +13,7 @@ from tondo.app.user_code.service.references import bundle_digests, find_code
 from tondo.features.user_code.locations import captured_bundle
 
 if TYPE_CHECKING:
+    from tondo.app.catalog.results import ChangeSet
     from tondo.features.user_code.bundles import Bundle
     from tondo.features.user_code.listings import FileOpener
 
@@ -28,8 +29,22 @@ def upload_code(connection: Connection, body: Any) -> Connection:
     Returns the connection to send the request with, which waits longer if the request has code.
     """
     fields = [body.get(name) for name in _DEFINITION_FIELDS] if isinstance(body, Mapping) else []
-    digests = sorted(bundle_digests(find_code(fields)))
-    bundles = {digest: bundle for digest in digests if (bundle := captured_bundle(digest))}
+    return _upload_missing(connection, bundle_digests(find_code(fields)))
+
+
+def upload_model_code(connection: Connection, documents: Iterable[Any], planned: ChangeSet) -> None:
+    """Uploads the bundles of the models that a plan changes, if the platform lacks them."""
+    changes = (each for each in planned["changes"] if each["kind"] == "ModelFamily")
+    names = {each["name"] for each in changes if each["action"] != "unchanged"}
+    names |= {name.partition(".")[2] for name in names}  # a stored name may have a project's prefix
+    families = (
+        d for d in documents if d["kind"] == "ModelFamily" and d["metadata"]["name"] in names
+    )
+    _upload_missing(connection, {each["spec"]["code"]["digest"] for each in families})
+
+
+def _upload_missing(connection: Connection, digests: Iterable[str]) -> Connection:
+    bundles = {digest: bundle for digest in sorted(digests) if (bundle := captured_bundle(digest))}
     if not bundles:
         return connection
     connection = replace(connection, timeout_s=_CODE_TIMEOUT_S)

@@ -156,11 +156,8 @@ class Store(Installation):
 
         if "definitions" in request:
             return str(project)
-        return str(
-            resolve_project(
-                self._platform, self._build_run_request(model, request, project)
-            ).project
-        )
+        run_request = self._build_run_request(model, request, project)
+        return str(resolve_project(self._platform, run_request).project or "")
 
     def _current_project(self) -> str:
         from tondo.app.catalog.names import STORED

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 from tondo.app.access.private_urls import is_secure_url
 from tondo.app.access.roles import ALL_PROJECTS
 from tondo.app.catalog.run_phases import job_id_for_run
-from tondo.app.client.code_uploads import upload_code
+from tondo.app.client.code_uploads import upload_code, upload_model_code
 from tondo.app.client.connection import Connection
 from tondo.app.client.input_files import prepare_input_files
 from tondo.app.client.installation import Installation
@@ -30,6 +30,7 @@ from tondo.features.system.project_folders import model_files
 
 if TYPE_CHECKING:
     from tondo.app.audit.results import ChangeFeedPage, WatchedChange
+    from tondo.app.catalog.results import ChangeSet
     from tondo.app.operations.declaring import AnyOperation
     from tondo.app.runs.results import FinishedRun
     from tondo.features.definitions.views import FeatureView
@@ -104,6 +105,9 @@ class Remote(Installation):
     def _upload_paths(self, field: str, paths: str | list[str]) -> str | list[str]:
         upload = self._connection.upload_rows if field == ROWS_FIELD else self._connection.send
         return upload(Path(paths)) if isinstance(paths, str) else [upload(Path(p)) for p in paths]
+
+    def _upload_model_code(self, resources: Sequence[Any], planned: ChangeSet) -> None:
+        upload_model_code(self._connection, resources, planned)
 
     def _current_project(self) -> str:
         if self._connection.project not in ("", ALL_PROJECTS):

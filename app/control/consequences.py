@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from typing import Any
 
 from tondo.app.catalog.dependents import direct_dependencies
 from tondo.app.catalog.kept_views import frozen_reason
+from tondo.app.catalog.model_differences import format_definition_changes
 from tondo.app.catalog.resources import Resource
 from tondo.app.control.warnings.source_changes import retroactive_effects
 from tondo.app.control.warnings.topics import topic_warnings
@@ -25,6 +27,7 @@ from tondo.features.findings import Finding
 from tondo.features.values.frozen import structural_key
 from tondo.features.values.windows import resolve_hop
 
+_MODEL_PARTS = frozenset({"definition", "code"})
 _PARSING_OPTIONS = ("times", "dates", "decimal", "encoding", "sheet", "units", "read_as")
 
 
@@ -49,6 +52,11 @@ class ImpactAnalyzer:
     def describe_create(self, resource: Resource) -> tuple[str, ...]:
         """Returns the notes and follow-up steps for a new resource."""
         view = resource.definition
+        if resource.kind == "ModelFamily" and resource.spec.keys() & _MODEL_PARTS == {"definition"}:
+            return (
+                "its code is not stored, which needs the permission to upload code: schedules and "
+                "rules cannot train this definition until the platform has its code",
+            )
         if isinstance(view, Source) and view.derived is not None:
             inputs = ", ".join(source.name for source in view.inputs.values())
             return (f"run tondo features derive {view.name} (from {inputs})",)
@@ -109,6 +117,8 @@ class ImpactAnalyzer:
             effects += [
                 f"served by service {n}" for n in self._dependent_names(resource, "FeatureService")
             ]
+        if resource.kind == "ModelFamily":
+            effects += _definition_effects(old_resource.spec, resource.spec)
         return (*effects, *self._model_effects(old_resource, resource))
 
     def _stored_row_effects(self, old: object, new: object) -> Iterator[str]:
@@ -223,6 +233,21 @@ class ImpactAnalyzer:
             visited |= unvisited
             stack += unvisited
         return visited
+
+
+def _definition_effects(old_spec: Mapping[str, Any], spec: Mapping[str, Any]) -> Iterator[str]:
+    """Lists the changes to a model's definition, and what they mean for its next version."""
+    old, new = old_spec.get("definition"), spec.get("definition")
+    if "code" in spec and "code" not in old_spec:
+        yield "its code is stored from now on: schedules and rules train what was applied"
+    elif "code" in old_spec and "code" not in spec:
+        yield "its code is no longer stored: schedules and rules train the files that they find"
+    if not old or not new:
+        return
+    changes = format_definition_changes(old, new)
+    yield from changes
+    if any(change.startswith("spine.label:") for change in changes):
+        yield "the next version cannot be compared with the champion, and will be held"
 
 
 def _ingest_options(source: Source) -> dict[str, object]:

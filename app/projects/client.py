@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar, cast
@@ -19,6 +19,7 @@ from tondo.features.findings.results import read_findings, set_findings, with_fi
 from tondo.features.findings.severities import with_local_severities
 
 if TYPE_CHECKING:
+    from tondo.app.catalog.resources import Resource
     from tondo.app.catalog.results import (
         ChangeSet,
     )
@@ -97,11 +98,15 @@ class ProjectMethods(ObjectClient):
 
         def apply(position: int, reason: str) -> ChangeSet:
             request = {**body, "plannedAt": position, "reason": reason}
+            self._upload_model_code(body["resources"], change_set)
             return _with_warnings(
                 self._run_operation(operations.apply, wanted=request), warnings, paths
             )
 
         return PendingChange(_with_warnings(change_set, warnings, paths), apply)
+
+    def _upload_model_code(self, resources: Sequence[Any], planned: ChangeSet) -> None:
+        """Sends the code of the models that a plan changes, unless the platform is local."""
 
     def write_project(
         self, folder: str | Path, *objects: Definition | CanvasModel, overwrite: bool = False
@@ -190,10 +195,18 @@ class ProjectMethods(ObjectClient):
             if _paths(paths):
                 raise WrongType("files and objects cannot be applied together", "Use two calls.")
             loaded = self._load_objects(objects)
-            documents = self._encode_resources(loaded.resources)
+            documents = self._encode_resources([*_with_model_code(loaded.resources, objects)])
             return {"resources": documents, "updateDependents": True}, loaded.warnings
         resources, full_projects, warnings = self._load(_paths(paths))
         return {"resources": self._encode_resources(resources), "whole": full_projects}, warnings
+
+
+def _with_model_code(resources: Sequence[Resource], objects: Sequence[Any]) -> Iterator[Resource]:
+    from tondo.app.projects.service.loading.objects import with_written_code
+
+    models = {f"ModelFamily/{each.family}": each for each in objects if is_model(each)}
+    for each in resources:
+        yield with_written_code(each, models[each.address]) if each.address in models else each
 
 
 def _is_object(value: object) -> bool:

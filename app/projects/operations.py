@@ -33,6 +33,7 @@ from tondo.app.projects.service.applying import (
 from tondo.app.projects.service.leftovers import Changes, with_object_warnings
 from tondo.app.projects.service.permissions import authorize_change, resolve_resources
 from tondo.app.projects.service.reused_names import check_reused_names
+from tondo.app.user_code.service.models import check_model_code
 from tondo.app.user_code.service.references import FUNCTION, find_code
 from tondo.features.findings import Finding
 from tondo.features.findings.results import read_findings, set_findings, with_findings
@@ -96,6 +97,7 @@ def undo(platform: Platform, who: Identity, kind: str, name: str, request: Undoi
         change,
     ):
         authorize_change(platform, who, change)
+        check_model_code(platform, who, change.changed_resources)
         fields = change.fields()
         is_preview = request.dry_run or change.is_empty
         result = change.planned if is_preview else change.apply(reason=request.reason)
@@ -131,6 +133,7 @@ def apply(platform: Platform, who: Identity, wanted: ApplyRequest) -> ChangeSet:
     warnings = _try_functions(platform, who, resources)  # before the catalog is locked
     with open_change(_as_caller(platform, who), resources, wanted.whole, "tondo apply") as change:
         authorize_change(platform, who, change)
+        check_model_code(platform, who, change.changed_resources)
         result = (
             change.planned if change.is_empty else change.apply(wanted.planned_at, wanted.reason)
         )

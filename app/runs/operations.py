@@ -183,9 +183,8 @@ def train(platform: Platform, who: Identity, request: Training) -> StartedRun:
         run_request = build_run_request(platform, request.model_copy(update={"run": run_id}), name)
     try:
         if run_request.project is None:
-            run_request = replace(
-                run_request, project=_resolve_project(platform, who, run_request, request.code)
-            )
+            project = _resolve_project(platform, who, run_request, request.code)
+            run_request = replace(run_request, project=project, applied=project is None)
         if drafts:
             run_request = _keep_drafts(platform, run_request, drafts)
         run_request = replace(run_request, by=who.name or run_request.by)
@@ -259,14 +258,14 @@ def build_run_request(
 
 def _resolve_project(
     platform: Platform, caller: Identity, run_request: RunRequest, archive: str
-) -> Path:
-    """Returns the model's project folder, unpacking the upload ``archive`` if there is one."""
+) -> Path | None:
+    """Returns the model's project folder, or None for its stored code. Unpacks ``archive``."""
     with platform.catalog() as catalog:
         family = catalog.get("ModelFamily", run_request.family).resource
     latest_upload = latest_uploaded_project(platform, family.name)
     if archive:
         alternative_hint = ""
-        if family.origin or latest_upload:
+        if "code" in family.spec or family.origin or latest_upload:
             alternative_hint = (
                 "To train with the previously applied code, run this outside the "
                 f"project's folder: tondo train {family.name}"
@@ -275,6 +274,8 @@ def _resolve_project(
         return unpack_project(
             platform.settings, caller, archive, folder, family.project, alternative_hint
         )
+    if "code" in family.spec:
+        return None
     if family.origin:
         return find_project_dir(Path(family.origin))
     if latest_upload is not None:

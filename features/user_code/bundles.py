@@ -64,9 +64,15 @@ def _manifest_bytes(manifest: Mapping[str, Any]) -> bytes:
     return orjson.dumps(manifest, option=orjson.OPT_SORT_KEYS)
 
 
+@lru_cache(128)  # the bundles of a project's models share its modules
 def source_digest(source: str | bytes) -> str:
     """Hashes Python source, ignoring comments, formatting and the version of Python."""
-    return hashlib.sha256(ascii(_canonical(ast.parse(source))).encode()).hexdigest()
+    return syntax_digest(ast.parse(source))
+
+
+def syntax_digest(node: ast.AST) -> str:
+    """Hashes a syntax tree, with the same result in every version of Python."""
+    return hashlib.sha256(ascii(_canonical(node)).encode()).hexdigest()
 
 
 def _canonical(node: Any) -> Any:

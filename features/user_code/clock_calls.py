@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 
 _CURRENT_DATE = re.compile(r"(.+\.)?(date|datetime|Timestamp|arrow|pendulum)\.(now|today|utcnow)")
@@ -53,6 +53,14 @@ def clock_calls(folder: Path, entry: str) -> Iterator[str]:
         for call in _relevant_calls(tree, used_names):
             if _reads_clock(call, imports):
                 yield ast.unparse(call)
+
+
+def reads_clock(statements: Iterable[ast.stmt], module: Iterable[ast.stmt]) -> bool:
+    """Whether the clock could affect a result of some of a module's statements."""
+    tree = ast.Module([*statements], [])
+    names = {node.name for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)}
+    imports = _imported_names(ast.Module([*module], []))
+    return any(_reads_clock(call, imports) for call in _relevant_calls(tree, names))
 
 
 def _relevant_calls(tree: ast.AST, used_names: Collection[str]) -> Iterator[ast.Call]:

@@ -11,7 +11,7 @@ from tondo.app.catalog.run_phases import ACTIVE_PHASES
 from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.errors import BadInput, Cancelled, Conflict, TondoError
 from tondo.app.installation.compose import Platform
-from tondo.app.runs.service.model_files import load_project_model, model_file
+from tondo.app.runs.service.model_files import load_project_model, production_model_file
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.training import run_in_process, submit_and_wait
 from tondo.app.times import format_time
@@ -39,6 +39,7 @@ class BackfillPlan:
             run_id=new_run_id(self.spec.family),
             why=f"Schedule/{self.schedule}: backfill for {format_time(moment)}",
             if_new=True,
+            applied=True,
             as_of=moment if self.has_delayed_labels else None,
         )
         train = run_in_process if self.platform.cluster() is None else submit_and_wait
@@ -85,7 +86,7 @@ def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> B
             f"Schedule/{schedule} has no scheduled runs in this time range",
             "Check the schedule's cron expression.",
         )
-    model = load_project_model(platform, model_file(platform, spec.family))
+    model = load_project_model(platform, production_model_file(platform, spec.family))
     if not isinstance(model.split, RollingSplit):
         raise BadInput(
             f"{spec.family} has no rolling split, so every run would train on the same data",

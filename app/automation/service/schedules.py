@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import Any
 
 from tondo.app.automation.policy.schedules import (
@@ -41,7 +40,6 @@ from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
-from tondo.app.runs.service.model_files import find_project_dir
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.training_quota import TrainingQuotas
 from tondo.app.times import format_time, parse_time
@@ -184,13 +182,10 @@ class TrainingScheduler:
     ) -> None:
         name = run.resource.name
         try:
-            origin = self.catalog.get("ModelFamily", spec.family).resource.origin
+            self.catalog.get("ModelFamily", spec.family)  # it may have been deleted
             request = RunRequest(
                 spec.family,
                 {key: str(value) for key, value in spec.settings.items()},
-                project=find_project_dir(Path(origin))
-                if origin
-                else None,  # None for uploaded code
                 promote=spec.promote,
                 run_id=name,
                 why=run.resource.spec["why"],

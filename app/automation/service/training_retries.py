@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from pathlib import Path
 
 from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.run_phases import FAILED, PENDING, job_id_for_run
@@ -18,7 +17,6 @@ from tondo.app.catalog.run_status import (
 from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
 from tondo.app.retries import backoff_delay
-from tondo.app.runs.service.model_files import find_project_dir
 from tondo.app.runs.service.request import BACKTEST_REASON, RunRequest, new_run_id
 from tondo.app.runs.service.training_quota import TrainingQuotas
 from tondo.features.durations import HOUR, MINUTE
@@ -100,11 +98,10 @@ class TrainingRetries:
         )
         run = save_run(self.catalog, name, {**spec, "job": job_id_for_run(name)}, status)
         try:
-            origin = self.catalog.get("ModelFamily", spec["model"]).resource.origin
+            self.catalog.get("ModelFamily", spec["model"])  # it may have been deleted
             request = RunRequest(
                 spec["model"],
                 {key: str(value) for key, value in spec.get("settings", {}).items()},
-                project=find_project_dir(Path(origin)) if origin else None,
                 promote=trigger.resource.kind == "Rule" or bool(trigger.resource.spec["promote"]),
                 run_id=name,
                 why=spec["why"],

@@ -49,7 +49,7 @@ from tondo.training.package.parity import RECORDED_TOLERANCE
 from tondo.training.package.runtimes import FILES
 from tondo.training.package.samples import recorded_scores
 from tondo.training.package.validation import difference_from_recorded
-from tondo.training.provenance import CodeState, code_state, library_versions
+from tondo.training.provenance import CodeState, folder_digest, library_versions
 from tondo.training.refit import refit_on_all_rows
 from tondo.training.run import RunInputs, RunPorts, run_steps
 from tondo.training.trainers.estimators.opaque import reuse_fallback_reason, trust_probes
@@ -152,10 +152,10 @@ def _restore_code(platform: Platform, version: ModelVersion) -> Iterator[Path]:
             and _extract_commit(project, lineage.commit, folder)
         ):
             path = Path(folder) / file.relative_to(project)
-            if path.exists() and code_state(path.parent).digest == lineage.code_digest:
+            if path.exists() and folder_digest(path.parent) == lineage.code_digest:
                 yield path
                 return
-        if code_state(file.parent).digest != lineage.code_digest:
+        if folder_digest(file.parent) != lineage.code_digest:
             reason = "was not committed" if lineage.dirty else f"is not in commit {lineage.commit}"
             raise _missing_input_error(
                 version,

@@ -12,7 +12,7 @@ from tondo.app.data.service.derived_state import (
 )
 from tondo.app.data.service.large_work import create_join, join_in_small_tasks
 from tondo.app.installation.compose import Platform
-from tondo.app.runs.service.model_files import load_project_model, model_file
+from tondo.app.runs.service.model_files import load_project_model, production_model_file
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.lake import Condition
@@ -33,7 +33,7 @@ def read_labeled_rows(
     """
     from tondo.training.rows.spine import build_spine, columns_to_read, spine_table
 
-    model = load_project_model(platform, model_file(platform, family))
+    model = load_project_model(platform, production_model_file(platform, family))
     check_derived_table(platform, model.spine.place)
     if model.spine.has_delay:
         return _read_matured_rows(platform, model, plan, window), model.spine.time

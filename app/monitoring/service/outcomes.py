@@ -37,7 +37,7 @@ from tondo.app.monitoring.service.row_matching import (
     ROW_TIME,
     match_rows,
 )
-from tondo.app.runs.service.model_files import load_project_model, model_file
+from tondo.app.runs.service.model_files import load_project_model, production_model_file
 from tondo.features.batch.queries import Ints, Mask
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.plan import ServicePlan
@@ -68,7 +68,7 @@ _HASH_RANGE = 1 << 31
 
 def load_live_model(platform: Platform, family: str) -> CanvasModel:
     """Runs a family's model file, and returns the model with the applied sources."""
-    return load_project_model(platform, model_file(platform, family))
+    return load_project_model(platform, production_model_file(platform, family))
 
 
 def request_rows(log: pa.Table, plan: ServicePlan) -> pa.Table:

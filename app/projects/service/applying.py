@@ -60,6 +60,12 @@ class PlannedChange:
         """Whether the plan contains no changes."""
         return all(change["action"] == "unchanged" for change in self.planned["changes"])
 
+    @property
+    def changed_resources(self) -> list[Resource]:
+        """The resources that the plan creates or updates."""
+        actions = {f"{c['kind']}/{c['name']}": c["action"] for c in self.planned["changes"]}
+        return [each for each in self.resources if actions.get(each.address) != "unchanged"]
+
     def fields(self) -> list[ResourceDiff]:
         """Returns a field-level diff for each changed resource."""
         with self.platform.catalog() as catalog:
@@ -104,10 +110,9 @@ class PlannedChange:
     def _keeping_erasures(self) -> AbstractContextManager[None]:
         from tondo.app.installation.standing_erasures import keeping_erasures  # slow to import
 
-        actions = {f"{c['kind']}/{c['name']}": c["action"] for c in self.planned["changes"]}
-        changed = [each for each in self.resources if actions.get(each.address) != "unchanged"]
-        deleted = {address for address, action in actions.items() if action == "delete"}
-        return keeping_erasures(self.platform, changed, deleted)
+        changes = self.planned["changes"]
+        deleted = {f"{c['kind']}/{c['name']}" for c in changes if c["action"] == "delete"}
+        return keeping_erasures(self.platform, self.changed_resources, deleted)
 
     def _replan_on_name_clash(self) -> PlannedChange | None:
         """Returns a new plan if another project has since claimed a resource name, else None.

@@ -20,6 +20,7 @@ from tondo.app.operations.permissions import require_role
 from tondo.app.operations.project_lookup import resource_project
 from tondo.app.projects.service.applying import PlannedChange
 from tondo.app.user_code.service.access import check_resource_code
+from tondo.app.user_code.service.models import resolve_model_code
 from tondo.features.definitions.sources import Source
 from tondo.serving.errors import Forbidden
 
@@ -45,14 +46,14 @@ def resolve_resources(
         resources, current_resources.values(), caller, former_resources
     ):
         existing_resource = current_resources.get(resource.address)
-        resolved_resources.append(
-            replace(
-                resource,
-                origin=resource.origin or (existing_resource.origin if existing_resource else ""),
-            )
-        )
         if existing_resource is not None:
             require_role(caller, Role.VIEWER, resource_project(existing_resource, {}))
+        origin = resource.origin or (existing_resource.origin if existing_resource else "")
+        resolved_resources.append(
+            resolve_model_code(platform, caller, resource, existing_resource)
+            if resource.kind == "ModelFamily"
+            else replace(resource, origin=origin)
+        )
     check_resource_code(platform, caller, resolved_resources)
     if caller.may(Role.OPERATOR, ALL_PROJECTS):
         return resolved_resources

@@ -8,7 +8,7 @@ import shutil
 import subprocess
 import tarfile
 import zlib
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -21,6 +21,7 @@ from tondo.features.definitions.creations import Creation
 from tondo.features.definitions.user_code import code_digests
 from tondo.features.system.project_folders import DEFINITIONS_FILE, PROJECT_FILES
 from tondo.features.user_code.locations import captured_bundle
+from tondo.training.provenance import Checkout, read_checkout, save_checkout
 
 _MAX_BYTES = 100_000_000
 
@@ -31,7 +32,7 @@ def pack_project(project: Path) -> Iterator[Path]:
 
     Raises BadInput if the project is too large.
     """
-    sizes = {name: (project / name).stat().st_size for name in _list_files(project)}
+    sizes = {name: (project / name).stat().st_size for name in list_uploaded_files(project)}
     if sum(sizes.values()) > _MAX_BYTES:
         sizes = _without_function_files(project, sizes)
     if (size := sum(sizes.values())) > _MAX_BYTES:
@@ -45,7 +46,15 @@ def pack_project(project: Path) -> Iterator[Path]:
         with tarfile.open(file, "w:gz", dereference=True) as archive:
             for name in sizes:
                 archive.add(project / name, name)
+            if (checkout := read_checkout(project)).commit:
+                changed = [each for each in checkout.changed if _has_any(each, sizes)]
+                record = save_checkout(Path(folder), Checkout(checkout.commit, changed))
+                archive.add(record, record.name)
         yield file
+
+
+def _has_any(path: str, names: Collection[str]) -> bool:
+    return any(Path(name).is_relative_to(path) for name in names)
 
 
 def _without_function_files(project: Path, sizes: dict[str, int]) -> dict[str, int]:
@@ -113,7 +122,7 @@ def _extract_member(archive: tarfile.TarFile, member: tarfile.TarInfo, folder: P
         (folder / name).mkdir(parents=True, exist_ok=True)
 
 
-def _list_files(project_dir: Path) -> list[str]:
+def list_uploaded_files(project_dir: Path) -> list[str]:
     """Lists the files to upload, relative to the project directory."""
     command = ["git", "-C", str(project_dir), "ls-files", "-z", "-co", "--exclude-standard"]
     try:

@@ -13,7 +13,7 @@ from tondo.app.installation.compose import Platform
 from tondo.training.compression.distillation import STUDENT_OF_KEY
 from tondo.training.definition.digests import changed_fields, definition_digests, has_custom_steps
 from tondo.training.gallery import ModelVersion
-from tondo.training.provenance import code_state
+from tondo.training.provenance import folder_digest
 from tondo.training.splits import SPLIT_END_SETTINGS
 
 
@@ -53,7 +53,7 @@ def summarize_models(project: Path) -> Iterator[ModelFileSummary]:
         model = load_model(file)
         yield ModelFileSummary(
             family=model.family,
-            digest=code_state(file.parent).digest,
+            digest=folder_digest(file.parent),
             label=model.spine.label_text(),
             parameters={
                 n: v for n, v in model.settings().items() if isinstance(v, int | float | str)

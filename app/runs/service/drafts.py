@@ -73,7 +73,8 @@ def create_missing_resources(
     with platform.catalog() as catalog:
         if catalog.find("FeatureService", service := family.spec["service"]) is None:
             service = full_name(family.project, service)  # which no other project can claim
-        spec = {name: value for name, value in family.spec.items() if name != "label_sources"}
+        omitted = ("label_sources", "definition", "code")  # only an apply sets them
+        spec = {name: value for name, value in family.spec.items() if name not in omitted}
         needed = [replace(family, spec=spec | {"service": service})]
         needed += [each for each in drafts if each.kind == "Entity"]
         missing = [each for each in needed if catalog.find(each.kind, each.name) is None]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -16,10 +17,12 @@ from tondo.app.installation.cluster import in_ray_job
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_project import detect_project
 from tondo.app.installation.home import Home
+from tondo.app.projects.service.loading.model_code import capture_model
 from tondo.app.projects.service.loading.paths import find_model, load_model
 from tondo.app.runs.service.spine_sources import resolve_spine_sources
 from tondo.app.runs.service.user_errors import locate_user_errors
-from tondo.features.system.project_folders import DEFINITIONS_FILE, find_import_roots
+from tondo.app.user_code.service.models import is_stored_code, stored_model_file
+from tondo.features.system.project_folders import DEFINITIONS_FILE, find_import_roots, model_files
 from tondo.training.canvas import CanvasModel
 from tondo.training.definition.digests import definition_digests
 from tondo.training.provenance import CodeState, code_state
@@ -28,8 +31,8 @@ from tondo.training.provenance import CodeState, code_state
 def model_file(platform: Platform, family: str, project: Path | None = None) -> Path:
     """Returns the path of the file that defines a model family.
 
-    Searches ``project`` if given. Otherwise searches the applied projects, the current directory
-    and the latest upload. Raises NotFound.
+    Searches ``project`` if given. Otherwise takes the file that was applied, as it is now, or the
+    current directory's, or the applied code. Raises NotFound.
     """
     if project is not None:
         return _find_model_file(platform, family, [project.resolve()])
@@ -44,9 +47,18 @@ def model_file(platform: Platform, family: str, project: Path | None = None) -> 
         return origin
     with platform.catalog() as catalog:
         folders = _search_folders(catalog, stored_family.resource.project if stored_family else "")
+    has_code = stored_family is not None and "code" in stored_family.resource.spec
+    if has_code:  # the folders that its project was once applied from are out of date
+        is_own = stored_family and detect_project(Path.cwd()) in (
+            "",
+            stored_family.resource.project,
+        )
+        folders = [Path.cwd()] if is_own else []
     try:
         return _find_model_file(platform, family, [folder for folder in folders if folder.is_dir()])
     except NotFound as error:
+        if has_code and (file := applied_model_file(platform, family)):
+            return file
         if (upload_dir := latest_uploaded_project(platform, family)) is not None:
             return _find_model_file(platform, family, [upload_dir])
         if stored_family and origin is None:
@@ -60,6 +72,33 @@ def model_file(platform: Platform, family: str, project: Path | None = None) -> 
         raise NotFound(
             message, "If the project has moved, apply it again: tondo apply PATH"
         ) from None
+
+
+def applied_model_file(platform: Platform, family: str) -> Path | None:
+    """Returns the model file of exactly the applied code, or None. This runs no code.
+
+    For a family without stored code, it is the file that was applied, or else the latest upload's.
+    """
+    with platform.catalog() as catalog:
+        stored_family = catalog.find("ModelFamily", family)
+    if stored_family is None:
+        return None
+    resource = stored_family.resource
+    if code := resource.spec.get("code"):
+        return stored_model_file(platform, code, resource.project)
+    if resource.origin:
+        return Path(resource.origin) if Path(resource.origin).exists() else None
+    upload = latest_uploaded_project(platform, family)
+    files, name = model_files(upload) if upload else [], family.rpartition(".")[2]
+    files = [each for each in files if each.parent.name == name] or files
+    if len(files) > 1:
+        files = [each for each in files if re.search(rf"\.{name}['\"]".encode(), each.read_bytes())]
+    return files[0] if len(files) == 1 else None
+
+
+def production_model_file(platform: Platform, family: str) -> Path:
+    """Returns the file that schedules, rules and monitors use. Raises NotFound."""
+    return applied_model_file(platform, family) or model_file(platform, family)
 
 
 def latest_uploaded_project(platform: Platform, family: str) -> Path | None:
@@ -126,10 +165,11 @@ def load_model_and_code(
     platform: Platform, file: Path, drafts: Sequence[Resource] = ()
 ) -> tuple[CanvasModel, CodeState]:
     """Loads a model as ``load_project_model`` does, with the state of its code for a version."""
-    code = code_state(file.parent)
     with locate_user_errors(find_import_roots(file)[1]):
         model = load_model(file)
-    code = replace(code, definition=definition_digests(model, file))
+    captured = capture_model(model, file)
+    code = code_state(file.parent, captured.project, captured.files)
+    code = replace(code, definition=definition_digests(model, file), described=captured.definition)
     return _with_stored_names(platform, file, model, drafts), code
 
 
@@ -140,7 +180,8 @@ def _with_stored_names(
     names = platform.names(TABLE, "FeatureService", "ModelFamily")
     folder = find_project_dir(file)
     project = detect_project(folder) or _applied_project(platform, folder, model.family)
-    if (spine := resolve_spine_sources(platform, model, project)) is not model.spine:
+    spine = resolve_spine_sources(platform, model, project, is_stored=is_stored_code(file))
+    if spine is not model.spine:
         model = replace(model, spine=spine)
     if isinstance(spine.table, str):
         table = names.resolve_reference(TABLE, spine.table, project) if project else spine.table

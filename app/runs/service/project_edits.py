@@ -1,14 +1,18 @@
-"""Finds the edits in a project's files that a run would miss, because they are not applied."""
+"""Finds how the files that a run loads differ from what is applied."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 
-from tondo.app.errors import TondoError
+from tondo.app.catalog.model_differences import format_definition_changes
+from tondo.app.errors import Conflict, TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.projects.service.applying import preview_library
 from tondo.app.runs.service.model_files import find_project_dir
+from tondo.app.user_code.service.models import is_stored_code
 from tondo.features.definitions.fingerprint import input_options
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.output_changes import changed_outputs, service_meaning
@@ -17,6 +21,9 @@ from tondo.features.findings import Finding
 from tondo.features.system.project_folders import DEFINITIONS_FILE
 from tondo.training.canvas import CanvasModel
 from tondo.training.package.file_columns import join_names
+from tondo.training.provenance import CodeState
+
+_MAX_CHANGES = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +34,7 @@ class ProjectEdits:
         plan: The model's service as the files define it, if that differs and can be computed.
         features: The features that differ, or else the service.
         sources: The sources of the rows and labels that differ.
+        model: The model's own fields and files that differ. A run does use these edits.
         problem: Why the files could not be compared.
     """
 
@@ -34,9 +42,18 @@ class ProjectEdits:
     features: tuple[str, ...] = ()
     sources: tuple[str, ...] = ()
     problem: str = ""
+    model: tuple[str, ...] = ()
 
     def warnings(self, service: str, hint: str) -> list[Finding]:
-        """Returns the warning for a run that uses the applied definitions, if they differ."""
+        """Returns the warnings for a run whose files differ from what is applied."""
+        warnings = self._feature_warnings(service, hint)
+        if self.model:
+            text = f"This run trains edits to the model that are not applied: {_list(self.model)}"
+            advice = "Schedules and rules train the applied model. To change it, run: tondo apply"
+            warnings.append(Finding("unapplied-features", text, advice, subject=service))
+        return warnings
+
+    def _feature_warnings(self, service: str, hint: str) -> list[Finding]:
         names = [*self.features, *self.sources]
         if names:
             text = (
@@ -53,8 +70,50 @@ class ProjectEdits:
         return [Finding("unapplied-features", text, hint, subject=service)]
 
 
-def find_project_edits(platform: Platform, model: CanvasModel, file: Path) -> ProjectEdits:
+def check_applied_definition(platform: Platform, family: str, code: CodeState) -> None:
+    """Raises Conflict unless code that stands for the applied model defines it here, too."""
+    spec = _family_spec(platform, family)
+    stored_digest = spec.get("code", {}).get("digest", "")
+    # With other stored code, the family was applied again after this run began.
+    if code.bundle != stored_digest or not (changes := _model_edits(spec, code)):
+        return
+    raise Conflict(
+        f"the code of {family} does not define the applied model: {_list(changes)}",
+        "The definition depends on the machine, for example on an environment variable. Write the "
+        "values into the project's files, and run: tondo apply"
+        if stored_digest
+        else "Run tondo apply with the permission to upload code.",
+    )
+
+
+def find_project_edits(
+    platform: Platform, model: CanvasModel, file: Path, code: CodeState | None = None
+) -> ProjectEdits:
     """Compares the project of a model file with what is applied. This runs the project's code."""
+    if is_stored_code(file):  # its copy of the features is there only to be imported
+        return ProjectEdits()
+    changes = _model_edits(_family_spec(platform, model.family), code) if code else ()
+    return replace(_feature_edits(platform, model, file), model=changes)
+
+
+def _family_spec(platform: Platform, family: str) -> Mapping[str, Any]:
+    with platform.catalog() as catalog:
+        stored_family = catalog.find("ModelFamily", family)
+    return stored_family.resource.spec if stored_family else {}
+
+
+def _model_edits(spec: Mapping[str, Any], code: CodeState) -> tuple[str, ...]:
+    if "definition" not in spec or not code.described:
+        return ()
+    return tuple(format_definition_changes(spec["definition"], code.described))
+
+
+def _list(changes: Sequence[str]) -> str:
+    omitted = len(changes[_MAX_CHANGES:])
+    return "; ".join(changes[:_MAX_CHANGES]) + (f"; and {omitted:,} more" if omitted else "")
+
+
+def _feature_edits(platform: Platform, model: CanvasModel, file: Path) -> ProjectEdits:
     applied, folder = platform.library(), find_project_dir(file)
     if not (folder / DEFINITIONS_FILE).exists():
         return ProjectEdits()

@@ -14,6 +14,7 @@ import orjson
 from tondo.app.access.roles import ALL_PROJECTS, caller
 from tondo.app.errors import BadInput
 from tondo.app.installation.jobs.files import write_json_atomically
+from tondo.app.installation.jobs.submitters import AUTOMATION_PREFIXES
 from tondo.app.installation.run_lookup import REQUEST_FILE
 
 BACKTEST_REASON = "backtest"
@@ -73,6 +74,7 @@ class RunRequest:
         backtest: The backtest to run instead of training a version.
         as_of: For delayed labels, use only the rows and labels known at this time (UTC µs).
         draft: Use the definitions in the run's folder instead of the applied ones.
+        applied: Train exactly the applied code, as schedules and rules always do.
         reader_of: The requester's projects, whose data the run may read. None means all.
     """
 
@@ -97,6 +99,7 @@ class RunRequest:
     backtest: BacktestOptions | None = None
     as_of: int | None = None
     draft: bool = False
+    applied: bool = False
     reader_of: Sequence[str] | None = None
 
     def __post_init__(self) -> None:
@@ -114,6 +117,11 @@ class RunRequest:
     def is_trial(self) -> bool:
         """Whether this is a partial or sampled run, which does not register a version."""
         return bool(self.last or self.sample)
+
+    @property
+    def uses_applied_code(self) -> bool:
+        """Whether the run's own process finds the applied code, instead of being given a folder."""
+        return self.project is None and (self.applied or self.by.startswith(AUTOMATION_PREFIXES))
 
     def spec(self, job: str) -> dict[str, Any]:
         """Returns the Run resource's spec. ``job`` is the Ray job ID, or empty."""
@@ -133,7 +141,7 @@ def save_run_request(folder: Path, request: RunRequest) -> None:
     data = asdict(request)
     if identity := caller.get():
         data["reader_of"] = None if ALL_PROJECTS in identity.roles else sorted(identity.roles)
-    for name in ("backtest", "as_of", "draft", "reader_of"):
+    for name in ("backtest", "as_of", "draft", "applied", "reader_of"):
         if data[name] is None or data[name] is False:  # earlier releases reject the field
             del data[name]
     write_json_atomically(folder / REQUEST_FILE, data)

@@ -219,7 +219,9 @@ class Run:
             check_run_rights(self.request, self._row_source)
         if self.recorded_inputs is not None or self.drafts:
             return self._execute()
-        run = replace(self, edits=find_project_edits(self.platform, self.model, self.file))
+        run = replace(
+            self, edits=find_project_edits(self.platform, self.model, self.file, self.code)
+        )
         for warning in (warnings := run._edit_warnings()):
             self._report_progress(Progress(warning.message))
         result = run._execute()

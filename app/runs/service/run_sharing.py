@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
@@ -13,7 +12,7 @@ from tondo.app.installation.cluster import Cluster, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.projects.service.loading.paths import load_model
 from tondo.app.runs.service.user_errors import locate_user_errors
-from tondo.features.system.project_folders import find_import_roots
+from tondo.features.system.project_folders import find_import_roots, list_project_files
 from tondo.features.system.shared_files import FileShare, SharedFiles
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.dataset import TrainingFrame
@@ -51,20 +50,8 @@ class SharedProject:
 def share_project(share: FileShare, model_file: Path, home: Path) -> SharedProject:
     """Shares a model's project. Its steps may read any file, even one that Git ignores."""
     project = find_import_roots(model_file.absolute())[1]
-    files = _list_project(project, home.resolve()) if share.url else ()
+    files = list_project_files(project, home.resolve()) if share.url else ()
     return SharedProject(share.add_folder(project, files), model_file.absolute())
-
-
-def _list_project(project: Path, home: Path) -> Iterator[Path]:
-    for parent, folders, names in os.walk(project, followlinks=True):
-        folder = Path(parent)
-        is_loop = folder.resolve() in map(Path.resolve, folder.parents)
-        is_environment = "pyvenv.cfg" in names and folder != project
-        if is_loop or is_environment or folder.resolve() == home:
-            folders.clear()
-            continue
-        folders[:] = [name for name in folders if not name.startswith((".", "__pycache__"))]
-        yield from filter(Path.is_file, (folder / name for name in names if name[0] != "."))
 
 
 def has_custom_steps(model: CanvasModel) -> bool:

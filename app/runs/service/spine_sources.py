@@ -14,11 +14,13 @@ if TYPE_CHECKING:
     from tondo.training.canvas import CanvasModel, Spine
 
 
-def resolve_spine_sources(platform: Platform, model: CanvasModel, project: str) -> Spine:
+def resolve_spine_sources(
+    platform: Platform, model: CanvasModel, project: str, *, is_stored: bool = False
+) -> Spine:
     """Returns the model's spine with its project's applied sources and stored table names.
 
-    A source that is not applied keeps its definition. Raises DefinitionError if a label does not
-    fit the applied source.
+    A source that is not applied keeps its definition. Stored code always gets the applied one,
+    which may be newer. Raises DefinitionError if a label does not fit the applied source.
     """
     spine = model.spine
     if not spine.sources():
@@ -27,7 +29,7 @@ def resolve_spine_sources(platform: Platform, model: CanvasModel, project: str) 
 
     def resolve(source: Source) -> Source:
         table = names.find_stored_name(project, TABLE, source.table) or source.table
-        if table == source.table and not spine.has_delay:
+        if table == source.table and not spine.has_delay and not is_stored:
             return source
         name = names.find_stored_name(project, "Source", source.name)
         applied = (each for each in platform.library().sources() if each.name == name)

@@ -41,7 +41,9 @@ from tondo.app.runs.service.model_files import (
     latest_uploaded_project,
     load_model_and_code,
     model_file,
+    production_model_file,
 )
+from tondo.app.runs.service.project_edits import check_applied_definition
 from tondo.app.runs.service.request import (
     RunRequest,
     TuningOptions,
@@ -83,7 +85,9 @@ def submit_and_wait(
 
 
 def resolve_project(platform: Platform, request: RunRequest) -> RunRequest:
-    """Returns the request with the model's project filled in. Raises NotFound."""
+    """Returns the request with the model's project filled in, if it needs one. Raises NotFound."""
+    if request.uses_applied_code:
+        return request
     if (upload_dir := _uploaded_project(platform, request)) is not None:
         return replace(request, project=upload_dir)  # without running its code in this process
     file = model_file(platform, request.family, request.project)
@@ -91,16 +95,21 @@ def resolve_project(platform: Platform, request: RunRequest) -> RunRequest:
 
 
 def _uploaded_project(platform: Platform, request: RunRequest) -> Path | None:
-    """Returns the uploaded project, or None if the code is available locally.
+    """Returns the stored or uploaded project, or None if the code is available locally.
 
     Uploaded code is only executed in Ray jobs.
     """
-    has_local_code = request.project is not None or model_files(Path.cwd())
-    return None if has_local_code else latest_uploaded_project(platform, request.family)
+    if request.project is not None or model_files(Path.cwd()):
+        return None
+    with platform.catalog() as catalog:
+        family = catalog.find("ModelFamily", request.family)
+    if family and "code" in family.resource.spec and not family.resource.origin:
+        return find_project_dir(production_model_file(platform, request.family))
+    return latest_uploaded_project(platform, request.family)
 
 
 def start(platform: Platform, request: RunRequest) -> None:
-    """Submits a run as a Ray job. The request's project and run ID must be set."""
+    """Submits a run as a Ray job. The request needs a run ID, and a project or the applied code."""
     cluster = platform.cluster()
     if cluster is None:
         raise Unavailable(
@@ -220,9 +229,15 @@ def run_in_process(
 ) -> TrainingResult:
     """Executes a training run in this process. Only Ray jobs and imports use cluster workers."""
     try:
-        file = model_file(platform, request.family, request.project)
+        file = (
+            production_model_file(platform, request.family)
+            if request.uses_applied_code
+            else model_file(platform, request.family, request.project)
+        )
         drafts = load_drafts(platform.home.training / request.run_id) if request.draft else []
         model, code = load_model_and_code(platform, file, drafts)
+        if request.uses_applied_code or code.bundle:
+            check_applied_definition(platform, model.family, code)
         model = model.with_settings(parse_training_settings(request.settings))
     except TondoError as error:
         if in_ray_job() and request.run_id:  # otherwise only the job log has the error

@@ -34,11 +34,13 @@ from tondo.features.definitions.serial import from_data
 from tondo.features.user_code.locations import captured_bundle
 from tondo.serving.errors import Forbidden
 
+KINDS_WITH_CODE = (*DEFINITIONS, "ModelFamily")
+
 
 def check_resource_code(
     platform: Platform, caller: Identity, resources: Sequence[Resource]
 ) -> None:
-    """Raises Forbidden if the caller may not add the resources' code, or BadInput if it is missing.
+    """Raises Forbidden if the caller may not add the features' code, or BadInput if it is missing.
 
     Call it before anything runs that code. A lost bundle of applied code is restored.
     """
@@ -46,7 +48,8 @@ def check_resource_code(
     code = [
         (resource, references)
         for resource in resources
-        if (references := resource_code(resource, access.is_applied_definition))
+        if resource.kind in DEFINITIONS
+        and (references := resource_code(resource, access.is_applied_definition))
     ]
     for resource, references in code:
         access.authorize(resource.address, references, resource.project)
@@ -144,7 +147,7 @@ class CodeAccess:
             keys == {each.key for each in find_code(resource.spec)}
             and resource.fingerprint == fingerprint_of(from_data(node))
             for resource in (self._usable_resources if keys else ())
-            if resource.name == node.get("name")
+            if resource.kind in DEFINITIONS and resource.name == node.get("name")
         )
 
     @property
@@ -187,9 +190,9 @@ class CodeAccess:
     @cached_property
     def _resources(self) -> Sequence[Resource]:
         with self._platform.catalog() as catalog:
-            return catalog.resources(*DEFINITIONS, "Project")
+            return catalog.resources(*KINDS_WITH_CODE, "Project")
 
     @cached_property
     def _former_resources(self) -> list[Resource]:
         with self._platform.catalog() as catalog:
-            return [resource for kind in DEFINITIONS for resource in catalog.replaced(kind)]
+            return [resource for kind in KINDS_WITH_CODE for resource in catalog.replaced(kind)]

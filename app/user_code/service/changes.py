@@ -9,14 +9,16 @@ from dataclasses import dataclass
 from difflib import unified_diff
 from typing import TYPE_CHECKING
 
-from tondo.app.catalog.resources import DEFINITIONS, Resource
+from tondo.app.catalog.model_differences import CODE_FIELD, format_definition_changes
+from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.results import ChangeSet, ResourceChange, ResourceDiff
 from tondo.app.errors import DamagedData
 from tondo.app.installation.audit_log.record import try_record_change
 from tondo.app.installation.compose import Platform
-from tondo.app.user_code.service.access import summarize_code
+from tondo.app.user_code.service.access import KINDS_WITH_CODE, summarize_code
 from tondo.app.user_code.service.references import (
     FUNCTION,
+    MODEL,
     QUERY,
     CodeReference,
     bundle_digests,
@@ -43,8 +45,10 @@ class _CodeChange:
 @contextmanager
 def applying_code(platform: Platform, resources: Sequence[Resource]) -> Iterator[None]:
     """Stores the resources' bundles before the block commits them, and audits new code after it."""
-    store_bundles(platform, bundle_digests(find_code([each.spec for each in resources])))
     changes_by_resource = _code_changes(platform, resources)
+    new_code = [each.new for changes in changes_by_resource.values() for each in changes]
+    nested_code = find_code([each.spec for each in resources])
+    store_bundles(platform, bundle_digests([*new_code, *nested_code]))
     yield
     for (kind, name), changes in changes_by_resource.items():
         if code := [each.new for each in changes if not each.old or each.old.key != each.new.key]:
@@ -78,7 +82,8 @@ def with_code_diffs(
             for change in code_changes.get((diff["kind"], diff["name"]), ())
             if change.new.kind != QUERY  # a query is among the fields
         )
-        return {**diff, "code": [line for block in blocks for line in block]} if blocks else diff
+        lines = [line for block in blocks for line in block]
+        return {**diff, "code": lines} if lines else diff
 
     return [annotate(diff) for diff in diffs]
 
@@ -90,7 +95,7 @@ def _code_changes(
     if not code:
         return {}
     with platform.catalog() as catalog:
-        applied = {(each.kind, each.name): each for each in catalog.resources(*DEFINITIONS)}
+        applied = {(each.kind, each.name): each for each in catalog.resources(*KINDS_WITH_CODE)}
     return {key: list(_pair(resource_code(applied.get(key)), new)) for key, new in code.items()}
 
 
@@ -110,6 +115,8 @@ def _pair(old: Sequence[CodeReference], new: Sequence[CodeReference]) -> Iterato
 
 def _summary(platform: Platform, change: _CodeChange) -> Iterator[str]:
     label = change.new.label
+    if change.new.kind == MODEL:  # the plan lists the changes to its definition
+        return
     if change.old is None:
         yield f"new code: {label}"
     elif change.new.kind == QUERY:
@@ -164,7 +171,14 @@ def _source_diff(platform: Platform, change: _CodeChange) -> Iterator[str]:
         return
     bundles = _read_bundle(platform, change.old), _read_bundle(platform, change.new)
     old, new = (bundle.code if bundle else {} for bundle in bundles)
-    for name in sorted({*old, *new}):
+    names = {*old, *new}
+    if change.new.kind == MODEL:  # its bundle also has modules that only its fields are made with
+        old_used, new_used = (
+            each.node["used"] if each else {} for each in (change.old, change.new)
+        )
+        names = {n for n in {*old_used, *new_used} if old_used.get(n) != new_used.get(n)}
+        yield from format_definition_changes({CODE_FIELD: old_used}, {CODE_FIELD: new_used})
+    for name in sorted(names):
         old_lines, new_lines = old.get(name, "").splitlines(), new.get(name, "").splitlines()
         for line in unified_diff(old_lines, new_lines, name, name, lineterm=""):
             # A captured constant can fill a line with a megabyte.

@@ -7,11 +7,12 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.access.roles import Identity, Role
-from tondo.app.catalog.resources import DEFINITIONS, Resource
+from tondo.app.catalog.resources import Resource
 from tondo.app.errors import DamagedData, Usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.permissions import require_role
 from tondo.app.user_code.results import StoredCode
+from tondo.app.user_code.service.access import KINDS_WITH_CODE
 from tondo.app.user_code.service.references import QUERY, CodeReference, find_code, resource_code
 from tondo.features.user_code.locations import missing_bundle_error
 
@@ -68,8 +69,8 @@ def _stored_code(platform: Platform, resource: Resource, reference: CodeReferenc
 def verify_bundles(platform: Platform) -> tuple[int, list[BundleProblem]]:
     """Reads every stored or applied bundle, and returns their number and their problems."""
     with platform.catalog() as catalog:
-        current_labels = dict(_bundle_labels(catalog.resources(*DEFINITIONS)))
-        former_resources = [each for kind in DEFINITIONS for each in catalog.replaced(kind)]
+        current_labels = dict(_bundle_labels(catalog.resources(*KINDS_WITH_CODE)))
+        former_resources = [each for kind in KINDS_WITH_CODE for each in catalog.replaced(kind)]
     store, verified_files, problems = platform.code_store(), set[str](), []
     labels = dict.fromkeys(store.digests(), "code of a model or training set")
     labels |= {digest: f"earlier {label}" for digest, label in _bundle_labels(former_resources)}

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from tondo.app.catalog.resources import Resource
 
-FUNCTION, RAY_DATA, QUERY = "python_function", "captured_function", "select"
+FUNCTION, RAY_DATA, QUERY, MODEL = "python_function", "captured_function", "select", "model"
 _CODE_KINDS = (FUNCTION, RAY_DATA, QUERY)
 _DEFINITION_KINDS = ("view", "keyed_view", "request_view", "source", "derived_source")
 Node = Mapping[str, Any]
@@ -18,13 +18,13 @@ Node = Mapping[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class CodeReference:
-    """A function or query, as it is stored in a definition."""
+    """A function, a query or a model's files, as stored in a resource."""
 
     node: Node
 
     @property
     def kind(self) -> str:
-        """FUNCTION, RAY_DATA or QUERY."""
+        """FUNCTION, RAY_DATA, QUERY or MODEL."""
         return str(self.node["is"])
 
     @property
@@ -42,7 +42,8 @@ class CodeReference:
     @property
     def label(self) -> str:
         """Names the code in a message."""
-        return "the SQL query" if self.kind == QUERY else f"function {self.node.get('name')}"
+        labels = {QUERY: "the SQL query", MODEL: "the model's files"}
+        return labels.get(self.kind, f"function {self.node.get('name')}")
 
 
 def find_code(data: Any, skip: Callable[[Node], bool] = lambda _: False) -> list[CodeReference]:
@@ -57,6 +58,9 @@ def resource_code(
     resource: Resource | None, skip: Callable[[Node], bool] = lambda _: True
 ) -> list[CodeReference]:
     """Returns a resource's code, by default without that of the definitions nested in it."""
+    if resource and resource.kind == "ModelFamily":
+        code, used = resource.spec.get("code"), resource.spec.get("definition", {}).get("code", {})
+        return [CodeReference({"is": MODEL, "used": used, **code})] if code else []
     definition = resource.spec.get("definition", {}) if resource else {}
     return find_code(list(definition.values()), skip)
 

@@ -10,7 +10,7 @@ import builtins
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
@@ -50,6 +50,7 @@ from tondo.features.system.project_folders import (
     model_files,
 )
 from tondo.features.values.naming import did_you_mean
+from tondo.training.provenance import Checkout, read_checkout
 
 if TYPE_CHECKING:
     from tondo.training.canvas import CanvasModel
@@ -207,9 +208,10 @@ def _load_directory(directory: Path, previous_views: Sequence[FeatureView]) -> L
     if main_file := _find_file(directory, DEFINITIONS_FILE):
         modules[main_file] = run_file(main_file, creations)
         resources += _definition_resources(main_file, modules[main_file], previous_views)
+    checkout = cache(read_checkout)
     for file in model_files(directory):
         modules[file] = run_file(file, creations)
-        resources.append(_family_resource(file, modules[file]))
+        resources.append(_family_resource(file, modules[file], checkout))
     if not resources:
         raise NotFound(
             f"{directory} is not a project", f"Add a {DEFINITIONS_FILE} or a {PROJECT_FILE}."
@@ -252,7 +254,7 @@ def _load_python(file: Path, previous_views: Sequence[FeatureView]) -> LoadedPat
     resources = _definition_resources(file, module, previous_views)
     models: tuple[CanvasModel, ...] = ()
     if len(file.parents) > 2 and file in model_files(file.parents[2]):
-        resources.append(_family_resource(file, module))
+        resources.append(_family_resource(file, module, read_checkout))
         models = (_extract_model(module, file),)
     candidates = [
         *dropped.unapplied_candidates(creations, file),
@@ -420,10 +422,29 @@ def _module_definitions(module: ModuleType) -> list[Any]:
     return definitions
 
 
-def _family_resource(file: Path, module: ModuleType) -> Resource:
+def _family_resource(
+    file: Path, module: ModuleType, get_checkout: Callable[[Path], Checkout]
+) -> Resource:
     model = _extract_model(module, file)
     with locate_errors(file):
-        return family_resource(model, str(file))
+        family = family_resource(model, str(file))
+    return with_model_code(family, model, file, get_checkout)
+
+
+def with_model_code(
+    family: Resource, model: CanvasModel, file: Path, get_checkout: Callable[[Path], Checkout]
+) -> Resource:
+    """Adds a model's definition and code to its family. The code is kept for a later apply."""
+    from tondo.app.projects.service.loading.model_code import capture_model
+    from tondo.features.user_code.locations import remember_bundle
+
+    code = capture_model(model, file)
+    remember_bundle(bundle := code.bundle())
+    code.check_copy()
+    checkout = get_checkout(code.project)
+    dirty = checkout.is_dirty(code.files)
+    reference = {"digest": bundle.digest, "commit": checkout.commit, "dirty": dirty}
+    return replace(family, spec={**family.spec, "definition": code.definition, "code": reference})
 
 
 def family_resource(model: CanvasModel, origin: str = "") -> Resource:

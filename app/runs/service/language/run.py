@@ -303,6 +303,7 @@ class LanguageRun(Run):
                 "entities": dict(plan.key_columns),
                 "request": dict(plan.request_columns),
                 "label": model.spine.label_text(),
+                **code.version_inputs(),
             },
             owner=model.owner,
             description=model.description,
