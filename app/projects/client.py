@@ -202,9 +202,11 @@ class ProjectMethods(ObjectClient):
 
 
 def _with_model_code(resources: Sequence[Resource], objects: Sequence[Any]) -> Iterator[Resource]:
+    from tondo.app.projects.service.loading.model_names import check_model_names
     from tondo.app.projects.service.loading.objects import with_written_code
 
     models = {f"ModelFamily/{each.family}": each for each in objects if is_model(each)}
+    check_model_names([*models.values()], resources)
     for each in resources:
         yield with_written_code(each, models[each.address]) if each.address in models else each
 

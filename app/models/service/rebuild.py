@@ -26,6 +26,7 @@ from tondo.app.runs.service.run_folder import SERVED_FEATURES_FILE
 from tondo.app.runs.service.trainers import create_trainer
 from tondo.app.runs.service.training_quota import training_slot
 from tondo.app.runs.service.user_errors import locate_user_errors
+from tondo.app.user_code.service.models import stored_model_file
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import from_data
@@ -141,8 +142,16 @@ def _restore_train_step(
 
 @contextmanager
 def _restore_code(platform: Platform, version: ModelVersion) -> Iterator[Path]:
-    """Yields the original model file, from the recorded commit or an unchanged working tree."""
+    """Yields the original model file, from the stored code, a commit or an unchanged folder."""
     lineage = version.lineage
+    if digest := version.inputs.get("bundle"):
+        with platform.catalog() as catalog:
+            family = catalog.find("ModelFamily", version.family)
+        # An imported version may name any bundle, also another project's.
+        if family and not lineage.origin and platform.code_store().has(digest):
+            code = {"digest": digest, "commit": lineage.commit, "dirty": lineage.dirty}
+            yield stored_model_file(platform, code, family.resource.project)
+            return
     file = model_file(platform, version.family, uploaded_project(platform.home, lineage.run_id))
     project = find_import_roots(file)[1]
     with tempfile.TemporaryDirectory(prefix="tondo-rebuild-") as folder:

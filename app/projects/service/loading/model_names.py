@@ -16,10 +16,41 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.findings import Finding
 from tondo.features.language.derivation import error_context
+from tondo.features.language.expressions import Col, Ref, walk
 from tondo.features.values.naming import did_you_mean
 
 if TYPE_CHECKING:
     from tondo.training.canvas import CanvasModel, Spine
+
+
+def check_model_names(models: Sequence[CanvasModel], resources: Sequence[Resource]) -> None:
+    """Raises DefinitionError if a model's label or columns read a name that is not declared."""
+    try:
+        library = build_library(resources if models else ())
+    except TondoError:  # definitions may depend on tables or on other projects
+        return
+    for model in models:
+        for finding in _unknown_inputs(model, library):
+            raise DefinitionError(f"ModelFamily/{model.family}: {finding.message}", finding.hint)
+
+
+def _unknown_inputs(model: CanvasModel, library: Library) -> Iterator[Finding]:
+    try:
+        plan = resolve(library, model.service)
+    except TondoError:
+        return
+    if columns := _spine_columns(model, library, plan):
+        names = [name for label in model.spine.column_labels().values() for name in label.names()]
+        unknown_names = [name for name in names if name not in (ARRIVAL_COLUMN, *columns)]
+        yield from _unmatched_warnings("label", unknown_names, columns)
+    if model.prepare or model.candidates:  # they can add columns of their own
+        return
+    outputs = [output.column for output in plan.outputs]
+    for name, expr in (model.columns or {}).items():
+        if name not in model.left_out:
+            refs = [each.name for each in walk(expr) if isinstance(each, Col | Ref)]
+            unknown_refs = [each for each in refs if each.replace(":", "__") not in outputs]
+            yield from _unmatched_warnings(f"column {name!r}", unknown_refs, outputs)
 
 
 def model_name_warnings(
@@ -102,10 +133,7 @@ def _delay_warnings(model: CanvasModel, plan: ServicePlan, library: Library) -> 
 
 def _spine_warnings(address: str, spine: Spine, columns: Sequence[str]) -> Iterator[Finding]:
     fields = {
-        "label": [
-            *(name for label in spine.column_labels().values() for name in label.names()),
-            *(name for label in spine.window_labels().values() for name in label.row_columns),
-        ],
+        "label": [name for label in spine.window_labels().values() for name in label.row_columns],
         "label_known_at": [spine.label_known_at],
         "where": () if spine.where is None else spine.where.names(),
         "time": [spine.time] if spine.every is None else [],

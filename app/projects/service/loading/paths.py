@@ -22,7 +22,7 @@ from tondo.app.projects.service.loading.execution import locate_errors, run_file
 from tondo.app.projects.service.loading.field_warnings import field_warnings
 from tondo.app.projects.service.loading.label_sources import label_source_columns
 from tondo.app.projects.service.loading.lost_units import lost_unit_warnings
-from tondo.app.projects.service.loading.model_names import model_name_warnings
+from tondo.app.projects.service.loading.model_names import check_model_names, model_name_warnings
 from tondo.app.projects.service.loading.source_lines import (
     YAML_SUFFIXES,
     locate_definition_errors,
@@ -114,6 +114,7 @@ def load_paths(
         )
     warnings += [line for loaded_path in loaded_paths for line in loaded_path.warnings]
     models = [model for loaded_path in loaded_paths for model in loaded_path.models]
+    check_model_names(models, resources)
     warnings += field_warnings(resources)
     warnings += model_checks.model_warnings(models, resources)
     warnings += model_name_warnings(models, resources)

@@ -212,7 +212,7 @@ def test_a_training_that_never_begins_is_given_up(
 
 
 def test_the_code_of_a_model_is_sent(
-    remote: Remote, platform: Platform, url: str, shop: Path, monkeypatch: pytest.MonkeyPatch
+    platform: Platform, url: str, shop: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """By owners, as it runs with the rights of the platform, and unless an operator forbids it."""
     asked: list[RunRequest] = []
@@ -222,7 +222,8 @@ def test_the_code_of_a_model_is_sent(
         python_api.connect(url, platform.keys().create(role, role=role, projects=["shop"]))
         for role in ("owner", "developer")
     )
-    remote.apply(shop)
+    owner.apply(shop / "project.yaml", shop / "definitions.py")
+    developer.apply(shop / "models" / "fraud" / "model.py")  # which stores no code
     with pytest.raises(NotFound, match="is not on the server"):
         owner.train("shop.fraud")
     monkeypatch.chdir(shop)

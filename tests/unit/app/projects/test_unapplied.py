@@ -273,7 +273,7 @@ def test_a_circular_import_in_the_first_line_still_works(shop):
     assert "FeatureView/extra" in {each.address for each in load_paths([shop])[0]}
 
 
-@pytest.mark.parametrize("field", ["label", "time", "served"])
+@pytest.mark.parametrize("field", ["time", "served"])
 def test_a_spine_column_that_its_source_lacks_is_named(shop, field):
     """Otherwise only the next training would find it."""
     arguments = {"label": "amount", field: "amont"}
