@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar, cast
@@ -19,7 +19,6 @@ from tondo.features.findings.results import read_findings, set_findings, with_fi
 from tondo.features.findings.severities import with_local_severities
 
 if TYPE_CHECKING:
-    from tondo.app.catalog.resources import Resource
     from tondo.app.catalog.results import (
         ChangeSet,
     )
@@ -195,20 +194,15 @@ class ProjectMethods(ObjectClient):
             if _paths(paths):
                 raise WrongType("files and objects cannot be applied together", "Use two calls.")
             loaded = self._load_objects(objects)
-            documents = self._encode_resources([*_with_model_code(loaded.resources, objects)])
+            resources = loaded.resources
+            if models := [*filter(is_model, objects)]:
+                from tondo.app.projects.service.model_objects import with_written_code
+
+                resources = [*with_written_code(resources, models)]
+            documents = self._encode_resources(resources)
             return {"resources": documents, "updateDependents": True}, loaded.warnings
         resources, full_projects, warnings = self._load(_paths(paths))
         return {"resources": self._encode_resources(resources), "whole": full_projects}, warnings
-
-
-def _with_model_code(resources: Sequence[Resource], objects: Sequence[Any]) -> Iterator[Resource]:
-    from tondo.app.projects.service.loading.model_names import check_model_names
-    from tondo.app.projects.service.loading.objects import with_written_code
-
-    models = {f"ModelFamily/{each.family}": each for each in objects if is_model(each)}
-    check_model_names([*models.values()], resources)
-    for each in resources:
-        yield with_written_code(each, models[each.address]) if each.address in models else each
 
 
 def _is_object(value: object) -> bool:

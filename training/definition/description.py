@@ -21,6 +21,11 @@ from tondo.training.canvas import CanvasModel, Spine
 
 _RESOURCE_FIELDS = frozenset({"family", "service", "services", "owner", "description"})
 """Fields that a ModelFamily has outside its definition."""
+_DURATION_FIELDS = frozenset(
+    {"train", "validate", "test", "half_life", "expires_after", "time_limit"}
+    | {"every", "active_within", "label_delay", "within", "after", "wait"}
+)
+"""Fields in which an integer is a number of µs."""
 _FROM_CLOCK = "(computed when training)"
 
 
@@ -43,8 +48,12 @@ class ModelDescriber:
         return self._fields(model, _RESOURCE_FIELDS)
 
     def _fields(self, value: Any, omitted: Set[str] = frozenset()) -> dict[str, Any]:
-        names = (each.name for each in fields(value) if each.name not in omitted)
-        data = {name: self._data(getattr(value, name)) for name in names}
+        data = {}
+        for name in (each.name for each in fields(value) if each.name not in omitted):
+            each = getattr(value, name)
+            if name in _DURATION_FIELDS and isinstance(each, int):
+                each = Duration(each) if each else None
+            data[name] = self._data(each)
         return {name: each for name, each in data.items() if each not in (None, "", [], {})}
 
     def _data(self, value: Any) -> Any:

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import gzip
-import os
 import shutil
-import subprocess
 import tarfile
 import zlib
 from collections.abc import Collection, Iterator
@@ -17,6 +15,7 @@ import yaml
 
 from tondo.app.errors import BadInput, DefinitionError, NotFound
 from tondo.app.projects.service.loading.execution import run_file
+from tondo.app.projects.service.loading.sent_files import list_uploaded_files
 from tondo.features.definitions.creations import Creation
 from tondo.features.definitions.user_code import code_digests
 from tondo.features.system.project_folders import DEFINITIONS_FILE, PROJECT_FILES
@@ -120,21 +119,3 @@ def _extract_member(archive: tarfile.TarFile, member: tarfile.TarInfo, folder: P
         (folder / name).chmod(member.mode & 0o755 | 0o600)
     else:
         (folder / name).mkdir(parents=True, exist_ok=True)
-
-
-def list_uploaded_files(project_dir: Path) -> list[str]:
-    """Lists the files to upload, relative to the project directory."""
-    command = ["git", "-C", str(project_dir), "ls-files", "-z", "-co", "--exclude-standard"]
-    try:
-        result = subprocess.run(command, capture_output=True, check=True, timeout=60)
-        paths = [Path(name) for name in os.fsdecode(result.stdout).split("\0") if name]
-    except (OSError, subprocess.SubprocessError):
-        paths = []
-    paths = paths or [path.relative_to(project_dir) for path in project_dir.rglob("*")]
-    excluded_prefixes = ("__pycache__", ".")
-    return [
-        str(path)
-        for path in paths
-        if (project_dir / path).is_file()
-        and not any(p.startswith(excluded_prefixes) for p in path.parts)
-    ]

@@ -14,8 +14,7 @@ from typing import Any
 from tondo.app.catalog.model_differences import CODE_FIELD, format_definition_changes
 from tondo.app.errors import DefinitionError
 from tondo.app.projects.service.loading.execution import run_file
-from tondo.app.projects.service.loading.named_files import find_named_files
-from tondo.app.projects.service.sending import list_uploaded_files
+from tondo.app.projects.service.loading.sent_files import find_named_files, list_uploaded_files
 from tondo.features.system.project_folders import PROJECT_FILE, PROJECT_FILES, find_import_roots
 from tondo.features.user_code.bundles import (
     MAX_BUNDLE_BYTES,

@@ -3,20 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
 from tondo.app.catalog.resources import Resource, resource_from_definition
 from tondo.app.errors import DefinitionError
 from tondo.app.projects.service.loading.model_checks import model_warnings
-from tondo.app.projects.service.loading.paths import family_resource, load_model, with_model_code
+from tondo.app.projects.service.loading.paths import family_resource
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.mistakes.units import bare_number_warnings
 from tondo.features.definitions.views import Definition
 from tondo.features.findings import Finding
-from tondo.features.system.project_folders import model_files
-from tondo.training.provenance import Checkout
 
 if TYPE_CHECKING:
     from tondo.training.canvas import CanvasModel
@@ -43,16 +39,6 @@ def load_objects(
     resources += map(family_resource, models)
     warnings = [line for each in library.definitions() for line in bare_number_warnings(each)]
     return resources, [*dict.fromkeys(warnings), *model_warnings(models, resources)]
-
-
-def with_written_code(family: Resource, model: CanvasModel) -> Resource:
-    """Adds the definition and code that a model object has in the project written for it."""
-    from tondo.app.projects.service.writing import project_files, write_files
-
-    with TemporaryDirectory() as folder:
-        write_files(Path(folder), project_files(family.project, [model], deployments=False))
-        (file,) = model_files(Path(folder).resolve())
-        return with_model_code(family, load_model(file), file, lambda _: Checkout())
 
 
 def _definitions(objects: Sequence[Definition | CanvasModel]) -> Iterator[Definition]:

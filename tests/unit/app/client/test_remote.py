@@ -212,7 +212,7 @@ def test_a_training_that_never_begins_is_given_up(
 
 
 def test_the_code_of_a_model_is_sent(
-    platform: Platform, url: str, shop: Path, monkeypatch: pytest.MonkeyPatch
+    remote: Remote, platform: Platform, url: str, shop: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """By owners, as it runs with the rights of the platform, and unless an operator forbids it."""
     asked: list[RunRequest] = []
@@ -222,8 +222,10 @@ def test_the_code_of_a_model_is_sent(
         python_api.connect(url, platform.keys().create(role, role=role, projects=["shop"]))
         for role in ("owner", "developer")
     )
-    owner.apply(shop / "project.yaml", shop / "definitions.py")
-    developer.apply(shop / "models" / "fraud" / "model.py")  # which stores no code
+    remote.apply(shop)
+    family = remote.resource("ModelFamily", "shop.fraud")
+    del family["events"], family["spec"]["definition"], family["spec"]["code"]  # as 1.0 applied it
+    remote.ask("POST", "/apply", {"resources": [family]})
     with pytest.raises(NotFound, match="is not on the server"):
         owner.train("shop.fraud")
     monkeypatch.chdir(shop)
@@ -241,6 +243,9 @@ def test_the_code_of_a_model_is_sent(
         gallery.create(ModelVersion("shop.fraud", "1" * 64, "fraud", lineage=lineage))
     developer.train("shop.fraud")
     assert asked[1].project == request.project, "the code that was sent last"
+    remote.apply(shop)
+    developer.train("shop.fraud")
+    assert asked[2].uses_applied_code
     monkeypatch.chdir(shop)
     monkeypatch.setenv("TONDO_TRAINING_SENT_CODE", "off")
     with on_port(build_app(open_platform())) as port:

@@ -251,15 +251,14 @@ def test_a_developer_cannot_replace_stored_code(
 ) -> None:
     """Edits that leave the model as it is need no permission, and send nothing."""
     connect("owner").apply(project)
-    developer, digests = connect("developer"), platform.code_store().digests()
+    developer, files = connect("developer"), sorted(platform.home.code.rglob("*"))
     edit(project, "definitions.py", "UNUSED = 1", "UNUSED = 2")
     edit(project, "definitions.py", "[basket])", "[basket], description='Fraud.')")
     assert family_change(developer.apply(project))["action"] == "unchanged"
     edit(project, *EDITS[2][:3])
     with pytest.raises(TondoError, match="needs the owner role in project shop to upload code"):
         developer.apply(project)
-    assert platform.code_store().digests() == digests
-    assert not list(platform.home.code.glob("staged/*"))
+    assert sorted(platform.home.code.rglob("*")) == files
     assert load_model(applied_model_file(platform, FAMILY)).parameters == {"max_depth": 2}
 
 

@@ -1,8 +1,10 @@
-"""Finds the files of a project that its code names, and may therefore read."""
+"""Finds the files of a project that go to the platform with its code."""
 
 from __future__ import annotations
 
 import ast
+import os
+import subprocess
 from collections.abc import Collection, Iterable, Iterator
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -14,6 +16,24 @@ _NEVER_WHOLE = ("data", "raw", "models")
 _PATH_CALLS = frozenset(
     {"Path", "glob", "join", "joinpath", "listdir", "open", "rglob", "with_name"}
 )
+
+
+def list_uploaded_files(project_dir: Path) -> list[str]:
+    """Lists the files to upload, relative to the project directory."""
+    command = ["git", "-C", str(project_dir), "ls-files", "-z", "-co", "--exclude-standard"]
+    try:
+        result = subprocess.run(command, capture_output=True, check=True, timeout=60)
+        paths = [Path(name) for name in os.fsdecode(result.stdout).split("\0") if name]
+    except (OSError, subprocess.SubprocessError):
+        paths = []
+    paths = paths or [path.relative_to(project_dir) for path in project_dir.rglob("*")]
+    excluded_prefixes = ("__pycache__", ".")
+    return [
+        str(path)
+        for path in paths
+        if (project_dir / path).is_file()
+        and not any(p.startswith(excluded_prefixes) for p in path.parts)
+    ]
 
 
 def find_named_files(statements: Iterable[ast.stmt], folder: Path, project: Path) -> set[Path]:
