@@ -178,7 +178,11 @@ class PredictorReplica:
         self._catch_up_task = self._catch_up_task or asyncio.create_task(
             asyncio.to_thread(self._replica.catch_up)
         )
-        return [status.data() for status in self._replica.slots.status()]
+        recent_use = self._replica.predictor.tensor_use.recent
+        return [
+            {**status.data(), "tensor_use": recent_use(status.name)}
+            for status in self._replica.slots.status()
+        ]
 
     async def stop_answering(self) -> None:
         """Rejects new requests because the cluster is about to stop."""

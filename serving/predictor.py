@@ -28,6 +28,7 @@ from tondo.serving.arms.trial import ActiveSplit
 from tondo.serving.callers import CALLER
 from tondo.serving.capacity.cpu_affinity import unpin_thread
 from tondo.serving.errors import DidNotLoad, NotFound, Unavailable, UnknownModel
+from tondo.serving.inference.tensor_use import TensorUse
 from tondo.serving.inputs.body import Request, read_k, read_request
 from tondo.serving.inputs.call import Call
 from tondo.serving.inputs.degradation import Degradation, compute_degradation, has_no_features
@@ -163,6 +164,7 @@ class Predictor:
         self.reads: ReadCounter | None = None
         self.lease: Lease | None = None
         self.degraded = Counter[str]()
+        self.tensor_use = TensorUse(clock)
         self.fallback_counts = FallbackCounts()
 
     @property

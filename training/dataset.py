@@ -19,6 +19,7 @@ from tondo.features.errors import BadInput
 from tondo.features.offline.joining.splits import is_in_split
 from tondo.features.values.naming import did_you_mean
 from tondo.training.canvas import CanvasModel
+from tondo.training.errors import NoRows
 from tondo.training.package import MatrixColumn, Package, compile_table, matrix_columns
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats, Ints, Matrix
@@ -75,6 +76,11 @@ class Split:
     matrix: Matrix
     label: Floats
     group: Ints | None = None
+
+    def take(self, rows: Ints) -> Split:
+        """Returns some of the rows."""
+        group = None if self.group is None else self.group[rows]
+        return Split(self.table.take(rows), self.matrix[rows], self.label[rows], group)
 
     def learnable(self) -> Split:
         """Omits the items that a recommender did not retrieve, and lists without a relevant one."""
@@ -258,7 +264,7 @@ def _split_masks(model: CanvasModel, rows: pa.Table) -> dict[str, Mask]:
         if mask.any():
             continue
         if split.columns and not rows.num_rows:
-            raise BadInput(
+            raise NoRows(
                 f"{model.family}: {model.spine.place} has no labeled rows",
                 "Check for an empty table, a null label, or a where= filter that matches no rows.",
             )
@@ -267,7 +273,7 @@ def _split_masks(model: CanvasModel, rows: pa.Table) -> dict[str, Mask]:
                 f"{model.family}: the random {name} split has no rows",
                 f"The split columns ({', '.join(split.columns)}) have too few distinct values.",
             )
-        raise BadInput(
+        raise NoRows(
             f"{model.family}: the {name} period has no labeled rows", _range_hint(timestamps)
         )
     return masks

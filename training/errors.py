@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.features.errors import TondoError, Transient
+from tondo.features.errors import BadInput, TondoError, Transient
 
 
 class TrainingError(TondoError):
@@ -11,3 +11,7 @@ class TrainingError(TondoError):
 
 class WorkerDidNotStart(TrainingError, Transient):
     """Ray gave up on starting a worker process, as it does on an overloaded node."""
+
+
+class NoRows(BadInput):
+    """A model's table has no labeled rows, or none for one of its splits."""

@@ -39,6 +39,7 @@ from tondo.training.gates.comparison import (
 )
 from tondo.training.gates.learned_rows import SeenRows, training_cutoff_override
 from tondo.training.gates.naive import best_rule
+from tondo.training.gates.objections import Interface, Objections, leaks_into
 from tondo.training.gates.promotion import Decision, Hold, Promote
 from tondo.training.gates.verdict import Scores, Verdict, judge
 from tondo.training.head_start import head_starts, result_of, start_early
@@ -128,6 +129,27 @@ class RunInputs:
     labeled_rows: pa.Table | None = None
     """All rows of the spine with the time at which they became known, for the naive rules."""
     recommender: RunCandidates | None = None
+    objections: Objections = field(default_factory=Objections)
+    findings: Sequence[Finding] = ()
+    """What is known about the rows and features before the training."""
+    leaks: Sequence[Finding] = ()
+    """The leaks that the definitions prove for the service, whose model may not use them all."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Evidence:
+    """The parts of a run's decision, from which a later promotion makes its own.
+
+    Attributes:
+        alone: What the gates decided without the champion.
+        gates: What they decided with it.
+        defect: What is wrong with the refit, if anything.
+    """
+
+    alone: Decision
+    gates: Decision
+    leaks: Sequence[Finding] = ()
+    defect: str = ""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -144,6 +166,7 @@ class RunResult:
 
     version: ModelVersion
     decision: Decision
+    evidence: Evidence
     evaluation: Evaluation
     baselines: Mapping[str, Evaluation]
     champion: Mapping[str, float | None] | None
@@ -282,17 +305,20 @@ def _evaluate(
     plotted = evaluation, *baselines.values()
     start_early(_draw_curves, context, plotted)
     verdict, remarks = _apply_gates(model, inputs, dataset, fitted_model, package, evaluation)
-    comparison, decision, naive = verdict.comparison, verdict.decision, verdict.naive
-    stepper.remarks.extend(remarks)
+    comparison, naive, defect = verdict.comparison, verdict.naive, ""
     evaluation, measurements, popularity = _measure(stepper, joined_segments, inputs.recommender)
     notes = _notes(model, inputs, dataset, refit, comparison)
     if refit:
-        if isinstance(decision, Promote) and (
-            problem := refit_problem(model, dataset, package, refit.package)
-        ):
-            decision = Hold(problem)
-        package = refit.package
+        defect, package = refit_problem(model, dataset, package, refit.package), refit.package
         fitted_model = replace(fitted_model, seconds=fitted_model.seconds + refit.fitted.seconds)
+    changes = _interface_changes(inputs, package)
+    stepper.remarks.extend([*remarks, *changes])
+    leaks = leaks_into(package.manifest, inputs.leaks)
+    findings = [*read_findings(measurements), *stepper.remarks, *inputs.findings]
+    reason = defect or inputs.objections.reason([*leaks, *changes], findings)
+    decision = (
+        Hold(reason) if reason and isinstance(verdict.decision, Promote) else verdict.decision
+    )
     page_data = build_page_data(
         model,
         package,
@@ -315,6 +341,7 @@ def _evaluate(
     build_result = partial(
         RunResult,
         decision=decision,
+        evidence=Evidence(verdict.alone, verdict.decision, leaks, defect),
         evaluation=evaluation,
         baselines=baselines,
         champion=comparison.champion,
@@ -332,6 +359,13 @@ def _evaluate(
         shutil.rmtree(folder / "package", ignore_errors=True)
         path = Path(shutil.copytree(path, folder / "package"))
     return _Evaluated(draft, path.relative_to(folder), plot is not None, build_result)
+
+
+def _interface_changes(inputs: RunInputs, package: Package) -> list[Finding]:
+    if inputs.champion is None:
+        return []
+    new = Interface.of(package.manifest, inputs.recommender.plan if inputs.recommender else None)
+    return [*inputs.objections.interface_changes(Interface.of(inputs.champion.manifest), new)]
 
 
 def _evaluate_baselines(
@@ -434,11 +468,9 @@ def _apply_gates(
         runtime=runtime,
         scores=scores,
         comparison=verdict.comparison,
-        champion=inputs.champion,
         champion_recorded=inputs.champion_recorded,
         has_parents=bool(inputs.parents),
         is_useless=verdict.is_useless,
-        candidates=inputs.recommender.plan if inputs.recommender else None,
     )
     checked = run_checks(CANDIDATE_CHECKS, candidate)
     return verdict, [*fitted_model.remarks, *checked, *verdict.remarks]

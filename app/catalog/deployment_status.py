@@ -37,6 +37,7 @@ class ValidationVerdict:
         answers: The output kind, if the model outputs several numbers.
         unfamiliar: The inputs that differ from the training data.
         transient: Whether a timeout or outage prevented checking or loading the version.
+        pending: Whether it is refused only until a run has checked it.
     """
 
     refused: str = ""
@@ -45,6 +46,7 @@ class ValidationVerdict:
     answers: str = ""
     unfamiliar: str = ""
     transient: bool = False
+    pending: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +55,8 @@ class ReplicaModelReport:
 
     ``evidence`` holds per-version observations while several versions are serving. ``generation``
     identifies the serving state in use. ``transient`` is true if ``reason`` is a timeout or an
-    outage. A model that is ready but not ``loaded`` is loaded on demand.
+    outage. A model that is ready but not ``loaded`` is loaded on demand. ``tensor_use`` says how
+    clients have lately called it under /v2.
     """
 
     version: int | None
@@ -64,6 +67,7 @@ class ReplicaModelReport:
     generation: int = 0
     transient: bool = False
     loaded: bool = True
+    tensor_use: str = ""
 
     def is_serving(self, candidate: VersionCandidate) -> bool:
         """Whether the replica is ready to serve this version."""
@@ -223,8 +227,7 @@ def _serialize_progress(progress: RolloutProgress) -> dict[str, Any]:
     is_transient = verdict.pop("transient") if verdict else False
     if verdict:
         del verdict["answers"]
-        if not verdict["unfamiliar"]:
-            del verdict["unfamiliar"]
+        verdict = {k: v for k, v in verdict.items() if v or k not in ("unfamiliar", "pending")}
     return {
         "target": progress.target and asdict(progress.target),
         "serving": progress.serving and asdict(progress.serving),

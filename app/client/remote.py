@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from pathlib import Path
 from tempfile import gettempdir
 from time import monotonic, sleep
@@ -39,6 +40,8 @@ _log = logging.getLogger("tondo.connection")
 _LONG_POLL_TIMEOUT_S = 30
 _POLL_INTERVAL_S = 1.0
 _START_TIMEOUT_S = 600.0
+_CHECKING_OPERATIONS, _CHECK_TIMEOUT_S = ("promote", "decide_experiment"), 3_600.0
+"""These may wait for a run that compares two versions."""
 """Timeout for a training job to start."""
 
 
@@ -58,6 +61,8 @@ class Remote(Installation):
         if operation.route.returns_page:
             return self._connection.get_html(path, **query)
         connection = upload_code(self._connection, body)
+        if operation.name in _CHECKING_OPERATIONS:
+            connection = replace(connection, timeout_s=_CHECK_TIMEOUT_S)
         return connection.ask(method, path, body, **query)
 
     _start_operation = _run_operation

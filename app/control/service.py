@@ -40,6 +40,7 @@ from tondo.app.catalog.results import (
 from tondo.app.catalog.run_status import save_run
 from tondo.app.catalog.specs import DRIFT
 from tondo.app.catalog.store import Catalog
+from tondo.app.catalog.version_checks import FORCED
 from tondo.app.catalog.view_versions import view_version_consumers
 from tondo.app.control.concurrent_changes import plan_against_catalog, reject_stale_plan
 from tondo.app.control.plan import Plan
@@ -168,6 +169,15 @@ class ControlService:
     def move_alias(self, **move: Any) -> dict[str, Any]:
         """Moves an alias by compare-and-set; see ``Gallery.move_alias``."""
         return to_data(self.gallery.move_alias(**move))
+
+    def force_version(
+        self, family: str, version: int, target: str, reason: str, actor: str = ""
+    ) -> None:
+        """Lets a version get the callers of an alias (``@NAME``) or a resource without a check."""
+        data = {"order": f"version {version} on {target}", "reason": reason}
+        self.catalog.note(
+            "ModelFamily", family, FORCED, actor, data | {"version": version, "target": target}
+        )
 
     def rollout(self, name: str, order: str, reason: str, actor: str = "") -> ResourceDocument:
         """Applies a manual command from ``ROLLOUT_ACTIONS`` to a deployment's rollout.

@@ -49,6 +49,7 @@ class DeploymentMethods(OperationClient):
         order: Literal["", "pause", "resume", "promote", "abort"] = "",
         *,
         reason: str = "",
+        force: bool = False,
     ) -> RolloutStatus: ...
 
     @overload
@@ -60,6 +61,7 @@ class DeploymentMethods(OperationClient):
         reason: str = "",
         from_version: int | None = None,
         to_version: int | None = None,
+        force: bool = False,
     ) -> RolloutStatus | UndoneRollout: ...
 
     def rollout(
@@ -70,6 +72,7 @@ class DeploymentMethods(OperationClient):
         reason: str = "",
         from_version: int | None = None,
         to_version: int | None = None,
+        force: bool = False,
     ) -> RolloutStatus | UndoneRollout:
         """Returns a rollout's status, or controls the rollout.
 
@@ -80,6 +83,7 @@ class DeploymentMethods(OperationClient):
             reason: The reason, for the audit log. Required for all actions except ``resume``.
             from_version: The version to undo. It is an error if a newer one has taken over.
             to_version: The earlier version that ``undo`` returns to.
+            force: With ``promote``, start the rollout of a version that is held.
         """
         if not order:
             return as_result(self._run_operation(operations.rollout, deployment=deployment))
@@ -88,7 +92,7 @@ class DeploymentMethods(OperationClient):
         if order == "undo" and self._is_adapter(deployment):
             undo = operations.undo_adapter
             return as_result(self._run_operation(undo, adapter=deployment, request=body))
-        request = {"order": order, **body}
+        request = {"order": order, **body, **({"force": True} if force else {})}
         return as_result(
             self._run_operation(operations.order_rollout, deployment=deployment, request=request)
         )

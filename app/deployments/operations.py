@@ -28,6 +28,7 @@ from tondo.app.deployments.service.examples import (
 from tondo.app.deployments.service.explaining import explain
 from tondo.app.deployments.service.rollouts import (
     check_outcomes,
+    force_target,
     get_rollout_status,
     order,
     undo_rollout,
@@ -72,6 +73,9 @@ class Order(AdapterUndo):
     """An action to apply to a deployment's rollout, with a reason. Only undo takes versions."""
 
     order: Literal["pause", "resume", "promote", "abort", "undo"]
+    force: Annotated[
+        bool, Field(description="With promote: start the rollout of a version that is held.")
+    ] = False
 
 
 class Question(BaseModel):
@@ -96,11 +100,15 @@ def order_rollout(
     with platform.catalog() as catalog:
         spec = catalog.get("Deployment", deployment).resource.spec
     versions = request.from_version, request.to_version
+    if request.force and request.order != "promote":
+        raise BadInput(f"{request.order} cannot be forced", "Use force only with promote.")
     if request.order == "undo":
         check_alias_owner(platform, who, DeploymentSpec.model_validate(spec))
         return undo_rollout(platform, "Deployment", deployment, request.reason, *versions)
     if any(versions):
         raise BadInput(f"{request.order} takes no versions", "Name versions only with undo.")
+    if request.force:
+        return force_target(platform, deployment, request.reason)
     return order(platform, deployment, request.order, request.reason)
 
 

@@ -38,15 +38,18 @@ class ExperimentMethods(OperationClient):
         """Shifts an experiment's traffic toward its better-performing arms."""
         return as_result(self._run_operation(operations.adapt_experiment, experiment=experiment))
 
-    def decide(self, experiment: str, arm: str, reason: str) -> DecidedExperiment:
+    def decide(
+        self, experiment: str, arm: str, reason: str, *, force: bool = False
+    ) -> DecidedExperiment:
         """Ends an experiment and deploys the chosen arm's version.
 
         Args:
             experiment: The experiment's name.
             arm: The arm whose version should get all traffic.
             reason: The reason, recorded in the audit log.
+            force: Deploy the version without its check.
         """
-        request = {"arm": arm, "reason": reason}
+        request = {"arm": arm, "reason": reason, **({"force": True} if force else {})}
         return as_result(
             self._run_operation(
                 operations.decide_experiment, experiment=experiment, request=request

@@ -47,10 +47,13 @@ def decide(
     name: Annotated[str, typer.Argument(help="The name of a running experiment.")],
     arm: Annotated[str, typer.Option(help="The arm whose version should receive all traffic.")],
     reason: Annotated[str, typer.Option(help="The reason, for the audit log.")],
+    force: Annotated[
+        bool, typer.Option("--force", help="Deploy the version without its check.")
+    ] = False,
     output: OutputOption = Output.table,
 ) -> None:
     """End an experiment and deploy the chosen arm's version."""
-    result = current_client().decide(name, arm, reason)
+    result = current_client().decide(name, arm, reason, force=force)
     text = (
         f"Experiment/{result['experiment']} has ended, "
         f"and Deployment/{result['deployment']} now targets version {result['version']}"

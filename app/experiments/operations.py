@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from pydantic import BaseModel, ConfigDict
+from typing import Annotated
+
+from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.served_models import deployment_of
@@ -24,6 +26,7 @@ class Decision(BaseModel):
 
     arm: str
     reason: str
+    force: Annotated[bool, Field(description="Deploy the version without its check.")] = False
 
 
 @operation("GET", "/experiments/{experiment}/report", Role.VIEWER)
@@ -45,7 +48,7 @@ def decide_experiment(
         deployment, deployment_spec = deployment_of(spec.model, catalog.list("Deployment"))
     require_role(who, Role.OWNER, deployment.resource.project)
     check_alias_owner(platform, who, deployment_spec)
-    return decide(platform, experiment, request.arm, request.reason)
+    return decide(platform, experiment, request.arm, request.reason, force=request.force)
 
 
 @operation("POST", "/experiments/{experiment}/adaptation", Role.OWNER)

@@ -126,14 +126,14 @@ class ModelMethods(OperationClient):
     ) -> ModelPromotion:
         """Points an alias at a version, which updates deployments that follow the alias.
 
-        If the version was never compared with the champion, a warning is issued and also
-        returned in ``remarks``.
+        The version is first checked against the one that it replaces. If its training did not
+        compare them, this waits for a run that does. Raises Conflict if it is held.
 
         Args:
             reference: The version, as ``FAMILY:VERSION`` or as the result of ``train``.
             alias: The alias to move.
             reason: The reason, for the audit log.
-            force: Make the version champion even if it failed its gates. Requires ``reason``.
+            force: Promote without the check. Requires ``reason``.
         """
         version = self.model(reference)
         request = {"version": version["version"], "reason": reason, "force": force}
@@ -255,7 +255,7 @@ class ModelMethods(OperationClient):
     ) -> TrainingResult | ImportedModel:
         """Registers an external model file and evaluates it on the family's test rows.
 
-        A file from ``export_model`` is registered unchanged if a trusted key signed it.
+        A file from ``export_model`` must be signed by a trusted key.
 
         Args:
             family: The model family to add the version to.

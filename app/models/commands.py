@@ -337,13 +337,14 @@ def promote(
     alias: Annotated[str, typer.Option(help="The alias to move.")] = "champion",
     reason: Annotated[str, typer.Option(help="The reason, for the audit log.")] = "",
     force: Annotated[
-        bool, typer.Option("--force", help="Promote even if the gates failed. Requires --reason.")
+        bool, typer.Option("--force", help="Promote without the check. Requires --reason.")
     ] = False,
     output: OutputOption = Output.table,
 ) -> None:
     """Point an alias at a version.
 
-    Deployments that follow the alias switch to this version.
+    It is first checked against the version that it replaces. Deployments that follow the alias
+    then switch to it.
     """
     with usage():
         result = current_client().promote(reference, alias, reason, force=force)
@@ -440,7 +441,7 @@ def import_model(
 ) -> None:
     """Register an externally trained model.
 
-    The model is evaluated on the family's test rows, unless it is a Tondo export.
+    The model is evaluated on the family's test rows, and compared with the champion.
     """
     result = current_client().import_model(
         family,
@@ -562,7 +563,9 @@ def _format_import_result(result: TrainingResult | ImportedModel) -> str:
         if origin
         else "already registered in this installation"
     )
-    return f"{result['version']} is {source}"
+    verdict = "eligible for promotion" if result["promotable"] else "held back from promotion"
+    verdict = "promoted to champion" if result["promoted"] else verdict
+    return f"{result['version']} is {source}\n{verdict}: {result['why']}"
 
 
 def _format_variants(result: CompressionResult) -> str:

@@ -10,7 +10,7 @@ from typing import Annotated, Literal
 from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
-from tondo.app.catalog.model_versions import check_family, find_version
+from tondo.app.catalog.model_versions import check_family, find_version, find_version_to_use
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.models.results import (
@@ -79,9 +79,9 @@ class Move(BaseModel):
 
     version: Annotated[int, Field(ge=1)]
     reason: str = ""
-    force: Annotated[
-        bool, Field(description="Promote even if the gates failed. Requires a reason.")
-    ] = False
+    force: Annotated[bool, Field(description="Promote without the check. Requires a reason.")] = (
+        False
+    )
 
 
 class Pruning(BaseModel):
@@ -236,7 +236,7 @@ def aliases(
 
 @operation("PUT", "/families/{family}/aliases/{alias}", Role.OWNER)
 def promote(platform: Platform, family: str, alias: str, request: Move) -> ModelPromotion:
-    """Points an alias at a version, which updates deployments that follow the alias."""
+    """Checks a version against the one that it replaces, and points an alias at it."""
     reference, reason = f"{family}:{request.version}", request.reason
     return models.move_alias(platform, reference, alias, reason, _API_ACTOR, force=request.force)
 
@@ -286,7 +286,8 @@ def predict_rows(
             "--at does not apply to input rows, which have their own timestamps",
             f"Remove --at, and put the time in the rows' column {request.time!r}.",
         )
-    version = _resolve_version(platform, reference)
+    with platform.catalog() as catalog, platform.gallery() as gallery:
+        version = find_version_to_use(catalog, gallery, reference)
     at = parse_time(request.at) if request.at else None
     result = predict_in_batches(
         platform,

@@ -195,6 +195,7 @@ class ModelPromotion(TypedDict):
     """The result of a promotion.
 
     ``at`` is in UTC µs. ``nothingToDo`` is true if the alias already pointed to the version.
+    ``why`` says why it passed its check.
     """
 
     family: str
@@ -204,6 +205,7 @@ class ModelPromotion(TypedDict):
     at: NotRequired[int]
     actor: NotRequired[str]
     reason: NotRequired[str]
+    why: NotRequired[str]
     remarks: NotRequired[list[str]]
     findings: NotRequired[list[FindingData]]
     nothingToDo: NotRequired[bool]
@@ -309,8 +311,13 @@ class ExportedModel(TypedDict):
 
 
 class ImportedModel(TypedDict):
-    """The model version created by importing a Tondo export."""
+    """The model version created by importing a Tondo export, and the result of its check."""
 
     version: str
     digest: str
     origin: ModelOrigin
+    promotable: bool
+    why: str
+    promoted: bool
+    remarks: NotRequired[list[str]]
+    findings: NotRequired[list[FindingData]]

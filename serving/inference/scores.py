@@ -227,6 +227,10 @@ def infer(
             matrix = build_feature_matrix(tensors, model.columns, model.codes)
         _check_conversions(tensors, model)
         scores = predictor.scores(name, model, matrix)
+        if not version:  # a client that names the version expects to be refused by the next
+            single = tensors.get(FEATURES_INPUT)
+            is_positional = single is not None and "categories" not in single.parameters
+            predictor.tensor_use.record(name, is_positional=is_positional)
         return InferResult(request, name, str(model.version.version), scores, answer=model.answer)
     except Exception as error:
         fallback = None if version else predictor.constant(name, error)

@@ -1,4 +1,4 @@
-"""The checks of a trained model. Unlike gates, they do not prevent its promotion."""
+"""The checks of a trained model. They hold it only if its project makes them errors."""
 
 from __future__ import annotations
 
@@ -16,15 +16,12 @@ from tondo.training.checks.missing_predictions import (
     non_finite_prediction_remarks,
 )
 from tondo.training.checks.output_remarks import quantile_crossing_remarks, unnamed_result_remarks
-from tondo.training.checks.request_changes import list_request_remarks, request_remarks
 from tondo.training.checks.target_remarks import label_shift_remarks, weak_target_remarks
-from tondo.training.checks.tensor_layout import layout_remarks
 from tondo.training.dataset import Dataset
 from tondo.training.gates.comparison import Comparison, decline_remark
 from tondo.training.gates.import_leakage import IMPORTED_KEY, import_leakage_warning
 from tondo.training.package import Package, Runtime
 from tondo.training.package.arrays import Floats
-from tondo.training.package.candidates.plan import CandidatePlan
 from tondo.training.rows.learnable_rows import overlap_warning
 
 
@@ -45,24 +42,16 @@ class Candidate:
     runtime: Runtime
     scores: Floats
     comparison: Comparison
-    champion: Package | None
     champion_recorded: Mapping[str, float | None]
     has_parents: bool
     is_useless: bool
-    candidates: CandidatePlan | None = None
 
 
 def _check_comparison(candidate: Candidate) -> Iterator[Finding]:
-    comparison, champion, package = candidate.comparison, candidate.champion, candidate.package
+    comparison = candidate.comparison
     if comparison.note:
         yield Finding("row-selection", f"The champion was compared on {comparison.note}.")
     yield from comparison.remarks
-    if champion and champion.manifest.candidates:
-        yield from list_request_remarks(champion.manifest.candidates, candidate.candidates)
-    elif champion:
-        yield from request_remarks(champion.plan, package.plan)
-    if champion and not (package.has_own_code or champion.has_own_code):
-        yield from layout_remarks(champion.manifest.columns, package.manifest.columns)
     metrics = comparison.champion or comparison.flattered or {}
     if decline := decline_remark(candidate.model.metric, metrics, candidate.champion_recorded):
         yield decline

@@ -1,4 +1,4 @@
-"""Warns if a new version would refuse the requests that callers send to the champion."""
+"""Finds out whether a new version would refuse the requests that callers send to the champion."""
 
 from __future__ import annotations
 

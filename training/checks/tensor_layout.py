@@ -1,28 +1,43 @@
-"""Warns if a new version changes the layout of the single input tensor of /v2 requests."""
+"""Finds the changes of a version's columns that would break or mislead clients of /v2."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
 from tondo.features.findings import Finding
-from tondo.training.package.columns import MatrixColumn
-from tondo.training.package.output_definitions import (
-    gathered_keys,
-)
+from tondo.training.package.columns import MatrixColumn, input_names
+from tondo.training.package.output_definitions import gathered_keys
+
+NAMED, POSITIONAL = "named", "positional"
+"""Whether a client's tensors say which columns and categories they have."""
 
 
-def layout_remarks(old: Sequence[MatrixColumn], new: Sequence[MatrixColumn]) -> Iterator[Finding]:
-    """Warns if the new model would silently misread tensors built for the ``old`` columns."""
-    if len(old) == len(new) and not all(map(_is_compatible, old, new)):
+def layout_remarks(
+    old: Sequence[MatrixColumn], new: Sequence[MatrixColumn], tensor_use: str = ""
+) -> Iterator[Finding]:
+    """Yields a finding if tensors that were built for the ``old`` columns no longer fit.
+
+    New categories and more columns are ordinary, so they count only if ``tensor_use`` says that
+    there are such clients. Other columns at the same width always count: no client would notice.
+    """
+    if len(input_names(old)) != len(input_names(new)):
+        change = "has other columns than the champion" if tensor_use else ""
+    elif [each.name for each in old] != [each.name for each in new]:
+        change = "has other columns in the places of the champion's"
+    elif tensor_use == POSITIONAL and not all(map(_is_compatible, old, new)):
+        change = "has other category codes or map keys than the champion"
+    else:
+        change = ""
+    if change:
         yield Finding(
             "tensor-layout",
-            "This version's columns or category codes differ from the champion's, so /v2 "
-            "clients that send a single tensor must reload the model's metadata.",
+            f"This version {change}, so it would refuse or misread the tensors of /v2 clients",
+            "Serve it under another name until they have reloaded the model's metadata.",
         )
 
 
 def _is_compatible(old: MatrixColumn, new: MatrixColumn) -> bool:
     if gathered_keys(old.expr) != gathered_keys(new.expr):
         return False
-    category_pairs = zip(old.categories or (), new.categories or (), strict=False)
-    return old.expr.names() == new.expr.names() and all(a == b for a, b in category_pairs)
+    old_codes, new_codes = old.categories or (), new.categories or ()
+    return old.expr.names() == new.expr.names() and new_codes[: len(old_codes)] == old_codes

@@ -132,12 +132,8 @@ def compare_with_champion(
     """
     package = champion.package.held_out()
     answer, champion_answer = dataset.answer, package.manifest.answer
-    # Classes may differ, other parts may not.
-    if answer != champion_answer and not answer.kind == champion_answer.kind == "classes":
-        return Comparison(
-            problem=f"it predicts {_describe_output(champion_answer)}, not "
-            f"{_describe_output(answer)}"
-        )
+    if change := output_change(champion_answer, answer):
+        return Comparison(problem=change)
     test, row_count = dataset.test, len(dataset.test.label)
     unseen_indexes, is_certain = unseen_rows(model, test, champion.learned)
     candidate = Predictions(outcomes(test, scores).take(unseen_indexes), answer)
@@ -286,6 +282,13 @@ def predict_test_rows(
     if answer != dataset.answer:  # the classes of other training rows
         test = replace(test, label=label_values(answer, test.table.column(LABEL)))
     return outcomes(test, scores)
+
+
+def output_change(answer: Answer, expected: Answer) -> str:
+    """Says how a version's output differs from the expected one, or "". Classes may differ."""
+    if answer == expected or answer.kind == expected.kind == "classes":
+        return ""
+    return f"it predicts {_describe_output(answer)}, not {_describe_output(expected)}"
 
 
 def _describe_output(answer: Answer) -> str:

@@ -20,6 +20,7 @@ from tondo.features.offline.joining.splits import is_in_split
 from tondo.features.values.timestamps import to_epoch_micros
 from tondo.training.canvas import CanvasModel
 from tondo.training.definition.spine_checks import random_split_hint
+from tondo.training.errors import NoRows
 from tondo.training.gates.import_leakage import CUTOFF_KEY
 from tondo.training.gates.learned_rows import row_identity_keys
 from tondo.training.rows.labeled_spine import LabeledSpine, read_times
@@ -84,7 +85,7 @@ def split_with_gaps(model: CanvasModel, spine: LabeledSpine) -> tuple[CanvasMode
     spine = drop_early_outcomes(model, spine)
     rows, split = spine.rows, model.split
     if not rows.num_rows:
-        raise BadInput(
+        raise NoRows(
             f"{model.family}: no row of {model.spine.place} has a complete label"
             + _needed_history(model, model.spine.delay),
             " ".join(spine.messages)

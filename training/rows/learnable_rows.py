@@ -18,6 +18,7 @@ from tondo.features.offline.lake import Lake
 from tondo.features.values.naming import did_you_mean
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, refit_mask, split_rows
+from tondo.training.errors import NoRows
 from tondo.training.package.columns import output_types
 from tondo.training.rows.spine import LABEL, build_spine, complete_rows, spine_columns, spine_table
 from tondo.training.splits import RollingSplit
@@ -31,7 +32,7 @@ def with_fixed_split(model: CanvasModel, lake: Lake, sources: Iterable[Source] =
     table = rows.scan(rows.latest(), spine_columns(model, ()), complete_rows(model, lake, sources))
     latest_time = pc.max(build_spine(model, table, ()).column(model.spine.time))
     if not latest_time.is_valid:
-        raise BadInput(
+        raise NoRows(
             f"{model.family}: no row of {model.spine.place} has both a timestamp and a label"
         )
     micros = latest_time.cast(pa.timestamp("us", tz="UTC"), safe=False).cast(pa.int64()).as_py()

@@ -26,7 +26,6 @@ from tondo.app.catalog.documents import to_resource_document
 from tondo.app.catalog.history import resource_history
 from tondo.app.catalog.model_versions import find_version
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
-from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.data.service.derived_state import describe_state
 from tondo.app.deployments import operations as deployment_operations
 from tondo.app.deployments.policy.serving_health import add_unhealthy_deployments
@@ -55,6 +54,7 @@ from tondo.app.operations.project_lookup import (
 )
 from tondo.app.resources.operations import visible_events
 from tondo.app.runs.operations import list_runs
+from tondo.app.runs.service.promoting import open_gatekeeper
 from tondo.app.slo.policy.service_levels import RECENT_WINDOW, format_percent
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.app.streams.results import DeadLetterReason
@@ -175,8 +175,10 @@ def model(platform: PlatformDep, who: Caller, reference: str) -> HTMLResponse:
         version = model_record(gallery, find_version(gallery, reference))
     family, name = version["family"], f"{version['family']}:{version['version']}"
     champion = "" if CHAMPION in version["aliases"] else _champion_reference(platform, family)
-    with platform.gallery() as gallery:
-        warning = replacement_warning(*(find_version(gallery, n) for n in (name, champion or name)))
+    with open_gatekeeper(platform) as keeper:
+        (predecessor,) = keeper.predecessors(family, CHAMPION)
+        clearance = keeper.ask(find_version(keeper.gallery, name), predecessor, [])
+    warning = f"This version is held: {clearance.why}" if clearance.state == "held" else ""
     lineage = model_operations.lineage(platform, name)
     metrics = model_operations.compare(platform, champion or name, name)
     test_metrics = [

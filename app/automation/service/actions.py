@@ -7,7 +7,6 @@ rule already applied, even if a user has since reverted them.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from tondo.app.alerts.policy.findings import Alert
@@ -15,14 +14,13 @@ from tondo.app.alerts.service.alert_store import AlertStore
 from tondo.app.automation.service.feed import Firing
 from tondo.app.automation.service.rule_events import RULE_ALERT_KIND, AuditedRegistry
 from tondo.app.catalog.automation_rights import check_running_automation
-from tondo.app.catalog.production import was_champion
+from tondo.app.catalog.deployment_status import progress_from_status
 from tondo.app.catalog.resources import Resource
-from tondo.app.catalog.run_status import gate_failure_reason
 from tondo.app.catalog.specs import CHAMPION, parse_version_reference
 from tondo.app.catalog.store import Catalog
 from tondo.app.control.service import ControlService, build_apply_arguments
-from tondo.app.control.warnings.replacement import replacement_warning
-from tondo.app.errors import Conflict, NotFound
+from tondo.app.errors import Conflict, Unavailable
+from tondo.app.runs.service.check_jobs import BackgroundChecks
 from tondo.app.runs.service.request import RunRequest
 from tondo.features.system.clock import Clock
 from tondo.training.gallery import ModelVersion, aliases_of
@@ -42,6 +40,7 @@ class RuleActions:
     train: TrainCallback
     clock: Clock
     is_heard: bool
+    check: BackgroundChecks
 
     def __call__(self, rule: Resource, firing: Firing) -> str:
         """Executes the action idempotently and returns a summary."""
@@ -90,16 +89,15 @@ class RuleActions:
         if current_version is not None and current_version > firing.version:
             raise Conflict(f"{firing.alias} already points to the newer version {current_version}")
         self._check_not_reverted(firing, firing.alias)
-        if firing.alias == CHAMPION:
-            self._check_passed_gates(version)
+        predecessors = self.check.keeper.predecessors(firing.family, firing.alias)
+        hint = f"To promote it anyway: tondo models promote {version.name} --alias {firing.alias}"
+        for predecessor in predecessors:
+            self._require_passed(rule, version, predecessor, f"@{firing.alias}", hint)
         audit_fields = {"actor": rule.address, "reason": firing.why}
         self.gallery.move_alias(
             firing.family, firing.alias, firing.version, current_version, **audit_fields
         )
-        replaced_versions = (
-            [current_version] if firing.alias == CHAMPION and current_version is not None else []
-        )
-        return self._append_warnings(summary, version, replaced_versions)
+        return summary
 
     def _deploy(self, rule: Resource, firing: Firing) -> str:
         """Updates the deployments that are pinned to a version number."""
@@ -133,9 +131,14 @@ class RuleActions:
                 "To deploy it anyway, set the version number in the deployment.",
             )
         self._check_not_reverted(firing, CHAMPION)
-        self._check_passed_gates(self.gallery.get(firing.family, firing.version))
         if not targets:
             return f"{_join_addresses(pinned_deployments)} already uses this version or a newer one"
+        version = self.gallery.get(firing.family, firing.version)
+        for each in targets:
+            serving = progress_from_status(self.catalog.get(each.kind, each.name).status).serving
+            predecessor = self.check.keeper.served_version(version.family, serving)
+            hint = f"To deploy it anyway, pin it, and run: tondo rollout promote {each.name}"
+            self._require_passed(rule, version, predecessor, each.address, hint)
         updated_deployments = [
             replace(deployment, spec={**deployment.spec, "version": firing.version})
             for deployment in targets
@@ -143,25 +146,7 @@ class RuleActions:
         self.commands.apply(
             **build_apply_arguments(updated_deployments, []), actor=rule.address, reason=firing.why
         )
-        summary, replaced_versions = (
-            f"{_join_addresses(targets)} was updated to this version",
-            [pinned_versions[d.address] for d in targets],
-        )
-        return self._append_warnings(
-            summary, self.gallery.get(firing.family, firing.version), replaced_versions
-        )
-
-    def _append_warnings(
-        self, summary: str, version: ModelVersion, replaced_versions: Iterable[int]
-    ) -> str:
-        """Appends a warning for each replaced version that was not compared with ``version``."""
-        messages = [summary]
-        for number in sorted(set(replaced_versions)):
-            with suppress(NotFound):  # a deployment may name a version that does not exist
-                messages.append(
-                    replacement_warning(version, self.gallery.get(version.family, number)) or ""
-                )
-        return "; warning: ".join(filter(None, messages))
+        return f"{_join_addresses(targets)} was updated to this version"
 
     def _retire(self, rule: Resource, firing: Firing) -> str:
         """Deletes the model family's deployments."""
@@ -187,20 +172,23 @@ class RuleActions:
                 f"To promote it anyway: tondo models promote {firing.version_name} --alias {alias}",
             )
 
-    def _check_passed_gates(self, version: ModelVersion) -> None:
-        """Raises Conflict if the version failed its gates or was imported without a gate check.
-
-        Former champions are exempt.
-        """
-        if was_champion(self.gallery, version):
-            return
-        hint = f"To promote it anyway: tondo models promote {version.name}"
-        if failure := gate_failure_reason(self.catalog, version):
-            raise Conflict(
-                f"the version failed its gates: {failure}", f"{hint} --force --reason TEXT"
-            )
-        if version.lineage.origin:
-            raise Conflict("the version was imported without a gate check", hint)
+    def _require_passed(
+        self,
+        rule: Resource,
+        version: ModelVersion,
+        predecessor: ModelVersion | None,
+        target: str,
+        command: str,
+    ) -> None:
+        """Raises Unavailable while the check runs, so that the action is tried again."""
+        clearance = self.check(version, predecessor, [rule.address, target])
+        if clearance.state == "held":
+            hint = f"{command} --force --reason TEXT"
+            raise Conflict(f"the version failed its gates: {clearance.why}", hint)
+        if clearance.state != "passed":
+            raise Unavailable(clearance.why, f"Run: tondo runs follow {clearance.run}")
+        if version.lineage.origin and not clearance.has_rows:
+            raise Conflict(f"the version was imported, and there are {clearance.why}", command)
 
     def _family_deployments(self, rule: Resource, firing: Firing) -> list[Resource]:
         """Returns the family's deployments, limited to the rule's project if it has one."""

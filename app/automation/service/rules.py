@@ -25,6 +25,7 @@ from tondo.app.automation.service.feed import (
 )
 from tondo.app.automation.service.rule_events import AuditedRegistry, RuleEvent, event_logs
 from tondo.app.catalog.automation_rights import check_running_automation
+from tondo.app.catalog.clearance import Gatekeeper
 from tondo.app.catalog.conditions import evaluate
 from tondo.app.catalog.production import is_draft, without_drafts
 from tondo.app.catalog.resources import Status, StatusCondition, StoredResource
@@ -41,6 +42,7 @@ from tondo.app.monitoring.policy.retraining import (
     RetrainingPolicy,
     rate_limit_reason,
 )
+from tondo.app.runs.service.check_jobs import BackgroundChecks
 from tondo.app.runs.service.request import new_run_id
 from tondo.features.durations import SECOND
 from tondo.features.system.clock import Clock
@@ -332,8 +334,9 @@ def create_rule_engine(
     clock, alert_store = platform.clock, AlertStore(platform.home.alerts)
     control_service = ControlService(catalog, gallery, platform.table_sizes)
     has_receiver = platform.settings.alerts.has_receiver
+    check = BackgroundChecks(Gatekeeper(catalog, gallery, platform.artifacts(), clock), train)
     actions = RuleActions(
-        catalog, gallery, control_service, alert_store, train, clock, has_receiver
+        catalog, gallery, control_service, alert_store, train, clock, has_receiver, check
     )
     feed = RuleEventFeed(catalog, gallery, event_logs(catalog, gallery, alert_store), clock)
     return RuleEngine(catalog, gallery, feed, actions, clock)

@@ -15,6 +15,7 @@ from tondo.app.catalog.run_status import (
     save_run,
 )
 from tondo.app.catalog.store import Catalog
+from tondo.app.catalog.version_checks import is_check_run
 from tondo.app.installation.compose import Platform
 from tondo.app.retries import backoff_delay
 from tondo.app.runs.service.request import BACKTEST_REASON, RunRequest, new_run_id
@@ -54,6 +55,8 @@ class TrainingRetries:
         runs = [run for run in candidates if run.resource.spec["model"] == family]
         # A later training makes the retry unnecessary, but a draft or a backtest does not.
         runs = [run for run in runs if not is_draft_run(run)] or runs
+        if not (runs := [run for run in runs if not is_check_run(run)]):  # whoever waits repeats it
+            return None
         runs = [run for run in runs if run.resource.spec.get("why") != BACKTEST_REASON] or runs
         runs.sort(key=lambda run: run.created_at, reverse=True)
         failure_signature = (runs[0].resource.spec.get("why"), FAILED, True)

@@ -26,7 +26,7 @@ DeploymentArgument = Annotated[
     str, typer.Argument(metavar="DEPLOYMENT", help="The name of a deployment.")
 ]
 ReasonOption = Annotated[str, typer.Option(help="The reason, for the audit log.")]
-_RolloutAction = Literal["pause", "resume", "promote", "abort"]
+_RolloutAction = Literal["pause", "resume", "abort"]
 
 
 @app.command()
@@ -48,11 +48,24 @@ def _action_command(action: _RolloutAction) -> Callable[..., None]:
 _ACTION_HELP: dict[_RolloutAction, str] = {
     "pause": "Pause the rollout at its current traffic split.",
     "resume": "Continue a paused rollout, or retry one that was rolled back.",
-    "promote": "Send all traffic to the new version now, or override an error budget freeze.",
     "abort": "Roll the new version back.",
 }
 for order, meaning in _ACTION_HELP.items():
     app.command(order, help=meaning)(_action_command(order))
+
+
+@app.command()
+def promote(
+    name: DeploymentArgument,
+    reason: ReasonOption = "",
+    force: Annotated[
+        bool, typer.Option("--force", help="Instead, start the rollout of a version that is held.")
+    ] = False,
+) -> None:
+    """Send all traffic to the new version now, or override an error budget freeze."""
+    with usage():
+        result = current_client().rollout(name, "promote", reason=reason, force=force)
+    echo(f"{result['phase']}: {result['message']}")
 
 
 @app.command()

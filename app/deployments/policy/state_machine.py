@@ -173,6 +173,9 @@ def _apply_verdict(
     if verdict is None:
         return progress
     name, suffix = f"version {target.version}", _serving_suffix(progress.serving)
+    if verdict.pending:
+        message = f"{name} is waiting, because {verdict.refused}{suffix}"
+        return _wait(progress, message, verdict.hint, _POLL_INTERVAL, now)
     if verdict.transient:
         message = f"{name} could not be checked and will be retried: {verdict.refused}{suffix}"
         return _handle_timeout(deployment.name, progress, message, now)
@@ -185,11 +188,11 @@ def _apply_verdict(
         return enter_phase(progress, STAGING, now, f"loading {name}")
     if verdict.hint:
         message = f"{name} is waiting until its features are online{suffix}"
-        return _wait_for_features(progress, message, verdict.hint, _POLL_INTERVAL, now)
+        return _wait(progress, message, verdict.hint, _POLL_INTERVAL, now)
     if verdict.unfamiliar:
         reason = f"these inputs differ from its training data: {verdict.unfamiliar}"
         message = f"{name} is on hold because {reason}{suffix}"
-        return _wait_for_features(
+        return _wait(
             progress, message, hints.input_drift_hint(deployment.name), 12 * _POLL_INTERVAL, now
         )
     if deployment.rollout is None:
@@ -201,10 +204,10 @@ def _apply_verdict(
     return start_rollout(progress, now)
 
 
-def _wait_for_features(
+def _wait(
     progress: RolloutProgress, message: str, hint: str, interval: int, now: int
 ) -> RolloutProgress:
-    """Waits for a version's features, validating again after ``interval`` µs."""
+    """Stays in ``Validating``, and validates again after ``interval`` µs."""
     if progress.hint != hint:
         return replace(enter_phase(progress, VALIDATING, now, message, hint), began=now, retries=0)
     is_due = now - progress.began >= interval

@@ -97,6 +97,24 @@ def undo_rollout(
     return result
 
 
+def force_target(platform: Platform, name: str, reason: str) -> RolloutStatus:
+    """Lets a deployment roll out the version that it names without the check."""
+    _require_reason("promote", reason)
+    name = platform.resolve_name("Deployment", name)
+    with platform.catalog() as catalog, platform.gallery() as gallery:
+        deployment = catalog.get("Deployment", name)
+        spec = DeploymentSpec.model_validate(deployment.resource.spec)
+        version = gallery.get(spec.family, spec.reference)
+    arguments = {"family": version.family, "version": version.version, "reason": reason}
+    with control(platform, "tondo rollout") as control_service:
+        target = {"target": deployment.resource.address, "actor": whoami()}
+        control_service.ask("force_version", arguments | target)
+    verdict = progress_from_status(deployment.status).verdict
+    if verdict is not None and verdict.refused and not verdict.pending:
+        return order(platform, name, "resume", reason)
+    return get_rollout_status(platform, name)
+
+
 def _require_reason(action: str, reason: str) -> None:
     if not reason.strip():
         raise BadInput(

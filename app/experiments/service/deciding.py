@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 
 import numpy as np
 
+from tondo.app.catalog.deployment_status import progress_from_status
 from tondo.app.catalog.experiment_status import current_experiment_state
+from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.served_models import deployment_of
 from tondo.app.catalog.specs import ExperimentSpec
 from tondo.app.control.client import control
@@ -23,6 +26,13 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs.records import clear_record
 from tondo.app.models.service.versions import move_alias
+from tondo.app.runs.service.check_jobs import check_and_wait
+from tondo.app.runs.service.promoting import (
+    check_version,
+    force_arguments,
+    open_gatekeeper,
+    require_passed,
+)
 from tondo.features.values.naming import did_you_mean
 
 _COMMAND = "tondo experiment"
@@ -31,12 +41,14 @@ MIN_ARM_FRACTION = 0.05
 _NUM_SAMPLES = 10_000
 
 
-def decide(platform: Platform, name: str, arm: str, reason: str) -> DecidedExperiment:
+def decide(
+    platform: Platform, name: str, arm: str, reason: str, *, force: bool = False
+) -> DecidedExperiment:
     """Points the deployment at an arm's version and ends the experiment.
 
-    Like any other version, it must pass the gates and follows the deployment's rollout stages. An
+    Like any other version, it must pass the check and follows the deployment's rollout stages. An
     arm without an explicit version leaves the deployment's target unchanged. Raises Conflict if the
-    experiment has not started, the version failed its training gates, or the deployment is modified
+    experiment has not started, the version is held, or the deployment is modified
     concurrently.
     """
     if not reason.strip():
@@ -69,8 +81,10 @@ def decide(platform: Platform, name: str, arm: str, reason: str) -> DecidedExper
                 deployment_spec.reference,
                 message,
                 _COMMAND,
+                force=force,
             )
         elif deployment_spec.reference != version:
+            _clear_for_pin(platform, deployment, version, message if force else "")
             spec_data = {**deployment.resource.spec, "version": version}
             arguments = build_apply_arguments([replace(deployment.resource, spec=spec_data)], [])
             metadata = {"actor": whoami(), "planned_at": position, "reason": message}
@@ -89,6 +103,23 @@ def decide(platform: Platform, name: str, arm: str, reason: str) -> DecidedExper
         "reason": reason,
         "deployment": deployment.resource.name,
     }
+
+
+def _clear_for_pin(
+    platform: Platform, deployment: StoredResource, number: int, forced_because: str
+) -> None:
+    """Raises Conflict now, rather than ending the experiment for a version that is then refused."""
+    family, address = deployment.resource.spec["family"], deployment.resource.address
+    with open_gatekeeper(platform) as keeper:
+        version = keeper.gallery.get(family, number)
+        serving = keeper.served_version(family, progress_from_status(deployment.status).serving)
+    if forced_because:
+        with control(platform, _COMMAND) as control_service:
+            control_service.ask("force_version", force_arguments(version, address, forced_because))
+    clearance = check_version(
+        platform, version, serving, address, partial(check_and_wait, platform)
+    )
+    require_passed(version, clearance, "To deploy it anyway, add --force.")
 
 
 def adapt(platform: Platform, name: str) -> AdaptedExperiment:

@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 
 TOKEN_PREFIX = "tondo-job."
 """The prefix of a job's bearer token."""
-AUTOMATION_PREFIXES = ("Schedule/", "Rule/", "Source/")
+AUTOMATION_PREFIXES = ("Schedule/", "Rule/", "Source/", "Deployment/", "Adapter/")
 """Name prefixes of the resources that run a project's code automatically."""
 _SEAL_PURPOSE, _PROOF_PURPOSE = "seal", "proof"
 JOBS_ADDRESS_VARIABLE, _SERVE_ADDRESS_VARIABLE = "RAY_API_SERVER_ADDRESS", "RAY_DASHBOARD_ADDRESS"

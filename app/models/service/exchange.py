@@ -5,12 +5,14 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Iterable
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from tondo.app.access.roles import ALL_PROJECTS, Identity
 from tondo.app.access.signing import installation_public_key, validate_public_key
-from tondo.app.catalog.model_versions import find_version
+from tondo.app.catalog.model_versions import find_version_to_use
 from tondo.app.catalog.run_status import gate_failure_reason, has_active_run
+from tondo.app.catalog.specs import CHAMPION
 from tondo.app.control.client import control, controlled_gallery
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
@@ -32,13 +34,14 @@ from tondo.app.operations.code_permission import authorize_code_upload
 from tondo.app.operations.declaring import local_identity
 from tondo.app.operations.project_lookup import projects_by_family
 from tondo.app.runs.results import TrainingResult
+from tondo.app.runs.service.promoting import Promotion
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.times import format_time, parse_time
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
 from tondo.features.system.privacy import make_private
 from tondo.features.system.progress import ProgressCallback
-from tondo.training.gallery import ModelVersion, check_not_pruned, from_data, to_data
+from tondo.training.gallery import AliasMove, ModelVersion, check_not_pruned, from_data, to_data
 from tondo.training.package import load_package, validate_in_child
 from tondo.training.package.child import with_retries
 from tondo.training.package.runtimes import FILES
@@ -54,7 +57,7 @@ def export_version(
     training run has not finished.
     """
     with platform.gallery() as gallery, platform.catalog() as catalog:
-        version = find_version(gallery, reference)
+        version = find_version_to_use(catalog, gallery, reference)
         if has_active_run(catalog, version):
             message = f"the training run for {version.name} has not finished, so gates are pending"
             raise Conflict(message, "Wait for the run to finish.")
@@ -102,7 +105,7 @@ def import_file(
 
     ``trust`` lists signing keys to trust in addition to those in the settings.
     """
-    from tondo.app.runs.service.training import run_in_process
+    from tondo.app.runs.service.training import check_in_process, run_in_process
 
     assert request.file is not None
     if not request.file.exists():
@@ -113,13 +116,33 @@ def import_file(
             message = f"{request.file.name} was not written by tondo models export"
             raise BadInput(message, "Remove --trust: only exported versions are signed.")
         return run_in_process(platform, request, on_progress)
-    options = request.project, request.promote, request.fill, request.positive_class
+    options = request.project, request.fill, request.positive_class
     if any(options) or request.classes or request.model_output or request.learned_until is not None:
         raise BadInput(
             f"{request.file.name} is an exported version, so it can only be imported unchanged",
-            "Remove all options except --trust. Promote it with tondo models promote.",
+            "Remove all options except --trust and --promote.",
         )
-    return import_version(platform, request.family, request.file, trusted_keys, caller)
+    version = import_version(platform, request.family, request.file, trusted_keys, caller)
+    promotion = Promotion(
+        platform, version, CHAMPION, partial(check_in_process, platform, on_progress)
+    )
+
+    def move(holder: int | None, why: str) -> AliasMove:
+        with control(platform, "tondo models import") as commands:
+            return controlled_gallery(platform, commands).move_alias(
+                version.family, CHAMPION, version.version, holder, actor=whoami(), reason=why
+            )
+
+    clearance = promotion.carry_out(move)[0] if request.promote else promotion.check()
+    result: ImportedModel = {
+        "version": version.name,
+        "digest": version.digest,
+        "origin": version.lineage.origin.copy(),
+        "promotable": clearance.state == "passed",
+        "why": clearance.why,
+        "promoted": request.promote and clearance.state == "passed",
+    }
+    return with_findings(result, clearance.findings)
 
 
 def import_version(
@@ -128,7 +151,7 @@ def import_version(
     file: Path,
     extra_keys: Iterable[str],
     caller: Identity | None = None,
-) -> ImportedModel:
+) -> ModelVersion:
     """Registers an exported version as its family's next version.
 
     Importing a version again creates no duplicate, and restores its package if it was pruned.
@@ -176,8 +199,7 @@ def import_version(
         version = gallery.create(_build_imported_version(exported_version, bundle))
         if version.pruned_at is not None:
             gallery.restore(family, version.version, actor=whoami())
-    origin = version.lineage.origin.copy()
-    return {"version": version.name, "digest": version.digest, "origin": origin}
+    return version
 
 
 def _artifact_digests(version: ModelVersion) -> list[tuple[str, str]]:

@@ -4,19 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
-
-import orjson
+from typing import TYPE_CHECKING, cast
 
 from tondo.app.catalog.model_versions import find_version, overall_test_metrics
-from tondo.app.catalog.production import gate_block_reason, is_draft
-from tondo.app.catalog.run_status import has_active_run
+from tondo.app.catalog.production import is_draft
 from tondo.app.catalog.specs import CHAMPION
 from tondo.app.catalog.store import Catalog
-from tondo.app.control.client import control
-from tondo.app.control.warnings.replacement import replacement_warning
-from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
+from tondo.app.control.client import control, controlled_gallery
+from tondo.app.errors import BadInput, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.models.results import (
@@ -36,12 +33,14 @@ from tondo.app.models.results import (
     ModelSearchHit,
     ModelSources,
 )
+from tondo.app.runs.service.check_jobs import check_and_wait
 from tondo.app.runs.service.costs import prediction_costs
 from tondo.app.runs.service.drafts import check_promotable
+from tondo.app.runs.service.promoting import Promotion, force_arguments, require_passed
 from tondo.app.runs.service.run_search import parse_condition
+from tondo.app.runs.service.runs import evaluation_findings
 from tondo.app.times import format_time, parse_time
-from tondo.features.findings import Finding
-from tondo.features.findings.results import read_findings, with_findings
+from tondo.features.findings.results import with_findings
 from tondo.training import gallery as registry
 from tondo.training.gallery import AliasMove, Gallery, ModelVersion
 from tondo.training.scoring.metrics import HIGHER_IS_BETTER
@@ -116,7 +115,7 @@ def describe(platform: Platform, gallery: Gallery, version: ModelVersion) -> Mod
 
     costs = prediction_costs(version, platform.settings.training)
     extras: ModelExtras = {}
-    if remarks := _training_remarks(platform, version):
+    if remarks := evaluation_findings(platform, version):
         extras["trainingRemarks"] = [*map(str, remarks)]
         extras["trainingFindings"] = [each.data() for each in remarks]
     if tables := _changed_tables(platform, version):
@@ -130,15 +129,6 @@ def describe(platform: Platform, gallery: Gallery, version: ModelVersion) -> Mod
             with platform.catalog() as catalog:
                 extras["code"] = _describe_code(catalog, version, package)
     return {**model_record(gallery, version), "costs": costs, **extras}
-
-
-def _training_remarks(platform: Platform, version: ModelVersion) -> list[Finding]:
-    """Returns the warnings from a version's evaluation, such as suspected data leakage."""
-    if version.evaluation:
-        with suppress(NotFound, DamagedData, OSError, ValueError):
-            evaluation = orjson.loads(platform.artifacts().path(version.evaluation).read_bytes())
-            return read_findings(evaluation)
-    return []
 
 
 def _changed_tables(platform: Platform, version: ModelVersion) -> list[str]:
@@ -213,40 +203,35 @@ def move_alias(
 ) -> ModelPromotion:
     """Points an alias at a version; sets ``nothingToDo`` if it already points there.
 
-    Unless forced, raises Conflict if a new champion failed its gates or its run is unfinished.
-    ``remarks`` warns if the new champion was never compared with the previous champion.
+    Unless forced, raises Conflict if the version may not get the alias's callers.
     """
-    if force and not reason:
+    if force and not reason.strip():
         raise BadInput("a forced promotion needs a reason for the audit log", "Add --reason.")
-    with platform.gallery() as gallery:
+    with platform.gallery() as gallery, platform.catalog() as catalog:
         version = find_version(gallery, reference)
-        current_version = registry.aliases_of(gallery.history(version.family)).get(alias)
-        should_check_gates = alias == CHAMPION and not force and current_version != version.version
-        block_reason, warning = "", None
-        if alias == CHAMPION and current_version is not None:
-            warning = replacement_warning(version, gallery.get(version.family, current_version))
-        if should_check_gates:
-            with platform.catalog() as catalog:
-                if has_active_run(catalog, version):
-                    message = f"the training run for {version.name} has not finished"
-                    hint = "Wait for the run to finish, or add --force and --reason."
-                    raise Conflict(f"{message}, so its gates are still pending", hint)
-                block_reason = gate_block_reason(catalog, gallery, version)
-                if is_draft(catalog, gallery, version):
-                    check_promotable(platform, version.service, version.lineage.features.values())
-    promotion: ModelPromotion = {"family": version.family, "alias": alias, "to": version.version}
-    if current_version == version.version:
-        return {**promotion, "nothingToDo": True}
-    if block_reason:
-        raise Conflict(
-            f"{version.name} was held by its gates: {block_reason}",
-            "To promote it anyway, add --force and --reason.",
-        )
-    arguments = {**promotion, "expect": current_version, "actor": whoami(), "reason": reason}
-    with control(platform, who) as control_service:
-        alias_move: ModelPromotion = control_service.ask("move_alias", arguments)
-    moved: ModelPromotion = {**alias_move}
-    return with_findings(moved, filter(None, [warning]))
+        if alias == CHAMPION and not force and is_draft(catalog, gallery, version):
+            check_promotable(platform, version.service, version.lineage.features.values())
+    result: ModelPromotion = {"family": version.family, "alias": alias, "to": version.version}
+    promotion = Promotion(platform, version, alias, partial(check_and_wait, platform))
+    if (current_version := promotion.holder()) == version.version:
+        return {**result, "nothingToDo": True}
+
+    def move(holder: int | None, why: str) -> AliasMove:
+        with control(platform, who) as commands:
+            if force:  # first, so that no deployment sees the alias without it
+                commands.ask("force_version", force_arguments(version, f"@{alias}", reason))
+            return controlled_gallery(platform, commands).move_alias(
+                version.family, alias, version.version, holder, actor=whoami(), reason=reason
+            )
+
+    if force:
+        return cast(ModelPromotion, registry.to_data(move(current_version, "")))
+    clearance, alias_move = promotion.carry_out(move)
+    require_passed(version, clearance, "To promote it anyway, add --force and --reason.")
+    if alias_move is None:
+        return {**result, "nothingToDo": True}
+    result = cast(ModelPromotion, registry.to_data(alias_move) | {"why": clearance.why})
+    return with_findings(result, clearance.findings)
 
 
 def update_labels(

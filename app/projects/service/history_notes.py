@@ -7,7 +7,9 @@ from contextlib import suppress
 from dataclasses import replace
 
 from tondo.app.catalog.changes import CREATE, DELETE, MEANING
+from tondo.app.catalog.clearance import Gatekeeper, pointer_targets
 from tondo.app.catalog.definitions import extract_definitions
+from tondo.app.catalog.deployment_status import progress_from_status
 from tondo.app.catalog.kept_views import frozen_reason, frozen_view_finding, superseded_views
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.results import (
@@ -17,7 +19,6 @@ from tondo.app.catalog.results import (
 from tondo.app.catalog.specs import parse_version_reference
 from tondo.app.catalog.view_versions import versions_in_use
 from tondo.app.catalog.visibility import Visibility
-from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.library import Library
@@ -33,7 +34,7 @@ def with_history_notes(
 ) -> ChangeSet:
     """Adds notes to a plan for views that read empty columns or contradictory facts.
 
-    Also warns if a deployment's new version was never compared with its current version.
+    Also warns if a deployment's new version is known to be held.
     """
     views = {resource.name: resource for resource in resources if resource.kind == "FeatureView"}
     sources = {resource.name: resource for resource in resources if resource.kind == "Source"}
@@ -56,7 +57,7 @@ def with_history_notes(
         changes.append({**change, "consequences": [*change["consequences"], *notes]})
     change_set = {**change_set, "changes": changes}
     warnings = [
-        *_replacement_warnings(platform, resources),
+        *_held_version_warnings(platform, resources),
         *_frozen_warnings(platform, resources, changes),
     ]
     return with_findings(change_set, warnings)
@@ -96,7 +97,7 @@ def _frozen_warnings(
             yield from (frozen_view_finding(version, view, reason) for version in users)
 
 
-def _replacement_warnings(platform: Platform, resources: Sequence[Resource]) -> Iterator[Finding]:
+def _held_version_warnings(platform: Platform, resources: Sequence[Resource]) -> Iterator[Finding]:
     deployments = [each for each in resources if each.kind == "Deployment"]
     if not deployments:
         return
@@ -115,13 +116,20 @@ def _replacement_warnings(platform: Platform, resources: Sequence[Resource]) -> 
                 else visibility.is_complete
             ):
                 continue
+            status = catalog.get("Deployment", deployment.name).status
+            keeper = Gatekeeper(catalog, registry, platform.artifacts(), platform.clock)
             with suppress(NotFound):  # the referenced version may not be trained yet
-                versions = (
-                    registry.get(family, parse_version_reference(spec["version"]))
-                    for spec in (new_spec, old_spec)
-                )
-                if warning := replacement_warning(*versions):
-                    yield warning.about(family, f"{deployment.address}: ")
+                version = registry.get(family, parse_version_reference(new_spec["version"]))
+                old = keeper.served_version(family, progress_from_status(status).serving)
+                clearance = keeper.ask(version, old, pointer_targets(deployment))
+                if clearance.state == "held":
+                    yield Finding(
+                        "held-version",
+                        f"{deployment.address}: {version.name} will not be served: {clearance.why}",
+                        "To serve it anyway, run after the apply: tondo rollout promote "
+                        f"{deployment.name} --force --reason TEXT",
+                        subject=family,
+                    )
 
 
 def _new_column_notes(platform: Platform, resource: Resource | None) -> Iterator[str]:

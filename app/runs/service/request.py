@@ -12,10 +12,12 @@ from typing import Any
 import orjson
 
 from tondo.app.access.roles import ALL_PROJECTS, caller
+from tondo.app.catalog.version_checks import check_reason
 from tondo.app.errors import BadInput
 from tondo.app.installation.jobs.files import write_json_atomically
 from tondo.app.installation.jobs.submitters import AUTOMATION_PREFIXES
 from tondo.app.installation.run_lookup import REQUEST_FILE
+from tondo.training.gallery import ModelVersion
 
 BACKTEST_REASON = "backtest"
 """The default ``why`` of a backtest's run."""
@@ -54,6 +56,14 @@ class BacktestOptions:
 
 
 @dataclass(frozen=True, slots=True)
+class CheckOptions:
+    """A registered version to judge, and the one that it would replace."""
+
+    version: int
+    against: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class RunRequest:
     """A request to train or import a model.
 
@@ -72,6 +82,7 @@ class RunRequest:
         classes: The family's classes in the imported model's output order.
         model_output: The imported model's outputs to serve.
         backtest: The backtest to run instead of training a version.
+        check: The version to judge instead of training one.
         as_of: For delayed labels, use only the rows and labels known at this time (UTC µs).
         draft: Use the definitions in the run's folder instead of the applied ones.
         applied: Train exactly the applied code, as schedules and rules always do.
@@ -101,6 +112,7 @@ class RunRequest:
     draft: bool = False
     applied: bool = False
     reader_of: Sequence[str] | None = None
+    check: CheckOptions | None = None
 
     def __post_init__(self) -> None:
         if self.promote and self.is_trial:
@@ -135,13 +147,24 @@ def new_run_id(family: str) -> str:
     return f"{family}-{timestamp}-{secrets.token_hex(4)}"
 
 
+def new_check_request(
+    version: ModelVersion, predecessor: ModelVersion | None, by: str
+) -> RunRequest:
+    """Returns the request to check a version by the applied model."""
+    options = CheckOptions(version.version, predecessor.version if predecessor else None)
+    why, run_id = check_reason(options.version, options.against), new_run_id(version.family)
+    return RunRequest(
+        version.family, {}, run_id=run_id, why=why, by=by, applied=True, check=options
+    )
+
+
 def save_run_request(folder: Path, request: RunRequest) -> None:
     """Saves a request in its run's folder, with the current caller's rights for its job."""
     folder.mkdir(parents=True, exist_ok=True)
     data = asdict(request)
     if identity := caller.get():
         data["reader_of"] = None if ALL_PROJECTS in identity.roles else sorted(identity.roles)
-    for name in ("backtest", "as_of", "draft", "applied", "reader_of"):
+    for name in ("backtest", "as_of", "draft", "applied", "reader_of", "check"):
         if data[name] is None or data[name] is False:  # earlier releases reject the field
             del data[name]
     write_json_atomically(folder / REQUEST_FILE, data)
@@ -154,5 +177,7 @@ def load_run_request(folder: Path) -> RunRequest:
     search = None if data["search"] is None else TuningOptions(**data["search"])
     if "backtest" in data:
         data["backtest"] = BacktestOptions(**data["backtest"])
+    if "check" in data:
+        data["check"] = CheckOptions(**data["check"])
     classes = tuple(data.get("classes", ()))
     return RunRequest(**{**data, **paths, "search": search, "classes": classes})

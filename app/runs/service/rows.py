@@ -79,6 +79,7 @@ class RowSource:
     sample: str = ""
     spine: LabeledSpine | None = None
     drafts: Sequence[Resource] = ()
+    rival_plans: Sequence[ServicePlan] = ()
 
     def resolve_plans(self) -> dict[str, ServicePlan]:
         """Returns the service plans for the model and its baselines, by service name."""
@@ -172,17 +173,17 @@ class RowSource:
     def _required_plans(
         self, plans: Mapping[str, ServicePlan], champion: Package | None
     ) -> list[ServicePlan]:
-        """Adds the segments' plan, and the champion's if the rows have its columns."""
+        """Adds the segments' plan, and those of the champion and rivals whose columns rows have."""
         if segment_plan := self.resolve_segment_plan(plans):
             plans = {**plans, segment_plan.name: segment_plan}
-        if champion is None:
+        if not (rivals := [*self.rival_plans, *([champion.plan] if champion else [])]):
             return [*plans.values()]
         spine = self.model.spine
         columns = {*spine.entity_columns, spine.time}
         if spine.every is None:
             columns = {*spine_table(self.model, self.platform.lake()).names()}
-        has_columns = {*champion.plan.key_columns, *champion.plan.request_columns} <= columns
-        return [*plans.values(), *([champion.plan] if has_columns else [])]
+        rivals = [each for each in rivals if {*each.key_columns, *each.request_columns} <= columns]
+        return [*plans.values(), *rivals]
 
     def _served_frames(
         self,

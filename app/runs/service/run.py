@@ -17,8 +17,11 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.run_phases import CANCELLED, FAILED, RUNNING, SUCCEEDED, UNCHANGED
 from tondo.app.catalog.run_status import build_run_status, failure_detail
 from tondo.app.catalog.specs import CHAMPION
+from tondo.app.catalog.version_checks import (
+    CHECK_KEY,
+    VersionCheck,
+)
 from tondo.app.control.client import Control, controlled_gallery
-from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.data.service.derived_state import derived_sources_of_table, derived_table_warnings
 from tondo.app.data.service.expired_rows import expired_join_warnings
 from tondo.app.data.service.online import unmaterialized_views
@@ -35,8 +38,10 @@ from tondo.app.runs.service.cluster_fit import check_schedulable
 from tondo.app.runs.service.compute_usage import USAGE_FILE, Usage, track_usage
 from tondo.app.runs.service.constant_remarks import model_constant_remarks
 from tondo.app.runs.service.costs import run_costs
+from tondo.app.runs.service.evidence import build_check, run_objections, seen_rows_of
 from tondo.app.runs.service.isolated_steps import IsolatedStepRunner
 from tondo.app.runs.service.project_edits import ProjectEdits, find_project_edits
+from tondo.app.runs.service.promoting import Measure, Promotion
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.rows import RowSource
 from tondo.app.runs.service.run_rights import check_run_rights
@@ -78,12 +83,11 @@ from tondo.training.checks.narrowed_rows import narrowed_row_remarks
 from tondo.training.definition.gpus import check_gpu_requests
 from tondo.training.definition.parameters import check_parameters
 from tondo.training.definition.spine_checks import spine_warnings
-from tondo.training.gallery import Gallery, ModelVersion, aliases_of
+from tondo.training.gallery import AliasMove, Gallery, ModelVersion, aliases_of
 from tondo.training.gates.comparison import frame_for_service
 from tondo.training.gates.import_leakage import IMPORTED_KEY
 from tondo.training.gates.label_change import VersionLabel, describe_label_change
-from tondo.training.gates.learned_rows import load_seen_rows
-from tondo.training.gates.promotion import Decision, Promote
+from tondo.training.gates.promotion import Decision, Hold, Promote
 from tondo.training.naive.knowledge import reads_history
 from tondo.training.package import Package, load_package
 from tondo.training.package.mlflow import unpack_model
@@ -93,7 +97,7 @@ from tondo.training.rows.label_gaps import split_gaps, split_with_gaps
 from tondo.training.rows.labeled_spine import LabeledSpine
 from tondo.training.rows.learnable_rows import check_excluded_columns, with_fixed_split
 from tondo.training.rows.spine import spine_columns
-from tondo.training.run import RunExecutor, RunInputs, RunPorts, execute_here, run_model
+from tondo.training.run import Evidence, RunExecutor, RunInputs, RunPorts, execute_here, run_model
 from tondo.training.stepping import CacheContext
 from tondo.training.trainers.port import LazyTrainer, Trainer
 from tondo.training.tuning.trial import add_to_report
@@ -164,6 +168,11 @@ class Run:
     recommender: RunCandidates | None = None
     champion: ModelVersion | None = None
     """The version whose lists ``recommender`` has."""
+    rival_plans: Sequence[ServicePlan] = ()
+    measure: Measure = lambda version, predecessor, run: None
+    """Checks the new version again, if it is to be promoted under other conditions."""
+    evidence: dict[str, Any] = field(default_factory=dict)
+    """What the final status records for later promotions. All copies of the run share it."""
 
     @property
     def folder(self) -> Path:
@@ -194,7 +203,11 @@ class Run:
                     message += f"; {naive['rule']} scores {format_score(naive['value'])}"
                 write_result(self.folder, result)  # before the status, which clients poll
                 self._record_status(
-                    UNCHANGED if is_unchanged else SUCCEEDED, message, usage, **detail
+                    UNCHANGED if is_unchanged else SUCCEEDED,
+                    message,
+                    usage,
+                    **detail,
+                    **self.evidence,
                 )
         except BaseException as error:
             interruption = run_folder.as_interruption(self.folder, error)
@@ -298,7 +311,8 @@ class Run:
     def _train_and_evaluate(self) -> TrainingResult:
         gallery = controlled_gallery(self.platform, self.commands)
         ports = self._build_ports(gallery)
-        model, inputs = self.model, self._build_inputs(gallery)
+        champion = self.champion if self.recommender else self._find_champion(gallery)
+        model, inputs = self.model, self._build_inputs(gallery, champion)
         if self.request.is_trial:
             work = partial(
                 run_result.run_trial, self.request.last or STEPS[-1], self.request.sample
@@ -322,27 +336,21 @@ class Run:
             return run_result.unchanged_result(model.family, existing_version, self.request.run_id)
         # Erasure does not clean the results of runs.
         data_remarks = [*map(without_tracebacks, self._data_remarks(inputs))]
+        spine_remarks = self.spine.remarks if self.spine else ()
         inputs = replace(
-            inputs,
-            segment_plan=self._row_source.resolve_segment_plan(inputs.plans),
-            labeled_rows=self._rows_for_naive_rules(inputs),
+            self._with_comparison_rows(inputs),
+            objections=run_objections(self.platform, model.family, self.file),
+            findings=[*self._edit_warnings(), *spine_remarks, *data_remarks],
+            leaks=self._proven_leaks(inputs.plans[model.service]),
         )
         result = run_model(model, inputs, ports, self._executor)
         result = replace(result, remarks=(*result.remarks, *data_remarks))
         if self.request.search is not None:
             add_to_report(result.report)
-        previous_champion = aliases_of(gallery.history(model.family)).get(CHAMPION)
-        is_promoted = self._promote_if_requested(result.version, result.decision, gallery)
-        # Another version may have become champion while this one was trained.
-        if (
-            is_promoted
-            and previous_champion is not None
-            and previous_champion not in inputs.parents
-        ):
-            warning = replacement_warning(
-                result.version, gallery.get(model.family, previous_champion)
-            )
-            result = replace(result, remarks=(*result.remarks, *filter(None, [warning])))
+        findings = [*result.remarks, *inputs.findings]
+        check = self._record_check(champion, result.evidence, findings)
+        decision, is_promoted = self._promote_if_requested(result.version, result.decision, check)
+        result = replace(result, decision=decision)
         service = self.recommender.plan.plan if self.recommender else inputs.plans[model.service]
         views_to_materialize = unmaterialized_views(self.platform.online(), service)
         if self.drafts and not is_promoted:  # its views may not be applied
@@ -350,6 +358,27 @@ class Run:
         return run_result.registered_result(
             result, self.request.run_id, is_promoted, views_to_materialize, digest
         )
+
+    def _with_comparison_rows(self, inputs: RunInputs) -> RunInputs:
+        return replace(
+            inputs,
+            segment_plan=self._row_source.resolve_segment_plan(inputs.plans),
+            labeled_rows=self._rows_for_naive_rules(inputs),
+        )
+
+    def _proven_leaks(self, plan: ServicePlan) -> list[Finding]:
+        if self.spine is not None:  # it knows how long labels really take
+            return [each for each in self.spine.remarks if each.code == "label-leak"]
+        return [*spine_warnings(self.model, [plan])]
+
+    def _record_check(
+        self, against: ModelVersion | None, evidence: Evidence, findings: Sequence[Finding]
+    ) -> VersionCheck:
+        check = build_check(
+            self.platform, self.model.family, self.code, against, evidence, findings
+        )
+        self.evidence[CHECK_KEY] = check.data()
+        return check
 
     def _rows_for_naive_rules(self, inputs: RunInputs) -> pa.Table | None:
         if not reads_history(self.model):
@@ -429,6 +458,7 @@ class Run:
             self.request.sample,
             self.spine,
             self.drafts,
+            self.rival_plans,
         )
 
     @property
@@ -464,14 +494,13 @@ class Run:
             ).run,
         )
 
-    def _build_inputs(self, gallery: Gallery) -> RunInputs:
+    def _build_inputs(self, gallery: Gallery, version: ModelVersion | None) -> RunInputs:
         row_source, champion, seen_rows = self._row_source, None, None
         max_loss = self.platform.settings.training.max_loss
-        version = self.champion if self.recommender else self._find_champion(gallery)
         champion_metrics: dict[str, float | None] = {}
         if version is not None:
             champion = self._load_package(version)
-            seen_rows = load_seen_rows(version, self.platform.home.training_sets)
+            seen_rows = seen_rows_of(self.platform, self.model, self.code, version)
             champion_metrics = {name: version.metric(name) for name in ("auc", self.model.metric)}
         if self.recorded_inputs is not None:
             inputs = self.recorded_inputs
@@ -523,19 +552,26 @@ class Run:
         )
 
     def _promote_if_requested(
-        self, version: ModelVersion, decision: Decision, gallery: Gallery
-    ) -> bool:
+        self, version: ModelVersion, decision: Decision, check: VersionCheck
+    ) -> tuple[Decision, bool]:
+        """Returns the final decision, since the champion or the applied gates may be others."""
         if not self.request.promote or not isinstance(decision, Promote):
-            return False
-        family, number = version.family, version.version
-        current_champion = aliases_of(gallery.history(family)).get(CHAMPION)
-        if current_champion != number:
-            reason = f"{decision.why}; requested by {self.request.by or whoami()}"
-            actor = f"run {self.request.run_id}"
-            gallery.move_alias(
-                family, CHAMPION, number, current_champion, actor=actor, reason=reason
+            return decision, False
+        gallery, by = controlled_gallery(self.platform, self.commands), self.request.by or whoami()
+
+        def move(holder: int | None, why: str) -> AliasMove:
+            actor, reason = f"run {self.request.run_id}", f"{why}; requested by {by}"
+            return gallery.move_alias(
+                version.family, CHAMPION, version.version, holder, actor=actor, reason=reason
             )
-        return True
+
+        clearance, _ = Promotion(self.platform, version, CHAMPION, self.measure, check).carry_out(
+            move
+        )
+        is_promoted = clearance.state == "passed"
+        return Promote(clearance.why or decision.why) if is_promoted else Hold(
+            clearance.why
+        ), is_promoted
 
     def _report_progress(self, progress: Progress) -> None:
         step = self.format_progress(progress)

@@ -10,6 +10,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
+import orjson
+
 from tondo.app.catalog.documents import serialize_status
 from tondo.app.catalog.model_versions import overall_test_metrics
 from tondo.app.catalog.resources import Resource, Status, StoredResource
@@ -24,7 +26,7 @@ from tondo.app.catalog.run_phases import (
 from tondo.app.catalog.run_status import LOST_RUN_MESSAGE, final_status, run_message
 from tondo.app.catalog.store import Catalog
 from tondo.app.control.client import Control, control
-from tondo.app.errors import NotFound
+from tondo.app.errors import DamagedData, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.home import Home
@@ -43,6 +45,8 @@ from tondo.app.runs.service.run_folder import (
 )
 from tondo.app.times import format_time
 from tondo.features.durations import SECOND
+from tondo.features.findings import Finding
+from tondo.features.findings.results import read_findings
 from tondo.training.gallery import Gallery, ModelVersion
 
 _CANCEL_TIMEOUT_S, _POLL_INTERVAL_S = 60.0, 0.25
@@ -111,6 +115,15 @@ def describe(platform: Platform, run: StoredResource) -> RunDetails:
         "folder": str(folder),
         "report": str(report_path) if report_path.exists() else "",
     }
+
+
+def evaluation_findings(platform: Platform, version: ModelVersion) -> list[Finding]:
+    """Returns the warnings from a version's evaluation, such as suspected data leakage."""
+    if version.evaluation:
+        with suppress(NotFound, DamagedData, OSError, ValueError):
+            evaluation = orjson.loads(platform.artifacts().path(version.evaluation).read_bytes())
+            return read_findings(evaluation)
+    return []
 
 
 def load_training_result(folder: Path) -> TrainingResult:

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from tondo.app.access.roles import Identity, caller
 from tondo.app.catalog.documents import serialize_status
 from tondo.app.catalog.run_phases import FAILED, PENDING, job_id_for_run
 from tondo.app.catalog.run_status import build_run_status, failure_detail
-from tondo.app.control.client import control
+from tondo.app.control.client import Control, control
 from tondo.app.errors import (
     AppError,
     BadInput,
@@ -35,19 +36,23 @@ from tondo.app.projects.service.loading.paths import load_model
 from tondo.app.projects.service.training_settings import parse_training_settings
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service import run_folder
+from tondo.app.runs.service.checking.run import CheckRun
 from tondo.app.runs.service.drafts import load_drafts
 from tondo.app.runs.service.model_files import (
+    applied_model_file,
     find_project_dir,
     latest_uploaded_project,
     load_model_and_code,
     model_file,
     production_model_file,
+    uploaded_project,
 )
 from tondo.app.runs.service.project_edits import check_applied_definition
 from tondo.app.runs.service.request import (
     RunRequest,
     TuningOptions,
     load_run_request,
+    new_check_request,
     new_run_id,
     save_run_request,
 )
@@ -59,6 +64,7 @@ from tondo.app.runs.service.training_slots import admission_lock
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.project_folders import model_files
 from tondo.training.canvas import CanvasModel, Resources
+from tondo.training.gallery import ModelVersion
 
 _MAX_LOCAL_ROWS = 1_000_000
 _TRIALS_FILE, _RESULT_FILE = "search/trials.jsonl", "result.json"
@@ -225,9 +231,12 @@ def follow(platform: Platform, run_id: str, on_progress: ProgressCallback) -> Tr
 
 
 def run_in_process(
-    platform: Platform, request: RunRequest, advance: ProgressCallback
+    platform: Platform, request: RunRequest, advance: ProgressCallback, outer: Control | None = None
 ) -> TrainingResult:
-    """Executes a training run in this process. Only Ray jobs and imports use cluster workers."""
+    """Executes a run in this process. Only Ray jobs and imports use cluster workers.
+
+    A run inside another gets the ``outer`` one's connection, and shares its slot.
+    """
     try:
         file = (
             production_model_file(platform, request.family)
@@ -260,19 +269,51 @@ def run_in_process(
             f"this job is not running on the cluster that belongs to {platform.home.root}",
             "Set TONDO_HOME in the job's runtime environment.",
         )
+    who = f"tondo train {request.family}"
     with (
-        training_slot(platform, model.family, request.run_id),
-        control(platform, f"tondo train {request.family}") as control_service,
+        nullcontext() if outer else training_slot(platform, model.family, request.run_id),
+        nullcontext(outer) if outer else control(platform, who) as control_service,
     ):
         save_run_request(folder, request)
         run = _run_type(request, model)(
             platform, request, model, file, cluster, control_service, advance, code, drafts=drafts
         )
+        measure = partial(check_in_process, platform, advance, by=request.by, outer=control_service)
         with run_folder.hold_run_lock(folder):
-            return run.recorded()
+            return replace(run, measure=measure).recorded()
+
+
+def check_request(
+    platform: Platform, version: ModelVersion, predecessor: ModelVersion | None, by: str = ""
+) -> RunRequest:
+    """Without an applied model, as for a notebook's drafts, a version is checked by its own."""
+    request = new_check_request(version, predecessor, by)
+    if applied_model_file(platform, version.family) is not None:
+        return request
+    return replace(request, project=uploaded_project(platform.home, version.lineage.run_id))
+
+
+def check_in_process(
+    platform: Platform,
+    advance: ProgressCallback,
+    version: ModelVersion,
+    predecessor: ModelVersion | None,
+    run: str = "",
+    *,
+    by: str = "",
+    outer: Control | None = None,
+) -> None:
+    """A ``Measure`` for a process that may run a model's code. It joins no other ``run``."""
+    run_in_process(platform, check_request(platform, version, predecessor, by), advance, outer)
 
 
 def _run_type(request: RunRequest, model: CanvasModel) -> type[Run]:
+    if request.check and model.framework == "language":
+        from tondo.app.runs.service.checking.language import LanguageCheckRun
+
+        return LanguageCheckRun
+    if request.check:
+        return CheckRun
     if model.framework == "language":
         from tondo.app.runs.service.language.run import LanguageRun
 

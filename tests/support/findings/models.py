@@ -1,5 +1,6 @@
 """A mistake and a near miss for each code about models."""
 
+import json
 import pickle
 from pathlib import Path
 from types import SimpleNamespace
@@ -10,11 +11,13 @@ import pandas as pd
 import sklearn
 from sklearn.linear_model import LinearRegression
 
+import tondo
 from tests.support.findings.cases import case, day, resource, row
 from tondo.app.client.deploy_steps import _ensure_champion, _Transcript
 from tondo.app.deployments.service.examples import optional_field_remarks
 from tondo.app.runs.service.language.run import _personal_data_remarks, _step_remarks
 from tondo.features import FeatureService, Library, RequestView, col, resolve
+from tondo.features.findings.results import read_findings
 from tondo.training.checks.calibration import calibration_remarks
 from tondo.training.checks.precision import label_precision_warning
 from tondo.training.checks.request_changes import request_remarks
@@ -115,6 +118,23 @@ def few_test_rows(lab):
 
 
 @case
+def held_version(lab):
+    train(
+        store := prepare(lab, "gates=Gates(min_primary=1.1)"),
+        max_depth=lab(1, 3),
+        eta=lab(0.01, 0.3),
+    )
+    for version in (9, 1):
+        pin = {
+            "kind": "Deployment",
+            "metadata": {"name": "m"},
+            "spec": {"family": "p.m", "version": version},
+        }
+        lab.file("p/pin.yaml", json.dumps({"apiVersion": "tondo/v1", **pin}))
+        store.apply(lab.folder / "p")
+
+
+@case
 def input_order(lab):
     import_linear(lab, lab((0, 1), ("r__a", "r__b")))
 
@@ -198,10 +218,16 @@ def test_overlap(lab):
 
 @case
 def uncompared_version(lab):
-    train(store := prepare(lab), promote=lab(False, True))
-    train(store, max_depth=2)
-    for version in ("p.m:1", "p.m:2"):
-        store.promote(version, force=True, reason="a test")
+    files = {}
+    for rounds in (5, 10):
+        version = (store := prepare(lab)).train("p.m", local=True, rounds=rounds)["version"]
+        file = lab.folder / f"{rounds}.tondo"
+        files[file] = store.export_model(f"p.m:{version}", file)["key"]
+    (other := tondo.open(lab.folder / "other", project="p")).apply(lab.folder / "p")
+    results = [
+        other.import_model("p.m", f, trust=[k], promote=lab(True, False)) for f, k in files.items()
+    ]
+    return read_findings(results[-1])
 
 
 @case

@@ -187,6 +187,7 @@ def build_plane(home: str) -> ControlPlane:
         require_primary=platform.require_primary,
         report_fenced=alerting.record_fenced,
         after_change=publish_readers,
+        start_run=partial(submit_unless_active, platform),
     )
 
 
@@ -428,9 +429,10 @@ class RayClusterRuntime:
         fields = ("serving", "digest", "ready", "reason", "evidence", "generation")
 
         def to_report(model: Mapping[str, Any]) -> ReplicaModelReport:
-            # During an upgrade, replicas of the previous release do not report the last field.
+            # During an upgrade, replicas of the previous release do not report the last fields.
             values = [*(model[name] for name in fields), model.get("transient", False)]
-            return ReplicaModelReport(*[*values, model.get("loaded", True)])
+            values += [model.get("loaded", True), model.get("tensor_use", "")]
+            return ReplicaModelReport(*values)
 
         return [
             {model["name"]: to_report(model) for model in replica} for replica in replicas

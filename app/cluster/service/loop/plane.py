@@ -11,22 +11,23 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app.catalog.chains import chain_policies
+from tondo.app.catalog.clearance import Gatekeeper
 from tondo.app.catalog.data_rights import READ_KINDS, readable_subjects
 from tondo.app.catalog.definitions import build_library
 from tondo.app.catalog.deployment_status import (
     PENDING,
     VALIDATING,
+    ReplicaReports,
     ValidationVerdict,
     VersionCandidate,
     progress_from_status,
     status_from_progress,
 )
-from tondo.app.catalog.production import gate_block_reason, was_champion
 from tondo.app.catalog.resources import DEFINITIONS, StoredResource
-from tondo.app.catalog.run_status import has_active_run
 from tondo.app.catalog.served_models import project_specs, served_models, serving_policies
 from tondo.app.catalog.specs import DeploymentSpec, ProjectSpec
 from tondo.app.catalog.store import Catalog
+from tondo.app.catalog.version_checks import TENSOR_USE
 from tondo.app.cluster.policy.reconcile import (
     DesiredCluster,
     MoveOwn,
@@ -61,10 +62,12 @@ from tondo.app.installation.actor_names import (
 )
 from tondo.app.installation.table_size import TableSize
 from tondo.app.llm.service.prompt_features import AdapterServices
+from tondo.app.runs.service.check_jobs import BackgroundChecks
+from tondo.app.runs.service.request import RunRequest
 from tondo.app.slo.policy.service_levels import ROLLOUT_FREEZE_TIERS
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.serial import to_canonical_json, to_data
-from tondo.features.durations import MILLISECOND
+from tondo.features.durations import DAY, MILLISECOND
 from tondo.features.system.clock import Clock
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import (
@@ -99,7 +102,8 @@ class ControlPlane:
     instead of reading a shared path. ``report`` is called after each step with its error, or None.
     ``check_gpu`` refuses versions that cannot use a GPU. Dedicated replicas need ``has_proxy``.
     ``require_primary`` raises while this region may not write; ``report_fenced`` gets its error.
-    ``after_change`` runs before a command that changed the catalog returns.
+    ``after_change`` runs before a command that changed the catalog returns. ``start_run``
+    submits the job that checks a version.
     """
 
     catalog: Catalog
@@ -125,10 +129,14 @@ class ControlPlane:
     require_primary: Callable[[], None] = lambda: None
     report_fenced: Callable[[TondoError], None] = lambda error: None
     after_change: Callable[[], None] = lambda: None
+    start_run: Callable[[RunRequest], None] = lambda request: None
 
     def __post_init__(self) -> None:
         self._service = ControlService(self.catalog, self.gallery, self.sizes)
         self._adapter_services = AdapterServices(self.catalog, self.gallery, self.artifacts)
+        keeper = Gatekeeper(self.catalog, self.gallery, self.artifacts, self.clock)
+        self._checks = BackgroundChecks(keeper, self.start_run)
+        self._tensor_use_times: dict[tuple[str, str], int] = {}
         self._load_tracker = LoadTracker()
         self._idle_tracker = IdleTracker()
         self._gpu_models: set[str] = set()
@@ -266,6 +274,7 @@ class ControlPlane:
         splits = {split.model: split for split in previous_state.splits}
         replicas = self.world.replicas()
         self._has_seen_replicas |= bool(replicas)
+        self._record_tensor_use(deployments, replicas or ())
         return ObservedCluster(
             progress={s.resource.name: progress_from_status(s.status) for s in stored_deployments},
             targets={
@@ -343,7 +352,10 @@ class ControlPlane:
 
     def _validate_candidate(self, action: Validate) -> None:
         name, candidate = action.deployment, action.candidate
-        verdict = self._validate_version(self.catalog.get("Deployment", name), candidate)
+        deployment = self.catalog.get("Deployment", name)
+        verdict = self._check_promotion(deployment, candidate)
+        if not verdict.refused:
+            verdict = self._validate_version(deployment, candidate)
         progress = progress_from_status(self.catalog.get("Deployment", name).status)
         is_waiting = progress.phase == VALIDATING and progress.verdict is None
         if progress.target == candidate and is_waiting:  # not superseded or aborted
@@ -352,11 +364,9 @@ class ControlPlane:
     def _validate_version(
         self, deployment: StoredResource, candidate: VersionCandidate
     ) -> ValidationVerdict:
-        """Runs the gates and package validation for a deployment's candidate version."""
+        """Checks that a version can be served. An experiment needs no more, so it may be held."""
         spec = DeploymentSpec.model_validate(deployment.resource.spec)
-        verdict = self._check_training_gates(spec, candidate)
-        if not verdict.refused:
-            verdict = self._check_consistency(spec, progress_from_status(deployment.status).serving)
+        verdict = self._check_consistency(spec, progress_from_status(deployment.status).serving)
         if not verdict.refused:
             verdict = self.validate(spec.family, candidate)
         if spec.gpus and not verdict.refused:
@@ -370,26 +380,33 @@ class ControlPlane:
             )
         return verdict
 
-    def _check_training_gates(
-        self, spec: DeploymentSpec, candidate: VersionCandidate
+    def _check_promotion(
+        self, deployment: StoredResource, candidate: VersionCandidate
     ) -> ValidationVerdict:
-        """Rejects a version that failed its training gates, unless it was force-promoted.
+        """Checks a version against the one that the deployment serves."""
+        resource, progress = deployment.resource, progress_from_status(deployment.status)
+        if progress.is_rollback:
+            return ValidationVerdict()
+        clearance = self._checks.for_resource(resource, candidate.version, progress.serving)
+        if clearance.state == "passed":
+            return ValidationVerdict()
+        if clearance.state != "held":
+            hint = f"Run: tondo runs follow {clearance.run}"
+            return ValidationVerdict(clearance.why, hint, again=True, pending=True)
+        command = f"tondo rollout promote {resource.name} --force --reason accepted"
+        hint = f"To deploy it anyway, run: {command}"
+        return ValidationVerdict(f"held by its gates: {clearance.why}", hint)
 
-        The check applies only to deployments with a rollout.
-        """
-        if spec.rollout is None:
-            return ValidationVerdict()
-        version = self.gallery.get(spec.family, candidate.version)
-        if has_active_run(self.catalog, version) and not was_champion(self.gallery, version):
-            return ValidationVerdict(
-                "the training run is still evaluating this version's gates", again=True
-            )
-        reason = gate_block_reason(self.catalog, self.gallery, version)
-        if not reason:
-            return ValidationVerdict()
-        command = f"tondo models promote {version.name} --force --reason accepted"
-        hint = f"To make it the champion anyway, and start its rollout, run: {command}"
-        return ValidationVerdict(f"blocked by a training gate: {reason}", hint)
+    def _record_tensor_use(
+        self, deployments: Sequence[Deployment], replicas: Sequence[ReplicaReports]
+    ) -> None:
+        """Keeps in each family's history that it has /v2 clients, once a day."""
+        uses = {(n, r.tensor_use) for each in replicas for n, r in each.items() if r.tensor_use}
+        families, now = {each.model: each.family for each in deployments if uses}, self.clock.now()
+        for family, use in {(families[name], use) for name, use in uses if name in families}:
+            if now >= self._tensor_use_times.get((family, use), now - DAY) + DAY:
+                self.catalog.note("ModelFamily", family, TENSOR_USE, "control", {"order": use})
+                self._tensor_use_times[family, use] = now
 
     def _check_consistency(
         self, spec: DeploymentSpec, current_version: VersionCandidate | None

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from functools import lru_cache, partial
 from typing import Any
 
+from tondo.app.catalog.clearance import Gatekeeper
 from tondo.app.catalog.language_models import (
     DEGRADED,
     FAILED,
@@ -31,6 +32,8 @@ from tondo.app.llm.service.hosting.port import ModelServers, ServerObservation
 from tondo.app.llm.service.hosting.statuses import Health, server_health
 from tondo.app.llm.service.prompt_features import pinned_prompt
 from tondo.app.llm.service.propagation import wait_for_replicas
+from tondo.app.runs.service.check_jobs import BackgroundChecks
+from tondo.app.runs.service.training import submit_unless_active
 from tondo.features.definitions.fingerprint import fingerprint_of
 from tondo.genai_gateway.hosting.routes import HostedModel, write_hosted_models
 from tondo.training.gallery import Gallery, check_not_pruned
@@ -64,6 +67,8 @@ class HostingController:
     ) -> None:
         self._platform, self._catalog, self._gallery = platform, catalog, gallery
         self._servers, self._clock = servers, platform.clock
+        keeper = Gatekeeper(catalog, gallery, platform.artifacts(), platform.clock)
+        self._checks = BackgroundChecks(keeper, partial(submit_unless_active, platform))
         self._attempts = Attempts(platform.clock, wake)
         self._manifest = lru_cache(1_024)(self._read_manifest)
         self._failures: dict[str, tuple[int, int]] = {}
@@ -172,6 +177,10 @@ class HostingController:
         wanted = AdapterVersion(version.version, version.digest)
         if is_checked and state.serving == wanted:
             return state, Health(READY, f"serving version {wanted.version} on {spec.base}")
+        if wanted not in (state.serving, state.previous) and (
+            health := self._check_promotion(stored, wanted, state, is_checked)
+        ):
+            return state, health
         if base.health.phase not in (READY, DEGRADED) or not base.weights:
             return state, Health(STARTING, f"waiting for {spec.base}: {base.health.message}")
         siblings = [each for each in adapters if each.resource.spec["base"] == spec.base]
@@ -191,6 +200,24 @@ class HostingController:
         previous = state.previous if state.serving == wanted else state.serving
         health = Health(READY, f"serving version {wanted.version} on {spec.base}")
         return AdapterState(spec.family, wanted, previous, check_id), health
+
+    def _check_promotion(
+        self, stored: StoredResource, wanted: AdapterVersion, state: AdapterState, is_serving: bool
+    ) -> Health | None:
+        """Returns the adapter's health while a version may not get its callers."""
+        clearance = self._checks.for_resource(stored.resource, wanted.version, state.serving)
+        if clearance.state == "passed":
+            return None
+        if clearance.state != "held":
+            message = f"version {wanted.version} is waiting, because {clearance.why}"
+            return Health(DEGRADED if is_serving else PENDING, message)
+        name = f"{stored.resource.spec['family']}:{wanted.version}"
+        return Health(
+            DEGRADED if is_serving else FAILED,
+            f"version {wanted.version} was held by its gates: {clearance.why}",
+            "To serve it anyway, let the adapter follow an alias, and run: tondo models promote "
+            f"{name} --alias ALIAS --force --reason TEXT",
+        )
 
     def _check_id(self, version: AdapterVersion, base: _Base) -> str:
         return f"{base.weights}{self._adapter_failures.get(version.digest, '')}"

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
 
 from tondo.app.errors import BadInput, DamagedData, NotFound
+from tondo.app.installation.cluster import Cluster, connect
 from tondo.app.runs.service.language.base_model import BaseModel, check_base_unchanged
 from tondo.app.runs.service.language.prompts import render_prompts
 from tondo.features.definitions.plan import ServicePlan
@@ -18,14 +20,25 @@ from tondo.training.gates.comparison import MIN_UNSEEN_ROWS, FeatureJoiner, join
 from tondo.training.gates.learned_rows import SeenRows, row_identity_keys
 from tondo.training.language.gates import ChampionComparison, Outcomes
 from tondo.training.language.package import CONFIG_FILE, WEIGHTS_FILE, read_adapter_manifest
-from tondo.training.language.scoring import Scores, ScoringJob
+from tondo.training.language.scoring import Scores, ScoringJob, score_adapter
 from tondo.training.language.tokens import ChatTokenizer
+from tondo.training.package.devices import CPU, GPU
 from tondo.training.package.package import read_json
 from tondo.training.rows.spine import LABEL
 
 Scorer = Callable[[ScoringJob], list[Scores]]
 _EXTRA_TOKENS = 8
 """An answer that is longer than any expected one cannot match, so it is cut off soon after."""
+
+
+def create_scorer(model: CanvasModel, cluster: Cluster | None) -> Scorer:
+    """Returns a scorer that uses the model's resources, on the cluster if there is one."""
+    if cluster is None:
+        return partial(score_adapter, device=GPU if model.resources.gpus else CPU)
+    from tondo.training.on_ray.language import score_on_worker
+
+    connect(cluster)
+    return partial(score_on_worker, resources=model.resources)
 
 
 @dataclass(frozen=True, slots=True)

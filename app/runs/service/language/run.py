@@ -19,14 +19,14 @@ from tondo.app.catalog.specs import CHAMPION
 from tondo.app.control.client import controlled_gallery
 from tondo.app.data.service.online import unmaterialized_views
 from tondo.app.errors import BadInput, Unavailable
-from tondo.app.installation.cluster import connect
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service import run_folder, run_result
 from tondo.app.runs.service.backtesting.files import ANSWERS_FILE, work_folder
 from tondo.app.runs.service.language.base_model import fetch_base_model
-from tondo.app.runs.service.language.evaluation import Evaluated, Evaluator, Scorer
+from tondo.app.runs.service.language.evaluation import Evaluated, Evaluator, create_scorer
 from tondo.app.runs.service.language.prompts import build_prompt, render_prompts
 from tondo.app.runs.service.model_files import find_project_dir
+from tondo.app.runs.service.promoting import open_gatekeeper
 from tondo.app.runs.service.run import Run
 from tondo.app.runs.service.trainers import create_trainer
 from tondo.features.batch.bad_value_remarks import without_tracebacks
@@ -46,14 +46,12 @@ from tondo.training.language.package import (
     sample_messages,
     write_adapter,
 )
-from tondo.training.language.scoring import score_adapter
 from tondo.training.language.settings import FRAMEWORK, LanguageSettings, language_settings
 from tondo.training.language.tokens import ChatTokenizer, Example, Messages, write_examples
-from tondo.training.package.devices import CPU, GPU
 from tondo.training.progress import Progress
 from tondo.training.provenance import library_versions
 from tondo.training.rows.spine import LABEL
-from tondo.training.run import RunInputs
+from tondo.training.run import Evidence, RunInputs
 from tondo.training.trainers.port import FittedModel, TrainingJob
 
 _MAX_VALIDATION_ROWS = 500
@@ -120,14 +118,14 @@ class LanguageRun(Run):
             fitted, package = trainer.fit(job, self._report_progress), work / "package"
             config = adapter_config(settings.rank, settings.alpha, _adapted_modules(fitted.model))
             write_adapter(package, manifest, fitted.model, config)
-            result = self._evaluate_and_register(package, frame, splits["test"], fitted, gallery)
-        remarks = [
-            *_step_remarks(len(examples["train"]), settings.batch_size, job.rounds, fitted),
-            *_data_remarks(examples),
-            *_personal_data_remarks(render_prompts(model.family, prompt, splits["test"])),
-            *([_DATE_REMARK] if tokenizer.adds_date else []),
-            *map(without_tracebacks, self._data_remarks(inputs)),
-        ]
+            remarks = [
+                *_step_remarks(len(examples["train"]), settings.batch_size, job.rounds, fitted),
+                *_data_remarks(examples),
+                *_personal_data_remarks(render_prompts(model.family, prompt, splits["test"])),
+                *([_DATE_REMARK] if tokenizer.adds_date else []),
+                *map(without_tracebacks, self._data_remarks(inputs)),
+            ]
+            result = self._evaluate_and_register(package, frame, splits["test"], fitted, remarks)
         result = with_findings(result, remarks)
         result["toMaterialize"] = unmaterialized_views(self.platform.online(), frame.plan)
         result["inputs"] = digest
@@ -191,15 +189,16 @@ class LanguageRun(Run):
         frame: TrainingFrame,
         rows: pa.Table,
         fitted: FittedModel,
-        gallery: Gallery,
+        remarks: Sequence[Finding],
     ) -> TrainingResult:
         model, platform = self.model, self.platform
+        gallery = controlled_gallery(platform, self.commands)
         self._report_progress(Progress("evaluate"))
         generated_count = language_settings(model.family, model.parameters).generated_rows
-        evaluator = Evaluator(model, rows, generated_count, self._scorer())
+        evaluator = Evaluator(model, rows, generated_count, create_scorer(model, self.cluster))
         candidate, base = evaluator.evaluate(package, rows, includes_base=True)
         comparison: ChampionComparison | str = ""
-        if not self.request.is_trial and (champion := self._find_champion(gallery)):
+        if champion := None if self.request.is_trial else self._find_champion(gallery):
             comparison = evaluator.compare(
                 candidate.outcomes,
                 partial(platform.artifacts().path, champion.digest),
@@ -227,6 +226,15 @@ class LanguageRun(Run):
         version = gallery.create(
             replace(draft, metrics=tuple(Metric(*each) for each in stored_metrics.items()))
         )
+        alone = apply_gates(model, candidate.outcomes, base.outcomes, "", max_loss)
+        evidence = Evidence(alone, decision, self._proven_leaks(frame.plan))
+        check = self._record_check(champion, evidence, remarks)
+        with open_gatekeeper(platform) as keeper:
+            if isinstance(decision, Promote) and (
+                reason := keeper.objection(version, champion, check)
+            ):
+                decision = Hold(reason)
+        decision, is_promoted = self._promote_if_requested(version, decision, check)
         result |= {
             "version": version.version,
             "digest": version.digest,
@@ -236,22 +244,13 @@ class LanguageRun(Run):
             "notCompared": comparison if isinstance(comparison, str) else "",
             "promotable": isinstance(decision, Promote),
             "why": decision.why,
-            "promoted": self._promote_if_requested(version, decision, gallery),
+            "promoted": is_promoted,
             "report": str(self.folder / "report.json"),
         }
         if isinstance(decision, Hold):
             result["held"] = decision.why
         _write_report(Path(result["report"]), version, result, fitted)
         return result
-
-    def _scorer(self) -> Scorer:
-        resources = self.model.resources
-        if self.cluster is None:
-            return partial(score_adapter, device=GPU if resources.gpus else CPU)
-        from tondo.training.on_ray.language import score_on_worker
-
-        connect(self.cluster)
-        return partial(score_on_worker, resources=resources)
 
     def _save_answers(
         self,

@@ -1,0 +1,1 @@
+"""Runs that judge a registered version on this installation's rows."""
