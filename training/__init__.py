@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from tondo.features.offline.training_set import TrainingSet, load_training_set
     from tondo.training.canvas import CanvasModel, Gates, Resources, Spine
     from tondo.training.definition.candidates import Candidates, Nearest
+    from tondo.training.definition.metrics import Metric
     from tondo.training.definition.naive_rules import NaiveRules
     from tondo.training.splits import RandomSplit, RollingSplit, TimeSplit
     from tondo.training.trainers.own_code import custom_model
@@ -23,6 +24,7 @@ __all__ = [
     "CanvasModel",
     "Gates",
     "Label",
+    "Metric",
     "NaiveRules",
     "Nearest",
     "RandomSplit",
@@ -42,6 +44,7 @@ if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
         {
             "canvas": "CanvasModel Gates Resources Spine",
             "definition.candidates": "Candidates Nearest",
+            "definition.metrics": "Metric",
             "definition.naive_rules": "NaiveRules",
             "splits": "RandomSplit RollingSplit TimeSplit",
             "trainers.own_code": "custom_model",

@@ -20,8 +20,9 @@ from tondo.features.values.naming import did_you_mean
 from tondo.features.values.timestamps import to_epoch_micros
 from tondo.training.definition.argument_types import check_fields
 from tondo.training.definition.candidates import Candidates, check_spine
-from tondo.training.definition.kinds import OUTPUT_KINDS, OutputKind, kind_for_objective
+from tondo.training.definition.kinds import OUTPUT_KINDS, ROW_KINDS, OutputKind, kind_for_objective
 from tondo.training.definition.metric_names import DEFAULT_TOP_K, RANKED_KINDS, parse_top_k
+from tondo.training.definition.metrics import AnyMetric, Metric
 from tondo.training.definition.naive_rules import NaiveRules
 from tondo.training.definition.segment_definitions import (
     Segments,
@@ -59,7 +60,7 @@ _LIST_SETTINGS = ("baselines", "without")
 _NOT_FOR_LANGUAGE = (
     *STEPS,
     *("columns", "segments", "baselines", "search", "step_resources", "without", "half_life"),
-    *("refit", "map_keys", "offset"),
+    *("refit", "map_keys", "offset", "metrics"),
 )
 _FIT_SETTINGS = ("half_life", "refit", "map_keys", "item")
 _ADDITIVE_OBJECTIVES = ("reg:squarederror", "reg:absoluteerror", "reg:pseudohubererror")
@@ -114,6 +115,10 @@ class Gates:
             significantly better than a constant prediction.
         naive: If set, a candidate is held if it is clearly worse than a rule such as the last
             known label of the same entity. For probabilities and single values.
+        each_segment: The fraction of the champion's primary metric by which the candidate may be
+            worse in any of the model's ``segments``. Only a significant excess counts.
+        each_output: The same, for each target or quantile.
+        limits: The worst acceptable values of other metrics, by name.
     """
 
     min_primary: float | None = None
@@ -122,6 +127,9 @@ class Gates:
     max_logloss_rise: float | None = 0.2
     significance: float | None = None
     naive: NaiveRules | None = None
+    each_segment: float | None = None
+    each_output: float | None = None
+    limits: Mapping[str, float] | None = None
 
     def __post_init__(self) -> None:
         check_fields(self)
@@ -130,6 +138,12 @@ class Gates:
                 f"significance={self.significance} must be above 0 and at most 0.5",
                 "For example, significance=0.01 rejects 1% of equally good versions.",
             )
+        for name in ("each_segment", "each_output"):
+            if (fraction := getattr(self, name)) is not None and not 0 <= fraction <= 1:
+                raise DefinitionError(
+                    f"{name}={fraction} must be a fraction from 0 to 1",
+                    f"For example, {name}=0.02 allows a loss of 2% against the champion.",
+                )
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,7 +219,8 @@ class CanvasModel:
         parameters: The framework's hyperparameters.
         rounds: The maximum number of boosting rounds, epochs of a neural network, or steps of a
             language model.
-        metric: The primary metric. The default depends on ``answer`` and ``candidates``.
+        metric: The primary metric: a name or a ``Metric``. The default depends on ``answer`` and
+            ``candidates``.
         gates: The requirements for replacing the champion.
         baselines: Other feature services to train the same model on, for comparison.
         resources: The resources of the trainer's workers.
@@ -236,6 +251,7 @@ class CanvasModel:
         services: The objects that were passed as ``service`` and ``baselines``.
         candidates: Makes a ranking model find its own items, so that it can be asked for the best
             ``k``. The spine's rows are then users, and its ``Label`` is by user and item.
+        metrics: Further metrics to record, which ``Gates(limits=…)`` can name.
     """
 
     family: str
@@ -248,7 +264,7 @@ class CanvasModel:
     early_stopping: int = 20
     report_every: int = 25
     seed: int = 0
-    metric: str = ""
+    metric: str | Metric = ""
     gates: Gates = field(default_factory=Gates)
     segments: Segments = ()
     baselines: tuple[str, ...] = ()
@@ -274,6 +290,7 @@ class CanvasModel:
     offset: str = ""
     services: tuple[FeatureService, ...] = field(default=(), repr=False)
     candidates: Candidates | None = None
+    metrics: tuple[str | Metric, ...] = ()
 
     def __post_init__(self) -> None:
         set_fields(self, **service_fields(self.family, self.service, self.baselines, self.services))
@@ -326,13 +343,62 @@ class CanvasModel:
         if not self.metric:
             object.__setattr__(self, "metric", self.default_metric)
         segment_expressions(self.segments)
-        metrics = dict.fromkeys([*self.kind.metrics, *self.top_k_metrics])
-        if self.metric not in metrics:
-            raise DefinitionError(
-                f"{self.family}: metric {self.metric!r} is not supported for {self.objective}",
-                f"Choose one of {', '.join(metrics)}. A copy of a model keeps its metric=.",
-            )
+        set_fields(self, metrics=tuple(self.metrics))
+        self._check_metrics()
+        self._check_weight()
+        self._check_gates()
         record_creation(self)
+
+    def _check_metrics(self) -> None:
+        names = dict.fromkeys([*self.kind.metrics, *self.top_k_metrics])
+        for metric in (self.metric, *self.metrics):
+            if metric not in names if isinstance(metric, str) else not self._scores_rows:
+                raise DefinitionError(
+                    f"{self.family}: metric {str(metric)!r} is not supported for {self.objective}",
+                    f"Choose one of {', '.join(names)}. A copy of a model keeps its metric=.",
+                )
+        by_name: dict[str, Metric] = {}
+        for custom in self.custom_metrics:
+            if by_name.setdefault(custom.name, custom) != custom:
+                raise DefinitionError(
+                    f"{self.family} has two metrics named {custom}", "Rename one of them."
+                )
+
+    def _check_weight(self) -> None:
+        if self.spine.weight is None:
+            return
+        if not self._scores_rows:
+            raise DefinitionError(
+                f"{self.family}: a {self.answer_kind} model does not support Spine(weight=…)",
+                "Remove weight=.",
+            )
+        for metric in self.custom_metrics:
+            if not metric.supports_weights:
+                raise DefinitionError(
+                    f"{self.family} has weighted rows, but metric {metric} cannot take weights",
+                    "Add the parameter sample_weight to its function, or define it with per_row=.",
+                )
+
+    def _check_gates(self) -> None:
+        """Refuses the gates that would have nothing to check."""
+        gates = self.gates
+        if gates.each_segment is not None and not self.segments:
+            raise DefinitionError(
+                f"{self.family} has the gate each_segment, but no segments",
+                'Add them to the model, as in segments=("city",), or remove each_segment.',
+            )
+        if gates.each_output is not None and self.answer_kind not in ("values", "quantiles"):
+            raise DefinitionError(
+                f"{self.family}: each_output needs answer='values' or answer='quantiles'",
+                "Remove each_output.",
+            )
+        names = [*map(str, (self.metric, *self.metrics))]
+        for name in gates.limits or ():
+            if name not in names:
+                raise DefinitionError(
+                    f"{self.family}: the gates limit {name!r}, which is not in the model's metrics",
+                    f"Add it to metrics=. The model now has {', '.join(names)}.",
+                )
 
     def _set_candidates(self) -> None:
         if self.candidates is None:
@@ -502,12 +568,48 @@ class CanvasModel:
 
     @property
     def top_k_metrics(self) -> tuple[str, ...]:
-        """The names of precision and recall at each ``top_k``, and at the primary metric's k."""
+        """The names of precision and recall at each ``top_k``, and at each named metric's k."""
         if self.answer_kind not in RANKED_KINDS:
             return ()
-        primary = parse_top_k(self.metric)
-        cutoffs = {*self._cutoffs, *([primary[1]] if primary else [])} or {DEFAULT_TOP_K}
+        named = (parse_top_k(str(metric)) for metric in (self.metric, *self.metrics))
+        cutoffs = {*self._cutoffs, *(top_k[1] for top_k in named if top_k)} or {DEFAULT_TOP_K}
         return tuple(f"{name}_{k}" for k in sorted(cutoffs) for name in ("precision", "recall"))
+
+    @property
+    def _scores_rows(self) -> bool:
+        return self.answer_kind in ROW_KINDS
+
+    @property
+    def declared_metrics(self) -> tuple[AnyMetric, ...]:
+        """The metrics to compute, in addition to the standard ones of the output type."""
+        return (*self.top_k_metrics, self.metric, *self.metrics)
+
+    @property
+    def custom_metrics(self) -> tuple[Metric, ...]:
+        """The metrics that the project's code computes."""
+        return tuple(each for each in (self.metric, *self.metrics) if isinstance(each, Metric))
+
+    @property
+    def stopping_metric(self) -> AnyMetric:
+        """The metric for early stopping."""
+        return self.metric if isinstance(self.metric, Metric) else self.kind.loss or self.metric
+
+    @property
+    def code_fields(self) -> tuple[str, ...]:
+        """The names of the fields that hold the project's functions."""
+        metrics = {"metric": [self.metric], "metrics": self.metrics}
+        return (
+            *(step for step in STEPS if getattr(self, step)),
+            *(name for name in metrics if any(isinstance(m, Metric) for m in metrics[name])),
+        )
+
+    def map_metrics(self, convert: Callable[[Metric], Any]) -> dict[str, Any]:
+        """Returns ``metric`` and ``metrics`` by field, with ``convert`` applied to each Metric."""
+        primary, *others = (
+            convert(each) if isinstance(each, Metric) else each
+            for each in (self.metric, *self.metrics)
+        )
+        return {"metric": primary, "metrics": tuple(others)}
 
     @property
     def segment_columns(self) -> tuple[str, ...]:

@@ -36,13 +36,13 @@ from tondo.training.rows.frame_files import Mask, read_selected_rows, read_selec
 from tondo.training.rows.groups import group_ids, retrieved_mask
 from tondo.training.rows.spilling import collect_array
 from tondo.training.rows.spine import KNOWN_AT, LABEL
+from tondo.training.rows.weights import WEIGHT, row_weights
 from tondo.training.splits import RollingSplit
 from tondo.training.trainers.pretrained import pretrained_file
 from tondo.training.trainers.settings import resolve_network_settings
 
 GROUP_COLUMN = "__group"
 """The name of the ranking group column in a split file."""
-WEIGHT_COLUMN = "__weight"
 MAX_CLASSES = 1_000
 PART_VALUES = 1 << 23
 """The maximum number of values per row group, so that trainers can stream a split's file."""
@@ -76,6 +76,11 @@ class Split:
     matrix: Matrix
     label: Floats
     group: Ints | None = None
+
+    @property
+    def weight(self) -> Floats | None:
+        """Each row's weight from ``Spine(weight=…)``, or None if all rows count the same."""
+        return row_weights(self.table)
 
     def take(self, rows: Ints) -> Split:
         """Returns some of the rows."""
@@ -287,6 +292,7 @@ def read_split_columns(model: CanvasModel, frame: TrainingFrame) -> pa.Table:
     required_columns = [
         model.spine.time,
         LABEL,
+        *([] if model.spine.weight is None else [WEIGHT]),
         *model.segment_columns,
         *([model.item] if model.item else []),
         *model.split.columns,
@@ -436,7 +442,7 @@ def _to_table(rows: TrainingRows) -> pa.Table:
     if rows.group is not None:
         columns[GROUP_COLUMN] = pa.array(rows.group)
     if rows.weight is not None:
-        columns[WEIGHT_COLUMN] = pa.array(rows.weight)
+        columns[WEIGHT] = pa.array(rows.weight)
     is_multi_target = rows.label.ndim > 1
     columns[LABEL] = pa.array(rows.label.tolist() if is_multi_target else rows.label)
     return pa.table(columns)
@@ -458,9 +464,7 @@ def read_parts(path: Path, shard: int = 0, shards: int = 1) -> Iterator[Training
 
 
 def _select_shard(table: pa.Table, offset: int, shard: int, shards: int) -> TrainingRows:
-    names = [
-        name for name in table.column_names if name not in (LABEL, GROUP_COLUMN, WEIGHT_COLUMN)
-    ]
+    names = [name for name in table.column_names if name not in (LABEL, GROUP_COLUMN, WEIGHT)]
     matrix = np.column_stack([table.column(name).to_numpy() for name in names])
     label, group = table.column(LABEL), None
     row_indexes = np.arange(len(matrix))[offset::shards]
@@ -473,9 +477,7 @@ def _select_shard(table: pa.Table, offset: int, shard: int, shards: int) -> Trai
         np.ascontiguousarray(matrix if shards == 1 else matrix[row_indexes], dtype=np.float32),
         np.asarray(labels[row_indexes], dtype=np.float64),
         None if group is None else group[row_indexes],
-        table.column(WEIGHT_COLUMN).to_numpy()[row_indexes]
-        if WEIGHT_COLUMN in table.column_names
-        else None,
+        table.column(WEIGHT).to_numpy()[row_indexes] if WEIGHT in table.column_names else None,
     )
 
 

@@ -87,7 +87,7 @@ def refit_problem(model: CanvasModel, dataset: Dataset, held_out: Package, refit
         return f"{subject} predicts NaN or infinity for some test rows"
     if dataset.answer.kind != "retrieval" and len(scores) > 1 and (scores == scores[0]).all():
         return f"{subject} makes the same prediction for every test row"
-    for metric in dict.fromkeys([model.metric, model.kind.loss or model.metric]):
+    for metric in {str(each): each for each in (model.metric, model.kind.loss) if each}.values():
         old_value, value = before.metric(metric), after.metric(metric)
         if old_value is None or value is None:
             continue

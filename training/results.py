@@ -54,6 +54,8 @@ class ModelInputs(TypedDict, total=False):
     bundle: str  # the digest of the applied code, if the version was trained from that
     item: str  # the key of the items, if the model has candidates
     towers: str  # the two-tower version that finds them
+    better: dict[str, str]  # "higher" or "lower" for each of the model's own metrics
+    weight: str  # the expression of the rows' weights
 
 
 class ModelOrigin(TypedDict, total=False):

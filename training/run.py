@@ -279,11 +279,11 @@ def _can_overlap(model: CanvasModel, dataset: Dataset) -> bool:
     """Whether a run may evaluate on a second thread.
 
     A custom step could change the dataset meanwhile, or return a model that is not safe to open
-    before its validation. A large dataset needs the memory.
+    before its validation. A metric may not be thread-safe. A large dataset needs the memory.
     """
     return (
         model.framework in ("xgboost", "lightgbm")
-        and not any(getattr(model, step) for step in STEPS)
+        and not model.code_fields
         and not should_spill(dataset.train.matrix.nbytes)
     )
 
@@ -304,7 +304,9 @@ def _evaluate(
     baselines = _evaluate_baselines(stepper, frames, ports)
     plotted = evaluation, *baselines.values()
     start_early(_draw_curves, context, plotted)
-    verdict, remarks = _apply_gates(model, inputs, dataset, fitted_model, package, evaluation)
+    verdict, remarks = _apply_gates(
+        model, inputs, dataset, fitted_model, package, evaluation, joined_segments
+    )
     comparison, naive, defect = verdict.comparison, verdict.naive, ""
     evaluation, measurements, popularity = _measure(stepper, joined_segments, inputs.recommender)
     notes = _notes(model, inputs, dataset, refit, comparison)
@@ -401,7 +403,7 @@ def _measure(
     measurements = with_findings(
         measurements,
         [
-            *popularity_remarks(model, evaluation.value(model.metric), popularity),
+            *popularity_remarks(model, evaluation.value(str(model.metric)), popularity),
             *small_segment_remarks(model, measurements["segments"]),
         ],
     )
@@ -435,6 +437,8 @@ def _notes(
         notes.append("The champion was refitted on all rows, so its held-out model was compared.")
     if inputs.recommender and (nearest := inputs.recommender.plan.nearest) and nearest.model:
         notes.append(f"The nearest items come from {nearest.model}.")
+    if weight := model.spine.weight_text():
+        notes.append(f"The metrics weight each row by {weight}. Charts count each row once.")
     return [*notes, *popularity_notes(model, dataset)]
 
 
@@ -445,6 +449,7 @@ def _apply_gates(
     fitted_model: FittedModel,
     package: Package,
     evaluation: Evaluation,
+    joined_segments: Mapping[str, Ints],
 ) -> tuple[Verdict, list[Finding]]:
     """Returns the gates' verdict, and the warnings about the model."""
     package_dataset = dataset.for_package(package)
@@ -459,7 +464,12 @@ def _apply_gates(
             else runtime.predict(package_dataset.validate.matrix)
         )
 
-    verdict = judge(model, inputs, dataset, Scores(scores, evaluation.numbers(), score_validation))
+    verdict = judge(
+        model,
+        inputs,
+        dataset,
+        Scores(scores, evaluation.numbers(), score_validation, joined_segments),
+    )
     candidate = Candidate(
         model=model,
         dataset=dataset,
@@ -489,7 +499,7 @@ def _build_draft(
         family=model.family,
         digest=package.digest,
         service=model.service,
-        primary_metric=model.metric,
+        primary_metric=str(model.metric),
         lineage=Lineage(
             run_id=inputs.run_id,
             code_digest=inputs.code.digest,
@@ -513,6 +523,7 @@ def _build_draft(
             **(ModelInputs(item=candidates.item) if candidates else ModelInputs()),
             **(ModelInputs(towers=towers) if towers else ModelInputs()),
             **inputs.code.version_inputs(),
+            **_measurement_inputs(model),
             **population_inputs(model),
             **_unused_features(model, dataset),
             **training_cutoff_override(model, dataset),
@@ -522,6 +533,16 @@ def _build_draft(
         description=model.description,
         expires_at=None if model.expires_after is None else now + model.expires_after,
     )
+
+
+def _measurement_inputs(model: CanvasModel) -> ModelInputs:
+    """Returns what a reader of the version's metrics cannot tell from their names."""
+    inputs = ModelInputs()
+    if model.custom_metrics:
+        inputs["better"] = {metric.name: metric.better for metric in model.custom_metrics}
+    if weight := model.spine.weight_text():
+        inputs["weight"] = weight
+    return inputs
 
 
 def _unused_features(model: CanvasModel, dataset: Dataset) -> ModelInputs:

@@ -65,6 +65,8 @@ class Spine:
             ``label_delay``, the later time applies, and the column may be null.
         complete_until: The time up to which a delayed label column is up to date. For
             ``label_delay``, defaults to the table's last row.
+        weight: A column or an expression that says how much each row counts, in training and in
+            every metric. It is no input of the model.
     """
 
     table: str | Source
@@ -82,6 +84,7 @@ class Spine:
     label_delay: int | timedelta | None = None
     label_known_at: str = ""
     complete_until: date | str | int | None = None
+    weight: Expr | str | None = None
 
     def __post_init__(self) -> None:
         reject_frame("Spine", "table", self.table)
@@ -95,6 +98,7 @@ class Spine:
         reject_functions(f"the label of {self.place}", self.labels(), hint)
         reject_functions(f"where= of the spine of {self.place}", self.where, hint)
         context = f"the spine of {self.place}"
+        self._set_weight(context, hint)
         self._set_delay(context)
         self._set_schedule(context)
         has_events = isinstance(self.table, Source) and not self.table.has_facts
@@ -108,6 +112,20 @@ class Spine:
                     "Spine: a label that aggregates events needs a source and a window",
                     "Use a Label, as in Label(orders, count() > 0, within=days(7), on='user_id').",
                 )
+
+    def _set_weight(self, context: str, hint: str) -> None:
+        if isinstance(self.weight, str):
+            set_fields(self, weight=col(self.weight) if self.weight else None)
+        if (weight := self.weight_expression) is None:
+            return
+        reject_functions(f"weight= of {context}", weight, hint)
+        if aggregations_in(weight):
+            raise DefinitionError(f"{context}: weight= cannot aggregate events", hint)
+        if self.every is not None:
+            raise DefinitionError(
+                f"{context}: rows at regular times have no columns to take a weight from",
+                "Remove weight=, or remove every= to train on the rows of a table.",
+            )
 
     def _set_delay(self, context: str) -> None:
         if self.label_delay is not None:
@@ -169,6 +187,22 @@ class Spine:
     def place(self) -> str:
         """The name of the lake table, or the location of the external table."""
         return self.table if isinstance(self.table, str) else self.table.table
+
+    @property
+    def weight_expression(self) -> Expr | None:
+        """The expression of each row's weight, or None if all rows count the same."""
+        return self.weight if isinstance(self.weight, Expr) else None
+
+    @property
+    def weight_columns(self) -> tuple[str, ...]:
+        """The columns that the weight reads."""
+        return () if (weight := self.weight_expression) is None else (*weight.names(),)
+
+    def weight_text(self) -> str:
+        """Formats the weight, or returns "" if there is none."""
+        from tondo.features.language.feature_text import format_feature
+
+        return "" if (weight := self.weight_expression) is None else format_feature(weight)
 
     @property
     def schedule(self) -> Schedule | None:

@@ -100,7 +100,8 @@ class Stepper:
     def run_cached(self, name: str, inputs: Sequence[str], compute: Callable[[], Any]) -> Any:
         """Runs ``compute``, caching its result by name, model and input digests."""
         context = replace(self.context, model=model_for_step(name, self.context.model, ()))
-        return self._load_or_compute(name, TracedCode(), context, inputs, compute).value
+        code = self.caching.project.code(context.model, name) if self.caching else TracedCode()
+        return self._load_or_compute(name, code, context, inputs, compute).value
 
     def is_cached(self, name: str) -> bool:
         """Whether the cache has an entry for a step whose inputs are ready."""

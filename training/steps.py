@@ -12,6 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.definitions.plan import select_outputs
+from tondo.features.errors import BadInput
 from tondo.features.system.clock import Clock
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split, TrainingFrame, make_dataset, write_split
@@ -39,7 +40,8 @@ from tondo.training.rows.groups import list_ranks, retrieved_mask
 from tondo.training.rows.population import scoring_grid
 from tondo.training.rows.spilling import release_freed_memory
 from tondo.training.rows.spine import invalid_label_error
-from tondo.training.rows.training_rows import concat_splits, recency_weights
+from tondo.training.rows.training_rows import concat_splits, normalize_weights, training_weights
+from tondo.training.rows.weights import WEIGHT
 from tondo.training.scoring.evaluation import Evaluation
 from tondo.training.scoring.evaluation import evaluate as measure
 from tondo.training.scoring.retrieval import (
@@ -115,25 +117,28 @@ def _validation_scores(fitted_model: FittedModel, dataset: Dataset) -> Floats | 
 def fit(context: RunContext, dataset: Dataset) -> FittedModel:
     """Fits a model without ``train``'s label check or refit, so labels may be probabilities."""
     model, data = context.model, context.folder / "data"
-    weights = recency_weights(model, dataset.train)
+    check_weights(model, dataset)
     offset = fit_offset(model.offset, dataset) if model.offset else None
     rows = [dataset.train.learnable(), _validation_rows(model, dataset).learnable()]
     train_rows, validation_rows = map(offset.subtract, rows) if offset else rows
     job = TrainingJob(
         name=f"{model.family}-{context.run_id}",
-        train=write_split(data / "train.parquet", train_rows, weights),
-        validate=write_split(data / "validate.parquet", validation_rows),
+        train=write_split(data / "train.parquet", train_rows, training_weights(model, train_rows)),
+        validate=write_split(
+            data / "validate.parquet", validation_rows, normalize_weights(validation_rows.weight)
+        ),
         parameters={**model.parameters, "objective": model.objective},
         rounds=model.rounds,
         early_stopping=model.early_stopping,
         report_every=model.report_every,
         seed=model.seed,
-        metric=model.kind.loss or model.metric,
+        metric=model.stopping_metric,
         threads=model.resources.cpus,
         answer=dataset.answer,
         categories=category_sizes(dataset.columns),
         columns=input_names(dataset.columns),
         items=item_column_indexes(model, dataset),
+        offset=offset.values if offset else None,
     )
     context.report(Progress("train", 0, model.rounds, rows=len(dataset.train.label)))
     release_freed_memory()
@@ -167,7 +172,7 @@ def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Pack
             samples=test_rows.take(pa.array(indexes)),  # evenly spaced
             reference=result_of(drift_baseline, dataset, model.spine.time),
             score_rows=validation_split.matrix,
-            primary_metric=model.metric,
+            primary_metric=str(model.metric),
             framework=fitted.framework,
             framework_version=fitted.framework_version,
             expected=fitted.expected,
@@ -184,17 +189,28 @@ def evaluate(context: RunContext, dataset: Dataset, package: Package) -> Evaluat
     With candidates there are no training metrics, because those lists are only samples.
     """
     model = context.model
+    check_weights(model, dataset)
     package_dataset = dataset.for_package(package)
     evaluation = measure(
         model.service,
         package_dataset,
         evaluation_runtime(package, retrieval_items(dataset)),
         segment_rows(model, dataset.plan, dataset.test.table),
-        model.top_k_metrics,
+        model.declared_metrics,
     )
     is_omitted = {"validate": model.refit is True, "train": model.candidates is not None}
     metrics = tuple(metric for metric in evaluation.metrics if not is_omitted.get(metric.split))
     return replace(evaluation, metrics=metrics)
+
+
+def check_weights(model: CanvasModel, dataset: Dataset) -> None:
+    """Raises BadInput if a custom ``prepare`` step has lost the weights of the spine."""
+    for name, split in dataset.splits().items() if model.spine.weight is not None else ():
+        if (weight := split.weight) is None or len(weight) != len(split.label):
+            raise BadInput(
+                f"the prepare step of {model.family} has lost the weights of the {name} rows",
+                f"Give each split's table one row per label, and keep its column {WEIGHT}.",
+            )
 
 
 def _validation_rows(model: CanvasModel, dataset: Dataset) -> Split:

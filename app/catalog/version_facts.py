@@ -11,7 +11,7 @@ from typing import Any, Literal, get_args
 from tondo.app.catalog.conditions import evaluate
 from tondo.features.durations import DAY
 from tondo.features.findings import Finding
-from tondo.training.definition.metric_names import NamesWithTopK
+from tondo.training.definition.metric_names import is_rising
 from tondo.training.gallery import Metric, ModelVersion
 
 VersionVariables = dict[str, Any]
@@ -21,9 +21,6 @@ AlertKind = Literal[
 ALLOWED_VALUES = {"alert": get_args(AlertKind)}
 """The allowed values of enum-like condition variables."""
 _IMPLAUSIBLE_AGE_DAYS = 3_600
-FRACTION_METRICS = NamesWithTopK(
-    {"accuracy", "auc", "f1", "mrr", "ndcg", "recall_10", "recall_100"}
-)
 
 
 def condition_variables(
@@ -70,7 +67,7 @@ def referenced_metrics(condition: str) -> set[str]:
 def threshold_warnings(condition: str) -> Iterator[Finding]:
     """Yields a warning for each threshold in a valid condition that seems to use the wrong unit."""
     for name, threshold in _find_thresholds(condition):
-        if name in FRACTION_METRICS and threshold > 1:
+        if is_rising(name) and threshold > 1:
             yield Finding(
                 "suspicious-value",
                 f"{name} cannot exceed 1",
@@ -136,9 +133,5 @@ def _gain_over_champion(version: ModelVersion, champion: ModelVersion | None) ->
     baseline = None if champion is None else champion.metric(version.primary_metric)
     if version.primary is None or baseline is None:
         return None
-    from tondo.training.scoring.metrics import (
-        HIGHER_IS_BETTER,
-    )  # imported late, because it loads NumPy
-
     difference = version.primary - baseline
-    return difference if version.primary_metric in HIGHER_IS_BETTER else -difference
+    return difference if version.is_higher_better(version.primary_metric) else -difference

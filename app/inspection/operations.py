@@ -12,6 +12,7 @@ from tondo.app.catalog.model_versions import find_version
 from tondo.app.inspection.results import ComparedRuns, VersionEvaluation, WrittenTestRows
 from tondo.app.inspection.service import tables
 from tondo.app.inspection.service.comparing import compare_holdouts
+from tondo.app.inspection.service.custom_metric import load_custom_metric
 from tondo.app.inspection.service.evaluations import describe_evaluation
 from tondo.app.inspection.service.holdout import load_holdout
 from tondo.app.installation.compose import Platform
@@ -93,7 +94,8 @@ def compare_runs(
     advance("score test rows", 0, 0)
     versions = [_find_version(platform, each) for each in (reference, *request.others)]
     holdouts = [load_holdout(platform, who, version) for version in versions]
-    return {"runs": compare_holdouts(holdouts, platform.home.training_sets)}
+    metric = load_custom_metric(platform, versions[0])
+    return {"runs": compare_holdouts(holdouts, platform.home.training_sets, metric)}
 
 
 def _find_version(platform: Platform, reference: str) -> ModelVersion:

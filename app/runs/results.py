@@ -43,7 +43,10 @@ class RunCode(TypedDict, total=False):
 
 
 class ListedRun(RunState, RunCosts):
-    """A run summary with test metrics. ``seconds`` is null until the run finishes."""
+    """A run summary with test metrics. ``seconds`` is null until the run finishes.
+
+    ``better`` says whether ``higher`` or ``lower`` is better, for each of the model's own metrics.
+    """
 
     model: str
     by: str
@@ -54,6 +57,7 @@ class ListedRun(RunState, RunCosts):
     metric: str | None
     value: float | None
     metrics: dict[str, float | None]
+    better: NotRequired[dict[str, str]]
     parameters: dict[str, Any]
     code: RunCode
 
@@ -62,6 +66,7 @@ class TrainingDetails(TypedDict, total=False):
     """Optional result fields, which depend on the completed steps and the Tondo release."""
 
     digest: str
+    better: dict[str, str]
     baselines: dict[str, float | None]
     champion: dict[str, float | None] | None
     popularity: dict[str, float | None]

@@ -177,5 +177,5 @@ def test_the_python_surface_has_these_names() -> None:
     assert set(tondo.training.__all__) == {
         *("CanvasModel", "Gates", "Resources", "Spine", "TrainingSet", "load_training_set"),
         *("Candidates", "Label", "NaiveRules", "Nearest", "custom_model", "fit_sklearn"),
-        *("RandomSplit", "RollingSplit", "TimeSplit"),
+        *("Metric", "RandomSplit", "RollingSplit", "TimeSplit"),
     }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -14,10 +15,11 @@ import pytest
 from tondo.training import dataset
 from tondo.training.dataset import Split, read_rows, write_split
 from tondo.training.definition.kinds import OUTPUT_KINDS
+from tondo.training.definition.metrics import is_higher_better
 from tondo.training.package.answer import Answer
 from tondo.training.package.runtimes import FILES, open_runtime
 from tondo.training.progress import ignore_progress
-from tondo.training.scoring.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
+from tondo.training.scoring.metrics import Outcomes, measure
 from tondo.training.trainers import loading
 from tondo.training.trainers.lightgbm import LightGBMTrainer
 from tondo.training.trainers.port import FittedModel, TrainingJob
@@ -115,13 +117,13 @@ def test_a_model_learns_and_is_served_as_trained(
     if (fitted.framework, job.answer.kind) == ("xgboost", "ranking"):
         # XGBoost's own curve breaks ties by the order of the rows, where Tondo averages them.
         scores = -np.argsort(np.argsort(-scores, kind="stable")).astype(np.float64)
-    measured = METRIC_FUNCTIONS[job.answer.kind][job.metric]
+    measured = partial(measure, job.metric)
     found = measured(Outcomes(rows.label, scores, rows.group), job.answer)
     assert found == pytest.approx(fitted.curve[job.metric][fitted.best_round], abs=1e-5)
     mixed = measured(Outcomes(rows.label, np.roll(scores, 1, axis=0), rows.group), job.answer)
     assert found is not None
     assert mixed is not None
-    assert found > mixed + 0.1 if job.metric in HIGHER_IS_BETTER else found < 0.8 * mixed
+    assert found > mixed + 0.1 if is_higher_better(job.metric) else found < 0.8 * mixed
 
 
 @pytest.mark.sampled

@@ -22,7 +22,7 @@ from tondo.app.replay.policy.comparison.features import differs
 from tondo.app.times import parse_time
 from tondo.training.package.answer import Answer
 from tondo.training.scoring import scores
-from tondo.training.scoring.metrics import METRIC_FUNCTIONS, Outcomes
+from tondo.training.scoring.metrics import Outcomes, measure
 
 pytestmark = pytest.mark.thorough
 ANSWERS = [
@@ -155,7 +155,7 @@ def test_metrics_equal_those_of_training(answer: Answer, seed: int, top_k: str) 
             return rows.label[rows.score >= 0.5].mean()
         if metric == "recall":
             return (rows.score[rows.label == 1] >= 0.5).mean()
-        return METRIC_FUNCTIONS[answer.kind][metric](rows, answer)
+        return measure(metric, rows, answer)
 
     assert outcomes["metrics"]
     checks: Any = [(row, used) for row in outcomes["metrics"]]

@@ -11,14 +11,15 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.training.backtest.folds import Fold, select_rows
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Split, label_values, split_rows
-from tondo.training.gates.constant import RandomBaseline, constant_scores
+from tondo.training.gates.constant import RandomBaseline, constant_scores, searches_constant
 from tondo.training.naive.history import LabelHistory, Rule
 from tondo.training.naive.knowledge import entity_keys, label_history, reads_history
 from tondo.training.naive.rules import choose_rule, rule_scores
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Ints
 from tondo.training.rows.spine import LABEL
-from tondo.training.rows.training_rows import recency_weights
+from tondo.training.rows.training_rows import training_weights
+from tondo.training.rows.weights import WEIGHT, row_weights
 from tondo.training.scoring.jackknife import Predictions
 from tondo.training.scoring.metrics import Outcomes
 from tondo.training.scoring.popularity import item_columns, item_popularity
@@ -40,7 +41,8 @@ class NaiveBaseline:
     def columns(self) -> list[str]:
         """The columns that ``predict`` reads from the known rows."""
         entity = self.rule.entity if self.rule else ()
-        return [*dict.fromkeys([self.model.spine.time, LABEL, *entity, *filter(None, [self.item])])]
+        names = [self.model.spine.time, LABEL, *_weight_columns(self.model), *entity, self.item]
+        return [*dict.fromkeys(filter(None, names))]
 
     def describe(self) -> str:
         """Names the baseline's prediction, as a noun phrase."""
@@ -50,6 +52,8 @@ class NaiveBaseline:
             return "random guessing"
         if self.model.answer_kind == "ranking":
             return f"the popularity of each {self.item}" if self.item else "a random order"
+        if searches_constant(self.model.answer_kind, self.model.metric):
+            return f"the constant with the best {self.model.metric} on the known labels"
         return {
             "probability": "the rate in the known labels",
             "classes": "the frequency of each class in the known labels",
@@ -69,12 +73,16 @@ class NaiveBaseline:
             scores = item_popularity(known_rows[self.item], known_labels, rows[self.item])
         else:
             split = Split(known_rows, np.empty((0, 0), np.float32), known_labels)
-            weights = recency_weights(self.model, split)
+            weights = training_weights(self.model, split)
             scores = constant_scores(answer, self.model.metric, known_labels, labels, weights)
         if self.rule and self.history:
             scores = rule_scores(self.model, self.history, self.rule, known_rows, rows, scores[0])
         kind = RandomBaseline if self.model.metric == "f1" else Predictions
-        return kind(Outcomes(labels, scores, queries), answer)
+        return kind(Outcomes(labels, scores, queries, weight=row_weights(rows)), answer)
+
+
+def _weight_columns(model: CanvasModel) -> list[str]:
+    return [] if model.spine.weight is None else [WEIGHT]
 
 
 def choose_baseline(
@@ -89,6 +97,7 @@ def choose_baseline(
         return constant
     history = label_history(model, plan, all_rows, known_at)
     columns = [*history.rows.column_names, *model.split.columns, *filter(None, [model.spine.group])]
+    columns += _weight_columns(model)
     rows = select_rows(all_rows.select([*dict.fromkeys(columns)]), fold.row_indexes())
     train, *held_out = split_rows(model, rows).values()
     value = constant.predict(Answer(model.answer_kind), train, train[:1], None).outcomes.score[0]

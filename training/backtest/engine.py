@@ -23,8 +23,8 @@ from tondo.training.backtest.scoring import (
     ScoredRows,
     score_period,
 )
+from tondo.training.definition.metrics import is_higher_better
 from tondo.training.progress import Progress
-from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 
 
 def run_backtest(
@@ -45,8 +45,8 @@ def run_backtest(
     result: BacktestResult = {
         "family": model.family,
         "answer": model.answer_kind,
-        "metric": model.metric,
-        "higher_is_better": model.metric in HIGHER_IS_BETTER,
+        "metric": str(model.metric),
+        "higher_is_better": is_higher_better(model.metric),
         "every": format_period(every),
         "start": format_timestamp(plan.folds[0].start),
         "end": format_timestamp(plan.folds[-1].end),

@@ -23,6 +23,7 @@ from tondo.training.rows.label_gaps import drop_early_outcomes, split_with_gaps
 from tondo.training.rows.labeled_spine import LabeledSpine
 from tondo.training.rows.learnable_rows import check_rows
 from tondo.training.rows.spine import KNOWN_AT, LABEL, invalid_label_error
+from tondo.training.rows.weights import WEIGHT
 from tondo.training.splits import RandomSplit, RollingSplit, Split, TimeSplit
 
 CoverageCheck = Callable[[Ints, int], npt.NDArray[np.bool_]]
@@ -80,6 +81,7 @@ def plan_folds(
     times, known_at = read_times(rows, model.spine.time), read_times(rows, KNOWN_AT)
     labeled_until = _end_of_labeled_rows(model, times, known_at, spine.complete_until)
     columns = [model.spine.time, KNOWN_AT, LABEL, *model.split.columns, *model.spine.entity_columns]
+    columns += [] if model.spine.weight is None else [WEIGHT]
     index = rows.select([*dict.fromkeys(columns)]).append_column(_INDEX, [np.arange(len(rows))])
     folds = []
     for start, end in calendar.periods(labeled_until):

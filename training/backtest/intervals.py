@@ -66,7 +66,7 @@ def assign_groups(rows: pa.Table, columns: Sequence[str]) -> Ints:
     return np.where(is_anonymous, spans, assign_buckets(rows.select(columns), 2**31 - 1) % GROUPS)
 
 
-def weighted_mean(parts: Sequence[Jackknife], weights: Sequence[int]) -> Jackknife:
+def weighted_mean(parts: Sequence[Jackknife], weights: Sequence[float]) -> Jackknife:
     """Averages statistics. A replicate skips the parts that are undefined without its group."""
     value = float(np.average([part.value for part in parts], weights=weights))
     replicates = np.array([part.replicates for part in parts])

@@ -14,6 +14,7 @@ from tondo.features.system.files import atomic_write
 from tondo.training.backtest.scoring import BASELINE, NEVER_RETRAINED, RETRAINED, ScoredRows
 from tondo.training.canvas import CanvasModel
 from tondo.training.rows.spine import KNOWN_AT, LABEL
+from tondo.training.rows.weights import WEIGHT
 from tondo.training.scoring.jackknife import Predictions
 
 PeriodWriter = Callable[[int, ScoredRows], None]
@@ -33,7 +34,7 @@ def open_prediction_file(
     score_type = pa.float64()
     if model.answer_kind in ("classes", "values", "quantiles", "retrieval"):
         score_type = pa.map_(pa.string(), pa.float64())
-    names = {LABEL: "label", KNOWN_AT: "known_at"}
+    names = {LABEL: "label", KNOWN_AT: "known_at", WEIGHT: "weight"}
     fields = [
         field.with_name(_unused_name(names[field.name], schema.names))
         if field.name in names

@@ -14,6 +14,7 @@ from tondo.training.backtest.folds import Fold, select_rows
 from tondo.training.dataset import label_values
 from tondo.training.rows.groups import group_ids
 from tondo.training.rows.spine import LABEL
+from tondo.training.rows.weights import row_weights
 from tondo.training.scoring.jackknife import Predictions
 from tondo.training.scoring.metrics import Outcomes
 
@@ -58,7 +59,8 @@ def score_period(
     predictions = {}
     for name, scorer in scorers.items():
         answer = scorer.model.answer
-        outcomes = Outcomes(label_values(answer, rows[LABEL]), scores[scorer], queries)
+        labels = label_values(answer, rows[LABEL])
+        outcomes = Outcomes(labels, scores[scorer], queries, weight=row_weights(rows))
         predictions[name] = Predictions(outcomes, answer)
     known_rows = select_rows(all_rows.select(baseline.columns), indexes)
     answer = predictions.get(RETRAINED, predictions[NEVER_RETRAINED]).answer

@@ -26,9 +26,10 @@ from tondo.training.backtest.results import (
 )
 from tondo.training.backtest.scoring import BASELINE, NEVER_RETRAINED, RETRAINED, ScoredRows
 from tondo.training.canvas import CanvasModel
+from tondo.training.definition.metrics import AnyMetric, Metric, is_higher_better
 from tondo.training.rows.spine import LABEL
+from tondo.training.rows.weights import row_weights
 from tondo.training.scoring.jackknife import Jackknife, jackknife
-from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 from tondo.training.splits import RandomSplit, RollingSplit
 
 _MODELS = (RETRAINED, NEVER_RETRAINED, BASELINE)
@@ -36,10 +37,14 @@ _MODELS = (RETRAINED, NEVER_RETRAINED, BASELINE)
 
 @dataclass(frozen=True, slots=True, eq=False)
 class MeasuredPeriod:
-    """A period's result, and the metric of each model for which it is defined."""
+    """A period's result, and the metric of each model for which it is defined.
+
+    ``weight`` is the number of its rows, or the sum of their weights.
+    """
 
     result: BacktestPeriod
     metrics: Mapping[str, Jackknife]
+    weight: float
 
     @property
     def is_comparable(self) -> bool:
@@ -77,7 +82,8 @@ def measure_period(
         **_estimates(model.metric, metrics),
         "model": trained,
     }
-    return MeasuredPeriod(result, metrics)
+    weights = row_weights(scored.rows)
+    return MeasuredPeriod(result, metrics, result["rows"] if weights is None else weights.sum())
 
 
 def _period_problems(
@@ -99,6 +105,10 @@ def _period_problems(
             reason = "a model predicts NaN or infinity"
         elif not np.isfinite(outcomes[0].label).all():
             reason = "a label is infinite"
+        elif outcomes[0].weight is not None and not outcomes[0].weight.any():
+            reason = "all rows have the weight 0"
+        elif isinstance(fold.model.metric, Metric):
+            reason = "its function returned None"
         elif len(np.unique(outcomes[0].label)) == 1:
             reason = "all rows have the same label"
         yield "undefined", f"{fold.model.metric} is undefined, because {reason}."
@@ -112,12 +122,12 @@ def _period_problems(
         yield "partial", f"Labels are complete only until about {format_date(plan.labeled_until)}."
 
 
-def _estimates(metric: str, metrics: Mapping[str, Jackknife]) -> BacktestScores:
-    is_rising = metric in HIGHER_IS_BETTER
+def _estimates(metric: AnyMetric, metrics: Mapping[str, Jackknife]) -> BacktestScores:
+    is_rising = is_higher_better(metric)
 
     def estimate(name: str) -> BacktestEstimate | None:
-        maximum = 1.0 if is_rising else math.inf
-        return to_estimate(metrics[name], 0.0, maximum) if name in metrics else None
+        bounds = () if isinstance(metric, Metric) else (0.0, 1.0 if is_rising else math.inf)
+        return to_estimate(metrics[name], *bounds) if name in metrics else None
 
     def gain_over(name: str) -> BacktestEstimate | None:
         if RETRAINED not in metrics or name not in metrics:
@@ -134,18 +144,19 @@ def _estimates(metric: str, metrics: Mapping[str, Jackknife]) -> BacktestScores:
     }
 
 
-def summarize(metric: str, periods: Sequence[MeasuredPeriod]) -> BacktestSummary:
+def summarize(metric: AnyMetric, periods: Sequence[MeasuredPeriod]) -> BacktestSummary:
     """Averages the periods. Pooling their rows would rank the scores of different models."""
     periods = [period for period in periods if period.is_comparable]
-    weights = [period.result["rows"] for period in periods]
+    weights = [period.weight for period in periods]
+    rows = sum(period.result["rows"] for period in periods)
     means = {
         name: weighted_mean([period.metrics[name] for period in periods], weights)
         for name in (_MODELS if periods else ())
     }
-    return {"periods": len(periods), "rows": sum(weights), **_estimates(metric, means)}
+    return {"periods": len(periods), "rows": rows, **_estimates(metric, means)}
 
 
-def conclude(metric: str, every: int | str, summary: BacktestSummary) -> str:
+def conclude(metric: AnyMetric, every: int | str, summary: BacktestSummary) -> str:
     """Says what retraining is worth, and whether the baseline clearly beats the model."""
     text, lead = _describe_retraining(metric, every, summary), summary["baseline_gain"]
     if lead is None or lead["high"] is None or lead["high"] >= 0:
@@ -153,7 +164,7 @@ def conclude(metric: str, every: int | str, summary: BacktestSummary) -> str:
     return f"{text} The baseline beats the retrained model by {format_score(-lead['value'])}."
 
 
-def _describe_retraining(metric: str, every: int | str, summary: BacktestSummary) -> str:
+def _describe_retraining(metric: AnyMetric, every: int | str, summary: BacktestSummary) -> str:
     gain, subject = summary["retraining_gain"], f"Retraining every {format_period(every)}"
     if gain is None or summary["periods"] < 2:
         return "Too few periods were scored to measure the gain from retraining."

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import MISSING, dataclass, fields, replace
 from pathlib import Path
 from typing import Any
@@ -14,6 +14,7 @@ from tondo.training.caching.code import TracedCode, trace_code
 from tondo.training.caching.values import ValueWriter
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.dataset import TrainingFrame
+from tondo.training.definition.metrics import Metric
 from tondo.training.package.digest import file_digest, tree_digest
 from tondo.training.spine_definition import TIMING_OPTIONS
 
@@ -37,6 +38,7 @@ _TRAINING_FIELDS = (
     "offset",
     "top_k",
 )
+_BEFORE_EVALUATION = ("prepare", "train", "assemble", "validate")
 _PREPARE_PARAMETERS = ("objective", "pretrained", "max_tokens", "items")
 """Parameters that affect how a model's labels or columns are built, or that it requires."""
 _FULL_ACCESS_NAMES = frozenset(
@@ -53,9 +55,38 @@ class Project:
     folders: tuple[Path, ...]
 
     def code(self, model: CanvasModel, step: str) -> TracedCode:
-        """Traces the code of a custom step. Returns an empty result for a default step."""
+        """Traces the code of a custom step, and of the metrics that the step computes.
+
+        The result is empty for a default step that runs none of the project's code.
+        """
         function = getattr(model, step, None)
-        return TracedCode() if function is None else trace_code(function, self.file, self.folders)
+        code = TracedCode() if function is None else trace_code(function, self.file, self.folders)
+        metrics = model.custom_metrics
+        if step in _BEFORE_EVALUATION and not _reads_metrics(code.names):
+            metrics = tuple(each for each in metrics if each is model.metric and step == "train")
+        return replace(code, digest=code.digest + self.metric_code(metrics))
+
+    def metric_code(self, metrics: Sequence[Metric]) -> str:
+        """Returns a digest of the code that the metrics' functions reach, or "" without any."""
+        if not metrics:
+            return ""
+        parts = [
+            # The traced code does not show which of its functions, or of a library's, is meant.
+            [
+                _function_name(each.function),
+                trace_code(each.function, self.file, self.folders).digest,
+            ]
+            for each in metrics
+        ]
+        return hashlib.sha256(to_canonical_json(parts)).hexdigest()
+
+
+def _function_name(function: Callable[..., Any]) -> str:
+    return str(getattr(function, "__qualname__", ""))
+
+
+def _reads_metrics(names: Collection[str]) -> bool:
+    return not {*_FULL_ACCESS_NAMES, "metric", "metrics", "gates"}.isdisjoint(names)
 
 
 def model_for_step(step: str, model: CanvasModel, names: Collection[str]) -> CanvasModel:
@@ -67,6 +98,8 @@ def model_for_step(step: str, model: CanvasModel, names: Collection[str]) -> Can
     if _FULL_ACCESS_NAMES.intersection(names):
         return model
     ignored_fields = [*_METADATA_FIELDS, *(_TRAINING_FIELDS if step == "prepare" else ())]
+    if step in _BEFORE_EVALUATION and not _reads_metrics(names):
+        ignored_fields.append("metrics")
     changes = {
         field.name: _field_default(field) for field in fields(model) if field.name in ignored_fields
     }
@@ -91,17 +124,21 @@ def step_cache_key(
 
 
 def serialize_definition(model: CanvasModel) -> dict[str, Any]:
-    """Serializes a model without its custom steps. Raises BadInput for an unsupported value."""
+    """Serializes a model without its functions. Raises BadInput for an unsupported value."""
     writer, names = ValueWriter(None), [f.name for f in fields(model) if f.name not in STEPS]
     names.remove("services")  # the digest of the joined rows covers the features
-    data = {name: writer.data(getattr(model, name)) for name in names}
-    for name in ("significance", "naive"):  # keeps the digests that earlier releases recorded
+    metrics = model.map_metrics(lambda each: (each.name, each.better, each.form))
+    data = {name: writer.data(metrics.get(name, getattr(model, name))) for name in names}
+    # Omitting unset fields keeps the digests that earlier releases recorded.
+    if model.spine.weight is None:
+        del data["spine"]["fields"]["weight"]
+    for name in ("significance", "naive", "each_segment", "each_output", "limits"):
         if getattr(model.gates, name) is None:
             del data["gates"]["fields"][name]
     if not model.spine.has_delay:  # likewise
         spine = {k: v for k, v in data["spine"]["fields"].items() if k not in TIMING_OPTIONS}
         data["spine"] = {"is": "tondo.training.canvas:Spine", "fields": spine}
-    for name in ("map_keys", "top_k", "item", "offset", "candidates"):  # likewise
+    for name in ("map_keys", "top_k", "item", "offset", "candidates", "metrics"):  # likewise
         if not getattr(model, name):
             del data[name]
     pretrained_model = str(model.parameters.get("pretrained", ""))

@@ -14,7 +14,7 @@ from tondo.features.findings import Finding
 from tondo.features.labels.timeline import format_time
 from tondo.features.language.aggregate_functions import count
 from tondo.features.values.frozen import FrozenMap
-from tondo.training.canvas import CanvasModel
+from tondo.training.canvas import CanvasModel, Gates
 from tondo.training.dataset import split_rows
 from tondo.training.package.candidates.plan import CandidatePlan
 from tondo.training.rows.groups import group_ids
@@ -34,7 +34,7 @@ def query_model(model: CanvasModel) -> CanvasModel:
     spine = replace(model.spine, label=label, group=model.row_keys[0])
     # As segments, the columns that only the pairs read stay in the rows.
     extras = tuple({name: None for name in columns if name != model.item})
-    return replace(model, spine=spine, candidates=None, item="", segments=extras)
+    return replace(model, spine=spine, candidates=None, item="", segments=extras, gates=Gates())
 
 
 def query_inputs(

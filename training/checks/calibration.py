@@ -19,18 +19,25 @@ _CALIBRATION_HINT = (
 )
 
 
-def calibration_remarks(labels: Floats, scores: Floats) -> Iterator[Finding]:
+def calibration_remarks(
+    labels: Floats, scores: Floats, weights: Floats | None = None
+) -> Iterator[Finding]:
     """Yields a warning if test scores are biased, or have a higher log loss than a constant.
 
     ``scores`` has shape (rows,) or (rows, classes). ``labels`` contains class indexes.
     """
-    labels, scores = labels[labels >= 0], scores[labels >= 0]
+    weights = np.ones(len(labels)) if weights is None else weights
+    is_used = (labels >= 0) & (weights > 0)
+    labels, scores, weights = labels[is_used], scores[is_used], weights[is_used]
     if len(np.unique(labels)) < 2:
         return
+    weights = weights / weights.mean()
     if scores.ndim == 1:
-        rate, mean = labels.mean(), scores.mean()
+        rate, mean = (weights * labels).mean(), (weights * scores).mean()
         has_large_bias = abs(mean - rate) > _MAX_RELATIVE_BIAS * min(rate, 1 - rate)
-        if has_large_bias and _is_significantly_positive((scores - labels) * np.sign(mean - rate)):
+        if has_large_bias and _is_significantly_positive(
+            weights * (scores - labels) * np.sign(mean - rate)
+        ):
             yield Finding(
                 "calibration",
                 f"The predicted probabilities average {mean:.3g}, but the positive rate in "
@@ -40,8 +47,10 @@ def calibration_remarks(labels: Floats, scores: Floats) -> Iterator[Finding]:
             return
         scores, labels = np.column_stack([1 - scores, scores]), labels.round()
     classes = labels.astype(np.int64)
-    losses = -np.log(np.maximum(scores[np.arange(len(classes)), classes], _MIN_PROBABILITY))
-    baseline_losses = -np.log(np.bincount(classes)[classes] / len(classes))
+    losses = -weights * np.log(
+        np.maximum(scores[np.arange(len(classes)), classes], _MIN_PROBABILITY)
+    )
+    baseline_losses = -weights * np.log(np.bincount(classes, weights)[classes] / len(classes))
     if _is_significantly_positive(losses - baseline_losses):
         yield Finding(
             "calibration",

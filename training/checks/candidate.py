@@ -63,6 +63,7 @@ def _check_scores(candidate: Candidate) -> Iterator[Finding]:
         candidate.dataset.test.label,
         candidate.scores,
     )
+    weights = candidate.dataset.test.weight
     if answer.kind in ("probability", "classes") and np.isin(scores, (0, 1)).all():
         yield Finding(
             "calibration",
@@ -72,12 +73,15 @@ def _check_scores(candidate: Candidate) -> Iterator[Finding]:
     elif candidate.is_useless:
         return
     elif answer.kind in ("probability", "classes"):
-        yield from calibration_remarks(labels, scores)
+        yield from calibration_remarks(labels, scores, weights)
     elif answer.kind == "values":
-        means = candidate.dataset.train.label.mean(axis=0)
-        yield from weak_target_remarks(answer.names, labels, scores, "a constant", means)
+        train = candidate.dataset.train
+        means = np.average(train.label, axis=0, weights=train.weight)
+        yield from weak_target_remarks(
+            answer.names, labels, scores, "a constant", means, 0, weights
+        )
     elif answer.kind == "value" and candidate.model.metric == "rmse":
-        yield from label_shift_remarks(labels, scores)
+        yield from label_shift_remarks(labels, scores, weights)
 
 
 def _prediction_remarks(

@@ -21,12 +21,14 @@ def weak_target_remarks(
     baseline: str,
     baseline_scores: Floats,
     tolerance: float = 0,
+    weights: Floats | None = None,
 ) -> Iterator[Finding]:
     """Warns about each target on which the model does not beat its ``baseline``."""
     if len(names) < 2:
         return
     errors = (
-        np.sqrt(np.mean((values - labels) ** 2, axis=0)) for values in (scores, baseline_scores)
+        np.sqrt(np.average((values - labels) ** 2, axis=0, weights=weights))
+        for values in (scores, baseline_scores)
     )
     for name, rmse, baseline_rmse in zip(names, *errors, strict=True):
         if rmse > 0 and rmse >= baseline_rmse * (1 + tolerance):
@@ -35,17 +37,22 @@ def weak_target_remarks(
                 f"For target {name}, the model's rmse is {rmse:.4g}, versus "
                 f"{baseline_rmse:.4g} for {baseline}. The gates pool all targets, so targets "
                 "with large values dominate",
-                "Put the labels on the same scale, or train one model per target.",
+                "Put the labels on the same scale, or set Gates(each_output=0.02).",
                 subject=name,
             )
 
 
-def label_shift_remarks(labels: Floats, scores: Floats) -> Iterator[Finding]:
+def label_shift_remarks(
+    labels: Floats, scores: Floats, weights: Floats | None = None
+) -> Iterator[Finding]:
     """Warns if the model's RMSE is worse than predicting the mean test label.
 
     This is not a gate, because that mean is unknown at training time.
     """
-    error, std = np.sqrt(np.mean((scores - labels) ** 2)), labels.std()
+    error, std = (
+        np.sqrt(np.average((values - labels) ** 2, weights=weights))
+        for values in (scores, np.average(labels, weights=weights))
+    )
     if error > std > 0:
         yield Finding(
             "weak-model",

@@ -10,12 +10,13 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.training import steps
-from tondo.training.canvas import CanvasModel
+from tondo.training.canvas import CanvasModel, Gates
 from tondo.training.dataset import Dataset, Split
 from tondo.training.definition.gpus import without_train_resources
 from tondo.training.package import Package, compile_table
 from tondo.training.package.answer import SCALAR_KINDS, Answer
 from tondo.training.package.arrays import Floats
+from tondo.training.rows.weights import WEIGHT
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import FittedModel
 
@@ -74,7 +75,14 @@ def _distill(
     # Ranking scores are distilled as a plain regression.
     kind = "probability" if dataset.answer.kind == "probability" else "value"
     model = replace(
-        context.model, answer=kind, metric="", top_k=(), item="", parameters=_STUDENT_PARAMETERS
+        context.model,
+        answer=kind,
+        metric="",
+        metrics=(),
+        gates=Gates(),
+        top_k=(),
+        item="",
+        parameters=_STUDENT_PARAMETERS,
     )
     student_dataset = replace(
         dataset, train=train_split, validate=validation_split, answer=Answer(kind)
@@ -93,8 +101,13 @@ def _add_served_rows(
     matrix = compile_table(dataset.plan, dataset.columns)(served_rows)
     test_rows = {row.tobytes() for row in dataset.test.matrix}
     is_new = np.array([row.tobytes() not in test_rows for row in matrix], dtype=bool)
+    table = train.table
+    if (weight := train.weight) is not None:  # a served row counts as much as an average one
+        added = pa.table({WEIGHT: np.full(is_new.sum(), weight.mean())})
+        table = pa.concat_tables([table, added], promote_options="default")
     return replace(
         train,
+        table=table,
         matrix=np.concatenate([train.matrix, matrix[is_new]]),
         label=np.concatenate([train.label, _teacher_scores(teacher, served_rows)[is_new]]),
     )

@@ -13,6 +13,7 @@ from tondo.training.canvas import CanvasModel
 from tondo.training.compression.distillation import build_student, distillation_blocker
 from tondo.training.dataset import Dataset, Split
 from tondo.training.definition.gpus import without_train_resources
+from tondo.training.definition.metrics import AnyMetric
 from tondo.training.evaluation_page.importance import permutation_importances
 from tondo.training.package import Package
 from tondo.training.package.contributions import column_slices, feature_names
@@ -20,7 +21,8 @@ from tondo.training.package.memory import profile_package
 from tondo.training.package.runtimes import FILES
 from tondo.training.progress import Progress
 from tondo.training.scoring.evaluation import outcomes
-from tondo.training.scoring.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS
+from tondo.training.scoring.metrics import measure
+from tondo.training.scoring.paired import metric_improvement
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import FittedModel
 
@@ -113,14 +115,14 @@ def _measure_variants(models: Mapping[str, BuiltModel], test_split: Split) -> li
     """Measures the models in interleaved passes, to even out noise from other processes."""
     packages = [package for _, package in models.values()]
     passes = [[profile_package(package) for package in packages] for _ in range(_BENCHMARK_PASSES)]
-    values = [_primary_metric(package, test_split) for package in packages]
+    values = [_primary_metric(model, package, test_split) for model, package in models.values()]
     return [
         Variant(
             name=name,
             model=model,
             columns=len(package.manifest.columns),
             value=value,
-            loss=_metric_degradation(model.metric, values[0], value),
+            loss=metric_improvement(model.metric, values[0], value),
             profile={key: min(profile[key] for profile in profiles) for key in profiles[0]},
         )
         for (name, (model, package)), value, profiles in zip(
@@ -133,16 +135,17 @@ def _prune(
     context: RunContext, package: Package, validation_split: Split, max_loss: float
 ) -> BuiltModel | None:
     """Binary-searches for the fewest columns that degrade the metric by at most ``max_loss``."""
-    model, baseline = context.model, _primary_metric(package, validation_split)
-    names, best_variant = _columns_by_importance(package, validation_split), None
+    model = context.model
+    baseline = _primary_metric(model, package, validation_split)
+    names, best_variant = _columns_by_importance(model.metric, package, validation_split), None
     safe_count, unsafe_count = 0, len(names)
     while unsafe_count - safe_count > 1:
         count = (safe_count + unsafe_count) // 2
         candidate = replace(model, without=(*model.without, *names[:count]))
         variant = _build_variant(context, candidate, f"without {count} columns")
         if (
-            _metric_degradation(
-                model.metric, baseline, _primary_metric(variant[1], validation_split)
+            metric_improvement(
+                model.metric, baseline, _primary_metric(model, variant[1], validation_split)
             )
             <= max_loss
         ):
@@ -152,7 +155,7 @@ def _prune(
     return best_variant
 
 
-def _columns_by_importance(package: Package, split: Split) -> list[str]:
+def _columns_by_importance(metric: AnyMetric, package: Package, split: Split) -> list[str]:
     """Returns the column names in ascending order of permutation importance.
 
     The list is empty if importance cannot be measured or there is only one column.
@@ -165,7 +168,7 @@ def _columns_by_importance(package: Package, split: Split) -> list[str]:
         runtime,
         matrix,
         outcomes(split, runtime.predict(matrix)),
-        package.manifest.primary_metric,
+        metric,
         column_slices(package),
     )
     pairs = zip(losses, feature_names(package), strict=True)
@@ -210,14 +213,10 @@ def _build_variant(context: RunContext, model: CanvasModel, name: str) -> BuiltM
     return replace(without_train_resources(model), train=train), package
 
 
-def _primary_metric(package: Package, split: Split) -> float:
-    output_spec, metric = package.manifest.answer, package.manifest.primary_metric
+def _primary_metric(model: CanvasModel, package: Package, split: Split) -> float:
+    output_spec, metric = package.manifest.answer, model.metric
     scores = package.open_runtime().predict(package.prepare_table(split.table))
-    value = METRIC_FUNCTIONS[output_spec.kind][metric](outcomes(split, scores), output_spec)
+    value = measure(metric, outcomes(split, scores), output_spec)
     if value is None:
         raise BadInput(f"{metric} cannot be measured: all labels belong to the same class")
     return value
-
-
-def _metric_degradation(metric: str, before: float, after: float) -> float:
-    return before - after if metric in HIGHER_IS_BETTER else after - before

@@ -13,12 +13,14 @@ from tondo.features.errors import BadInput
 from tondo.features.system.project_folders import find_import_roots
 from tondo.training.caching.keys import Project, serialize_definition
 from tondo.training.canvas import CanvasModel
+from tondo.training.definition.metrics import Metric
 
 _TRAINING_STEPS = ("prepare", "train", "assemble")
 _WITHOUT_EFFECT = frozenset(
     {
         *("family", "service", "owner", "description", "expires_after"),
         *("gates", "segments", "baselines", "top_k", "item", "search", "step_resources"),
+        "metrics",
     }
 )
 """Fields that describe or evaluate a model, but do not change its predictions."""
@@ -37,6 +39,8 @@ def definition_digests(model: CanvasModel, file: Path) -> dict[str, str]:
         return {}
     project = Project(file, find_import_roots(file))
     parts |= {s: project.code(model, s).digest for s in _TRAINING_STEPS if getattr(model, s)}
+    if isinstance(model.metric, Metric):
+        parts["metric"] = [parts["metric"], project.metric_code([model.metric])]
     return {
         name: hashlib.sha256(to_canonical_json(_essentials(data))).hexdigest()[:8]
         for name, data in parts.items()

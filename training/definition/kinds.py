@@ -21,15 +21,21 @@ class OutputKind:
 
 
 OUTPUT_KINDS: Mapping[str, OutputKind] = {
-    "probability": OutputKind("binary:logistic", ("auc", "logloss"), "logloss"),
+    "probability": OutputKind(
+        "binary:logistic",
+        ("auc", "logloss", "average_precision", "brier", "calibration_error"),
+        "logloss",
+    ),
     "classes": OutputKind("multi:softprob", ("logloss", "accuracy", "f1", "auc"), "logloss"),
-    "value": OutputKind("reg:squarederror", ("rmse", "mae")),
-    "values": OutputKind("reg:squarederror", ("rmse", "mae")),
+    "value": OutputKind("reg:squarederror", ("rmse", "mae", "mape")),
+    "values": OutputKind("reg:squarederror", ("rmse", "mae", "mape")),
     "quantiles": OutputKind("reg:quantileerror", ("pinball",)),
     "ranking": OutputKind("rank:ndcg", ("ndcg",), "ndcg"),
     "retrieval": OutputKind("retrieval", ("recall_10", "recall_100", "mrr"), "mrr"),
     "text": OutputKind("next_token", ("logloss", "exact_match")),
 }
+ROW_KINDS = ("probability", "classes", "value", "values", "quantiles")
+"""The output types whose rows are scored one by one, which weights and a ``Metric`` need."""
 _KINDS_BY_OBJECTIVE = {
     "binary": "probability",
     "multi": "classes",

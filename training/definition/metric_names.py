@@ -1,4 +1,4 @@
-"""The names of metrics with a cutoff, such as ``precision_5`` and ``recall_20``."""
+"""The names of the built-in metrics, including those with a cutoff, such as ``recall_20``."""
 
 from __future__ import annotations
 
@@ -8,6 +8,16 @@ RANKED_KINDS = ("ranking", "retrieval")
 """The output types that have precision and recall at k."""
 DEFAULT_TOP_K = 10
 _TOP_K_PATTERN = re.compile(r"(precision|recall)_([1-9][0-9]{0,8})")
+_SCORES = frozenset(
+    {
+        *("accuracy", "auc", "average_precision", "exact_match", "f1", "hit_rate", "mrr", "ndcg"),
+        *("precision", "recall"),
+    }
+)
+"""Metrics from 0 to 1 for which higher is better, apart from those with a cutoff."""
+_OTHER_METRICS = frozenset(
+    {"brier", "calibration_error", "coverage", "logloss", "mae", "mape", "pinball", "rmse"}
+)
 
 
 def parse_top_k(metric: str) -> tuple[str, int] | None:
@@ -21,8 +31,11 @@ def is_ranking_metric(metric: str) -> bool:
     return metric == "ndcg" or parse_top_k(metric) is not None
 
 
-class NamesWithTopK(frozenset[str]):
-    """A set of metric names for which ``in`` also accepts precision and recall at any k."""
+def is_rising(name: str) -> bool:
+    """Whether a name is that of a built-in metric that improves as it rises from 0 to 1."""
+    return name in _SCORES or parse_top_k(name) is not None
 
-    def __contains__(self, name: object) -> bool:
-        return super().__contains__(name) or parse_top_k(str(name)) is not None
+
+def is_built_in(name: str) -> bool:
+    """Whether Tondo computes a metric with this name."""
+    return name in _OTHER_METRICS or is_rising(name)

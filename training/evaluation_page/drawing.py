@@ -19,6 +19,9 @@ _METRIC_DESCRIPTIONS = {
                           "and observed rates; 0 is perfect"),
     "rmse": ("RMSE", "the typical error, in the unit of the prediction; large errors count more"),
     "mae": ("Mean absolute error", "the average error, in the unit of the prediction"),
+    "mape": ("MAPE", "the average error as a fraction of the label, for labels other than 0"),
+    "average_precision": ("Average precision", "the precision at each positive row's score, "
+                          "averaged: the positive rate is chance, 1 is perfect"),
     "accuracy": ("Accuracy", "the fraction of rows whose predicted class is correct"),
     "f1": ("F1", "precision and recall combined, averaged over the classes; 1 is perfect"),
     "pinball": ("Pinball loss", "how far the actual values are from the quantiles; lower is "

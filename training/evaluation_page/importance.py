@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from tondo.training.definition.metric_names import parse_top_k
+from tondo.training.definition.metrics import AnyMetric
 from tondo.training.evaluation_page.results import FeatureImportance
 from tondo.training.head_start import result_of
 from tondo.training.package import Package, Runtime
@@ -21,7 +21,8 @@ from tondo.training.package.contributions import (
     gain_fractions,
 )
 from tondo.training.package.runtimes.trees import CompiledTrees
-from tondo.training.scoring.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
+from tondo.training.scoring.metrics import Outcomes, measure
+from tondo.training.scoring.paired import metric_improvement
 
 _SHUFFLE_COUNT = 3
 _MAX_ROWS, _MIN_ROWS, _SHAP_ROWS = 5_000, 200, 500
@@ -32,7 +33,7 @@ _MIN_CORRELATION = 0.3
 
 
 def feature_importances(
-    package: Package, runtime: Runtime, matrix: Matrix, rows: Outcomes, metric: str
+    package: Package, runtime: Runtime, matrix: Matrix, rows: Outcomes, metric: AnyMetric
 ) -> list[FeatureImportance]:
     """Returns the importance of each model column; a measure is None if it is unavailable.
 
@@ -57,20 +58,18 @@ def permutation_importances(
     runtime: Runtime,
     matrix: Matrix,
     rows: Outcomes,
-    metric: str,
+    metric: AnyMetric,
     columns: Sequence[slice],
 ) -> Sequence[float | None]:
     """Returns each column's permutation importance, or None if it cannot be measured."""
-    functions = METRIC_FUNCTIONS[answer.kind]
-    compute_metric = functions[metric] if parse_top_k(metric) else functions.get(metric)
     rng = np.random.default_rng(0)
     count = _sample_size(runtime, matrix, len(columns))
     empty_result = [None] * len(columns)
-    if compute_metric is None or not count:
+    if not count:
         return empty_result
     indexes = _sample_indexes(rows, count, rng)
     sample, outcomes = matrix[indexes], rows.take(indexes)
-    base_score = compute_metric(outcomes.with_scores(runtime.predict(sample)), answer)
+    base_score = measure(metric, outcomes.with_scores(runtime.predict(sample)), answer)
     if base_score is None:
         return empty_result
     importances: list[float | None] = []
@@ -78,15 +77,10 @@ def permutation_importances(
         permuted_rows, losses = sample.copy(), []
         for _ in range(_SHUFFLE_COUNT):
             permuted_rows[:, column] = sample[rng.permutation(len(sample)), column]
-            permuted_score = compute_metric(
-                outcomes.with_scores(runtime.predict(permuted_rows)), answer
-            )
-            losses.append(
-                base_score - (permuted_score or 0.0)
-                if metric in HIGHER_IS_BETTER
-                else (permuted_score or 0.0) - base_score
-            )
-        importances.append(float(np.mean(losses)))
+            scores = runtime.predict(permuted_rows)
+            if (value := measure(metric, outcomes.with_scores(scores), answer)) is not None:
+                losses.append(metric_improvement(metric, base_score, value))
+        importances.append(float(np.mean(losses)) if losses else None)
     return importances
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
+from typing import Any
 
 import numpy as np
 import pyarrow.compute as pc
@@ -13,6 +14,7 @@ from tondo.features.findings.results import with_findings
 from tondo.features.offline.joining.splits import serialize_split
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split
+from tondo.training.definition.metrics import AnyMetric, is_higher_better
 from tondo.training.evaluation_page.answers import output_sections
 from tondo.training.evaluation_page.importance import feature_importances
 from tondo.training.evaluation_page.remarks import evaluation_warnings
@@ -31,9 +33,9 @@ from tondo.training.results import NaiveScore
 from tondo.training.scoring.evaluation import Evaluation, outcomes
 from tondo.training.scoring.jackknife import t_quantile
 from tondo.training.scoring.metrics import (
-    HIGHER_IS_BETTER,
-    METRIC_FUNCTIONS,
     Outcomes,
+    all_metrics,
+    measure,
     segment_outcomes,
 )
 from tondo.training.scoring.paired import entity_ids, resampled_entity, with_entities
@@ -57,7 +59,7 @@ def measured(model: CanvasModel, dataset: Dataset, package: Package) -> PageMeas
     test_outcomes = outcomes(dataset.test, runtime.predict(splits["test"].matrix))
     test_outcomes = with_entities(model, dataset.test.table, test_outcomes)
     sample_outcomes = {k: _score_sample(model, splits[k], runtime) for k in ("train", "validate")}
-    metrics = [*METRIC_FUNCTIONS[answer.kind], *model.top_k_metrics]
+    metrics = all_metrics(answer, model.declared_metrics)
     segments = segment_rows(model, dataset.plan, dataset.test.table)
     result: PageMeasurements = {
         "rows": {k: len(split.label) for k, split in splits.items()},
@@ -93,12 +95,13 @@ def build_page_data(
     naive: NaiveScore | None = None,
 ) -> PageNumbers:
     """Combines the measurements with the training run's results into the page's data."""
+    metrics = all_metrics(package.manifest.answer, model.declared_metrics)
     return {
         "format": FORMAT_VERSION,
         **measurements,
         "answer": package.manifest.answer.data(),
-        "metric": model.metric,
-        "rising": sorted({*HIGHER_IS_BETTER, *model.top_k_metrics}),
+        "metric": str(model.metric),
+        "rising": sorted(str(metric) for metric in metrics if is_higher_better(metric)),
         "promote": isinstance(decision, Promote),
         "why": decision.why,
         "metrics": [(m.name, m.split, m.segment, m.value) for m in evaluation.metrics],
@@ -142,13 +145,13 @@ def _score_sample(model: CanvasModel, split: Split, runtime: Runtime) -> Outcome
     if split.group is not None:
         return with_entities(model, split.table, outcomes(split, runtime.predict(split.matrix)))
     step = max(1, len(split.label) // _SAMPLE_ROWS)
+    rows: Any = slice(None)
     if (entities := entity_ids(model, split.table)) is None:
-        return Outcomes(split.label[::step], runtime.predict(split.matrix[::step]))
-    keys = np.unique(entities)
-    step = min(step, len(keys) // _MIN_ROWS)
-    rows = np.isin(entities, keys[::step]) if step > 1 else slice(None)
-    scores = runtime.predict(split.matrix[rows])
-    return Outcomes(split.label[rows], scores, entity=entities[rows])
+        rows = slice(None, None, step)
+    elif (step := min(step, len(keys := np.unique(entities)) // _MIN_ROWS)) > 1:
+        rows = np.isin(entities, keys[::step])
+    sample = Outcomes(split.label, split.label, entity=entities, weight=split.weight).take(rows)
+    return sample.with_scores(runtime.predict(split.matrix[rows]))
 
 
 def date_range(split: Split, time_column: str) -> list[str | None]:
@@ -163,7 +166,7 @@ def date_range(split: Split, time_column: str) -> list[str | None]:
 
 
 def measure_segments(
-    rows: Outcomes, answer: Answer, segments: Mapping[str, Ints], metric: str
+    rows: Outcomes, answer: Answer, segments: Mapping[str, Ints], metric: AnyMetric
 ) -> dict[str, SegmentSize]:
     """Returns each segment's row count, and the margin of error of one metric."""
     return {
@@ -171,14 +174,14 @@ def measure_segments(
             "rows": len(indexes),
             "margin": bootstrap_margins(
                 segment_outcomes(rows, answer, indexes), answer, [metric]
-            ).get(metric),
+            ).get(str(metric)),
         }
         for name, indexes in segments.items()
     }
 
 
 def bootstrap_margins(
-    rows: Outcomes, answer: Answer, metrics: Collection[str] = (), of: int = 0
+    rows: Outcomes, answer: Answer, metrics: Collection[AnyMetric] = (), of: int = 0
 ) -> dict[str, float | None]:
     """Returns each metric's 95% margin of error, by bootstrapping with a fixed seed.
 
@@ -190,31 +193,31 @@ def bootstrap_margins(
         rows = rows.take(rows.label > 0)
     resample, fraction = _row_sampler(rows, np.random.default_rng(0))
     fraction *= share
-    functions, factor = METRIC_FUNCTIONS[answer.kind], _margin_factor(rows)
-    metric_functions = {name: functions[name] for name in metrics or functions}
-    if factor is None:
-        return dict.fromkeys(metric_functions)
-    samples = [resample() for _ in range(_BOOTSTRAP_SAMPLES)] if metric_functions else []
+    metrics = metrics or all_metrics(answer, ())
+    if (factor := _margin_factor(rows)) is None:
+        return dict.fromkeys(map(str, metrics))
+    samples = [resample() for _ in range(_BOOTSTRAP_SAMPLES)] if metrics else []
     widths: dict[str, float | None] = {}
-    for name, compute_metric in metric_functions.items():
-        values = [compute_metric(sample, answer) for sample in samples]
+    for metric in metrics:
+        name, values = str(metric), [measure(metric, sample, answer) for sample in samples]
         estimates = [value for value in values if value is not None]
         is_finite = bool(estimates) and np.isfinite(estimates).all()
         widths[name] = float(np.std(estimates) * np.sqrt(fraction) * factor) if is_finite else None
     return widths
 
 
-def paired_difference(a: Outcomes, b: Outcomes, answer: Answer, metric: str) -> tuple[float, float]:
+def paired_difference(
+    a: Outcomes, b: Outcomes, answer: Answer, metric: AnyMetric
+) -> tuple[float, float]:
     """Returns the metric difference ``b - a`` and its 95% margin of error.
 
     The bootstrap is paired, because a row that is hard for one model is hard for both.
     """
-    compute_metric = METRIC_FUNCTIONS[answer.kind][metric]
     (draw_a, fraction), (draw_b, _) = (
         _row_sampler(rows, np.random.default_rng(0)) for rows in (a, b)
     )
     pairs = [
-        (compute_metric(draw_a(), answer), compute_metric(draw_b(), answer))
+        (measure(metric, draw_a(), answer), measure(metric, draw_b(), answer))
         for _ in range(_BOOTSTRAP_SAMPLES)
     ]
     deltas = [
@@ -222,7 +225,7 @@ def paired_difference(a: Outcomes, b: Outcomes, answer: Answer, metric: str) -> 
         for value_a, value_b in pairs
         if value_a is not None and value_b is not None
     ]
-    full_scores = compute_metric(a, answer), compute_metric(b, answer)
+    full_scores = measure(metric, a, answer), measure(metric, b, answer)
     factor = _margin_factor(a)
     if full_scores[0] is None or full_scores[1] is None or not deltas or factor is None:
         raise BadInput(f"{metric} cannot be measured on these rows", "Use different rows.")

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, fields
 from typing import Any
 
 from tondo.features.errors import BadInput, Conflict, DamagedData
+from tondo.training.definition.metric_names import is_rising
 from tondo.training.results import ModelInputs, ModelOrigin
 
 _DIGEST_PATTERN = re.compile(r"[0-9a-f]{64}")
@@ -103,6 +104,10 @@ class ModelVersion:
         """Returns a metric's value, or None if it was not measured."""
         key = (name, split, segment)
         return next((m.value for m in self.metrics if (m.name, m.split, m.segment) == key), None)
+
+    def is_higher_better(self, name: str) -> bool:
+        """Whether one of the version's metrics improves as it rises. Runs no project code."""
+        return self.inputs.get("better", {}).get(name) == "higher" or is_rising(name)
 
     @property
     def primary(self) -> float | None:

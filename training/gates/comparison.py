@@ -17,10 +17,12 @@ from tondo.features.values.naming import did_you_mean
 from tondo.features.values.number_text import format_score
 from tondo.training import steps
 from tondo.training.candidates.run_candidates import rival_outcomes
-from tondo.training.canvas import CanvasModel
+from tondo.training.canvas import CanvasModel, Gates
 from tondo.training.checks.target_remarks import CHAMPION_TOLERANCE, weak_target_remarks
 from tondo.training.dataset import Dataset, Split, TrainingFrame, label_values
+from tondo.training.definition.metrics import AnyMetric, is_higher_better
 from tondo.training.gates.learned_rows import SeenRows
+from tondo.training.gates.parts import worse_part
 from tondo.training.gates.promotion import MarginFunction, MetricValues, no_margin
 from tondo.training.package import Package
 from tondo.training.package.answer import Answer
@@ -30,7 +32,7 @@ from tondo.training.progress import Progress
 from tondo.training.rows.spine import LABEL
 from tondo.training.scoring.evaluation import Evaluation, outcomes
 from tondo.training.scoring.jackknife import Predictions
-from tondo.training.scoring.metrics import HIGHER_IS_BETTER, Outcomes, compute_metrics
+from tondo.training.scoring.metrics import Outcomes, compute_metrics
 from tondo.training.scoring.paired import jackknife_groups, significance_margin
 from tondo.training.scoring.retrieval import evaluation_runtime, retrieval_items
 from tondo.training.steps import RunContext
@@ -69,7 +71,13 @@ def evaluate_baseline(context: RunContext, service: str, frame: TrainingFrame) -
     """Trains the same model on another service and evaluates it, without registering it."""
     context.report(Progress(f"baseline {service}"))
     model = replace(
-        context.model, service=service, columns=None, segments=(), without=(), offset=""
+        context.model,
+        service=service,
+        columns=None,
+        segments=(),
+        without=(),
+        offset="",
+        gates=Gates(),
     )
     folder = context.folder / "baselines" / service
     folder.mkdir(parents=True, exist_ok=True)
@@ -94,6 +102,7 @@ class Comparison:
         flattered: The champion's possibly inflated metrics, if it may have seen the test
             rows. A candidate that matches them passes, but a worse score proves nothing.
         margin: Returns the margin of error for a metric difference.
+        worse_part: Why ``each_segment`` or ``each_output`` holds the candidate.
     """
 
     champion: MetricValues | None = None
@@ -103,6 +112,7 @@ class Comparison:
     flattered: MetricValues | None = None
     margin: MarginFunction = no_margin
     remarks: tuple[Finding, ...] = ()
+    worse_part: str = ""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -120,12 +130,17 @@ class Champion:
 
 
 def compare_with_champion(
-    model: CanvasModel, dataset: Dataset, scores: Floats, champion: Champion
+    model: CanvasModel,
+    dataset: Dataset,
+    scores: Floats,
+    champion: Champion,
+    segments: Mapping[str, Ints] | None = None,
 ) -> Comparison:
     """Evaluates the champion on the candidate's test rows, using the champion's features.
 
     ``scores`` contains the candidate's predictions. A timeout or outage raises Unavailable, so that
-    transient failures never determine the gate result.
+    transient failures never determine the gate result. ``segments`` are the indexes of the
+    test rows, for ``Gates(each_segment=…)``.
 
     A champion that was refitted on all rows is represented by its held-out model. The refit knows
     most of the test rows, and on the rest it has the advantage of newer data than the candidate.
@@ -162,13 +177,15 @@ def compare_with_champion(
     except CodeFailed as error:
         return Comparison(problem=str(error).partition("\n")[0])
     if problem:
-        return Comparison(
-            problem=problem,
-            flattered=compute_metrics(champion_outcomes, champion_answer, model.top_k_metrics),
-        )
-    champion_predictions = Predictions(champion_outcomes.take(unseen_indexes), champion_answer)
-
-    return _compare_predictions(model, dataset, candidate, champion_predictions, unseen_indexes)
+        unseen_indexes = np.arange(row_count)
+        candidate = Predictions(outcomes(test, scores), answer)
+    rival = Predictions(champion_outcomes.take(unseen_indexes), champion_answer)
+    part = worse_part(model, test.table, unseen_indexes, candidate, rival, segments or {})
+    if problem:
+        flattered = compute_metrics(champion_outcomes, champion_answer, model.declared_metrics)
+        return Comparison(problem=problem, flattered=flattered, worse_part=part)
+    comparison = _compare_predictions(model, dataset, candidate, rival, unseen_indexes)
+    return replace(comparison, worse_part=part)
 
 
 def _compare_predictions(
@@ -181,7 +198,7 @@ def _compare_predictions(
     """Compares two models on the test rows that the champion was not trained on."""
     answer, test, row_count = dataset.answer, dataset.test, len(dataset.test.label)
 
-    def compute_margin(metric: str) -> float:
+    def compute_margin(metric: AnyMetric) -> float:
         if (level := model.gates.significance) is None:
             return 0.0
         groups = jackknife_groups(model, test.table)[unseen_indexes]
@@ -189,11 +206,11 @@ def _compare_predictions(
 
     comparison = Comparison(
         compute_metrics(
-            champion_predictions.outcomes, champion_predictions.answer, model.top_k_metrics
+            champion_predictions.outcomes, champion_predictions.answer, model.declared_metrics
         ),
         margin=compute_margin,
     )
-    if answer.kind == "values":
+    if answer.kind == "values" and model.gates.each_output is None:
         rows, champion_scores = candidate.outcomes, champion_predictions.outcomes.score
         remarks = weak_target_remarks(
             answer.names,
@@ -202,6 +219,7 @@ def _compare_predictions(
             "the champion",
             champion_scores,
             CHAMPION_TOLERANCE,
+            rows.weight,
         )
         comparison = replace(comparison, remarks=tuple(remarks))
     if len(unseen_indexes) == row_count:
@@ -212,20 +230,22 @@ def _compare_predictions(
     )
     return replace(
         comparison,
-        candidate=compute_metrics(candidate.outcomes, answer, model.top_k_metrics),
+        candidate=compute_metrics(candidate.outcomes, answer, model.declared_metrics),
         note=note,
     )
 
 
 def decline_remark(
-    primary_metric: str, current_metrics: MetricValues, recorded_metrics: MetricValues
+    primary_metric: AnyMetric, current_metrics: MetricValues, recorded_metrics: MetricValues
 ) -> Finding | None:
     """Returns a warning if the champion scores so badly that the label may have changed, or None.
 
     ``current_metrics`` contains the champion's metrics on the candidate's test rows, and
     ``recorded_metrics`` contains its original test metrics.
     """
-    for metric in ("auc", primary_metric):
+    # Doubling says nothing about a metric on an unknown scale, or about one that is mostly noise.
+    has_scale = isinstance(primary_metric, str) and primary_metric != "calibration_error"
+    for metric in ("auc", *([str(primary_metric)] if has_scale else [])):
         value, old_value = current_metrics.get(metric), recorded_metrics.get(metric)
         if value is not None and _has_collapsed(metric, value, old_value):
             detail = (
@@ -252,7 +272,7 @@ def _has_collapsed(metric: str, value: float, old_value: float | None) -> bool:
         return value < min((old_value + 0.5) / 2, old_value - _AUC_NOISE)
     if old_value is None:
         return False
-    return value < old_value / 2 if metric in HIGHER_IS_BETTER else value > 2 * old_value
+    return value < old_value / 2 if is_higher_better(metric) else value > 2 * old_value
 
 
 def unseen_rows(model: CanvasModel, test: Split, seen_rows: SeenRows | None) -> tuple[Ints, bool]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 import numpy.typing as npt
@@ -12,16 +12,18 @@ import pyarrow as pa
 from tondo.features.values.number_text import format_score
 from tondo.training.canvas import CanvasModel, Gates
 from tondo.training.dataset import Dataset, Split
+from tondo.training.definition.metrics import AnyMetric, Metric
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
 from tondo.training.rows.groups import retrieved_mask
-from tondo.training.rows.training_rows import concat_splits, recency_weights
+from tondo.training.rows.training_rows import concat_splits, training_weights
 from tondo.training.scoring.jackknife import Predictions
-from tondo.training.scoring.metrics import Outcomes, quantile_levels
+from tondo.training.scoring.metrics import Outcomes, measure, quantile_levels
 from tondo.training.scoring.paired import (
     compute_lead,
     is_significant,
     jackknife_groups,
+    metric_improvement,
     resampled_entity,
 )
 from tondo.training.scoring.scores import popularity_ranks
@@ -30,6 +32,8 @@ CONSTANT_NAME = "a constant prediction"
 _SIGNIFICANCE_LEVEL = 0.05
 """The significance level for the comparison with a constant."""
 _RELATIVE_TOLERANCE = 1e-6
+_SEARCH_ROWS, _SEARCH_LEVELS = 10_000, np.linspace(0, 1, 21)
+"""The rows and quantiles among which the best constant is searched if no formula gives it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,12 +51,25 @@ class ConstantCheck:
 class RandomBaseline(Predictions):
     """A stratified random baseline, which has the best macro F1 possible without features."""
 
-    def metric(self, name: str, rows: Ints | None = None) -> float | None:
+    def metric(self, metric: AnyMetric, rows: Ints | None = None) -> float | None:
         """Returns the expected macro F1, computed analytically to avoid sampling noise."""
-        labels = self.outcomes.label if rows is None else self.outcomes.label[rows]
-        valid_labels = labels[labels >= 0]
-        fraction = len(valid_labels) / len(labels)
+        outcomes = self.outcomes if rows is None else self.outcomes.take(rows)
+        if outcomes.weight is not None:
+            outcomes = outcomes.take(outcomes.weight > 0)
+        if not len(labels := outcomes.label):
+            return None
+        fraction = float(np.average(labels >= 0, weights=outcomes.weight))
         return 2 * fraction / (1 + fraction) / len(np.unique(labels))
+
+
+def for_baselines(model: CanvasModel) -> CanvasModel:
+    """Returns the model with the metric in which it must beat predictions without features.
+
+    The overall rate is perfectly calibrated, so the calibration error gives way to the log loss.
+    """
+    if model.metric != "calibration_error":
+        return model
+    return replace(model, metric="logloss", metrics=(model.metric, *model.metrics))
 
 
 def check_against_constant(
@@ -67,6 +84,7 @@ def check_against_constant(
     scores, or None if it was trained on those rows, and is called only if the test result is not
     significant.
     """
+    model = for_baselines(model)
     metric, answer = model.metric, dataset.answer
     candidate = _combine_predictions(answer, [dataset.test], test_scores)
     value = candidate.metric(metric)
@@ -121,15 +139,21 @@ def best_constant(model: CanvasModel, dataset: Dataset) -> Predictions:
     was trained on. For macro F1, the baseline is random guessing, which beats any constant.
     """
     metric, answer, test = model.metric, dataset.answer, dataset.test
-    unweighted_scores = (
-        constant_scores(answer, metric, split.label, test.label)
+    plain_scores = (
+        constant_scores(answer, metric, split.label, test.label, split.weight)
         for split in (dataset.train, dataset.validate)
     )
     baselines = [
         _build_baseline(metric, answer, [test], scores)
-        for scores in (*unweighted_scores, _learned_constant(model, dataset))
+        for scores in (*plain_scores, _learned_constant(model, dataset))
     ]
-    return max(baselines, key=lambda baseline: compute_lead(metric, baseline, baselines[0]))
+    return baselines[_best_index(metric, [each.metric(metric) for each in baselines])]
+
+
+def _best_index(metric: AnyMetric, values: Sequence[float | None]) -> int:
+    """Returns the index of the first best value. An undefined value is the worst."""
+    gains = [-np.inf if each is None else metric_improvement(metric, each, 0) for each in values]
+    return max(range(len(gains)), key=gains.__getitem__)
 
 
 def _learned_constant(model: CanvasModel, dataset: Dataset) -> Floats:
@@ -138,12 +162,12 @@ def _learned_constant(model: CanvasModel, dataset: Dataset) -> Floats:
 
 
 def _fit_constant(model: CanvasModel, answer: Answer, train: Split, scored: Split) -> Floats:
-    weights = recency_weights(model, train)
+    weights = training_weights(model, train)
     return constant_scores(answer, model.metric, train.label, scored.label, weights)
 
 
 def _build_baseline(
-    metric: str, answer: Answer, splits: Sequence[Split], scores: Floats
+    metric: AnyMetric, answer: Answer, splits: Sequence[Split], scores: Floats
 ) -> Predictions:
     if retrieved_mask(splits[0].table) is not None:  # ties would keep the retrieval's order
         scores = np.random.default_rng(0).random(len(scores))
@@ -152,7 +176,11 @@ def _build_baseline(
 
 
 def constant_scores(
-    answer: Answer, metric: str, train_labels: Floats, labels: Floats, weights: Floats | None = None
+    answer: Answer,
+    metric: AnyMetric,
+    train_labels: Floats,
+    labels: Floats,
+    weights: Floats | None = None,
 ) -> Floats:
     """Fits the best constant to the ``train_labels`` labels and returns one prediction per label.
 
@@ -172,7 +200,34 @@ def constant_scores(
         value = _quantiles(train_labels, [0.5], weights)[0]
     else:
         value = np.average(train_labels, axis=0, weights=weights)
+    if searches_constant(answer.kind, metric):
+        value = _search_constant(answer, metric, train_labels, weights, value)
     return np.full(answer.shape(len(labels)), value, np.float64)
+
+
+def searches_constant(kind: str, metric: AnyMetric) -> bool:
+    """Whether the best constant is found by trying several, because no formula gives it."""
+    is_unknown = metric == "mape" or isinstance(metric, Metric)
+    return is_unknown and kind in ("probability", "value", "values")
+
+
+def _search_constant(
+    answer: Answer, metric: AnyMetric, labels: Floats, weights: Floats | None, start: Floats
+) -> Floats:
+    """Returns the best of ``start`` and the labels' quantiles, or of evenly spaced rates."""
+    if isinstance(metric, Metric) and not metric.supports_weights:  # only a half_life gave them
+        weights = None
+    rows = Outcomes(labels, labels, weight=weights)
+    if len(labels) > _SEARCH_ROWS:
+        rows = rows.take(np.random.default_rng(0).integers(0, len(labels), _SEARCH_ROWS))
+    constants = [start]
+    if answer.kind == "probability":
+        constants += [*np.clip(_SEARCH_LEVELS, 0.001, 0.999)]
+    else:
+        constants += [*np.quantile(rows.label, _SEARCH_LEVELS, axis=0)]
+    shape = answer.shape(len(rows.label))
+    values = [measure(metric, rows.with_scores(np.full(shape, each)), answer) for each in constants]
+    return constants[_best_index(metric, values)]
 
 
 def _quantiles(values: Floats, fractions: npt.ArrayLike, weights: Floats | None) -> Floats:
@@ -191,7 +246,9 @@ def _combine_predictions(answer: Answer, splits: Sequence[Split], scores: Floats
     ]
     labels = np.concatenate([split.label for split in splits])
     masks = [mask for split in splits if (mask := retrieved_mask(split.table)) is not None]
-    rows = Outcomes(labels, scores, np.concatenate(queries) if queries else None)
+    weights = [weight for split in splits if (weight := split.weight) is not None]
+    group = np.concatenate(queries) if queries else None
+    rows = Outcomes(labels, scores, group, weight=np.concatenate(weights) if weights else None)
     return Predictions(rows.listing(np.concatenate(masks) if masks else None), answer)
 
 

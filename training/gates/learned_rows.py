@@ -29,6 +29,7 @@ from tondo.training.gates.import_leakage import version_training_cutoff
 from tondo.training.results import ModelInputs
 from tondo.training.rows.groups import RETRIEVED
 from tondo.training.rows.spine import KNOWN_AT, LABEL
+from tondo.training.rows.weights import WEIGHT
 
 Mask = npt.NDArray[np.bool_]
 TRAINING_CUTOFF_KEY: Final = "learned_until"
@@ -159,7 +160,7 @@ def identity_columns(spine: pa.Table, rows: pa.Table) -> list[str]:
         field.name
         for field in spine.schema
         if field.name in rows.column_names
-        and field.name not in (LABEL, KNOWN_AT, RETRIEVED, ARRIVAL_COLUMN)
+        and field.name not in (LABEL, WEIGHT, KNOWN_AT, RETRIEVED, ARRIVAL_COLUMN)
         and not pa.types.is_nested(field.type)
     ]
 

@@ -13,7 +13,12 @@ from tondo.features.values.number_text import format_score
 from tondo.training.canvas import CanvasModel, Gates
 from tondo.training.dataset import Dataset
 from tondo.training.definition.naive_rules import NAIVE_KINDS
-from tondo.training.gates.constant import CONSTANT_NAME, best_constant, constant_scores
+from tondo.training.gates.constant import (
+    CONSTANT_NAME,
+    best_constant,
+    constant_scores,
+    for_baselines,
+)
 from tondo.training.head_start import result_of
 from tondo.training.naive.history import LabelHistory, Rule
 from tondo.training.naive.knowledge import entity_keys, key_columns, label_history
@@ -22,7 +27,7 @@ from tondo.training.package.arrays import Floats
 from tondo.training.results import NaiveScore
 from tondo.training.rows.labeled_spine import read_times
 from tondo.training.rows.spine import KNOWN_AT, LABEL
-from tondo.training.rows.training_rows import recency_weights
+from tondo.training.rows.training_rows import training_weights
 from tondo.training.scoring.jackknife import Predictions
 from tondo.training.scoring.metrics import Outcomes
 from tondo.training.scoring.paired import compute_lead, is_significant, jackknife_groups
@@ -55,6 +60,8 @@ def check_against_rules(
     ``labeled_rows`` are all rows of the spine with ``KNOWN_AT``, or None if that time is unknown.
     The splits would not do, since the gaps between them have the newest labels that a row can use.
     """
+    if (rival := for_baselines(model)) is not model:  # its value is not the primary metric's
+        return replace(check_against_rules(rival, dataset, test_scores, labeled_rows), best=None)
     metric, answer, test = model.metric, dataset.answer, dataset.test
     if answer.kind not in NAIVE_KINDS or answer.kind != model.answer_kind:
         return NaiveCheck()
@@ -68,14 +75,17 @@ def check_against_rules(
     if (best := result_of(best_rule, model, dataset, labeled_rows)) is None:
         return check
     rule, scores = best
-    naive, candidate = (Predictions(Outcomes(test.label, s), answer) for s in (scores, test_scores))
+    naive, candidate = (
+        Predictions(Outcomes(test.label, s, weight=test.weight), answer)
+        for s in (scores, test_scores)
+    )
     if compute_lead(metric, naive, constant) <= 0:
         return check
     value, groups = naive.metric(metric) or 0.0, jackknife_groups(model, test.table)
     check = NaiveCheck({"rule": rule.describe(), "value": value})
     lead, level = compute_lead(metric, naive, candidate), model.gates.significance or _DEFAULT_LEVEL
-    if (model.gates.naive and lead > _LARGE_LOSS * value) or (
-        lead > _RELATIVE_TOLERANCE * value
+    if (model.gates.naive and lead > _LARGE_LOSS * abs(value)) or (
+        lead > _RELATIVE_TOLERANCE * abs(value)
         and is_significant(metric, naive, candidate, groups, level)
     ):
         return replace(
@@ -94,7 +104,7 @@ def best_rule(
     if answer.kind not in NAIVE_KINDS or _skip_reason(model, dataset, labeled_rows):
         return None
     history, keys = _history(model, dataset, labeled_rows), entity_keys(model, dataset.plan)
-    train, weights = dataset.train, recency_weights(model, dataset.train)
+    train, weights = dataset.train, training_weights(model, dataset.train)
     fallback = constant_scores(answer, metric, train.label, train.label[:1], weights)[0]
     rule = choose_rule(model, history, keys, train.table, dataset.validate.table, fallback)
     if rule is None:

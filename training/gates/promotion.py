@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from tondo.features.values.number_text import format_score
 from tondo.training.canvas import Gates
-from tondo.training.scoring.metrics import HIGHER_IS_BETTER
+from tondo.training.definition.metrics import AnyMetric, Metric, is_higher_better
 
 MetricValues = Mapping[str, float | None]
-MarginFunction = Callable[[str], float]
-"""A function that returns the margin of error for a difference in the named metric."""
+MarginFunction = Callable[[AnyMetric], float]
+"""A function that returns the margin of error for a difference in a metric."""
 _LOG_LOSS = "logloss"
 _LOG_LOSS_NOISE = 0.01
 """The absolute log loss increase that is always tolerated, even for near-perfect models."""
@@ -35,7 +35,7 @@ class Hold:
 Decision = Promote | Hold
 
 
-def no_margin(metric: str) -> float:
+def no_margin(metric: AnyMetric) -> float:
     """Returns a zero margin, so that every metric difference counts."""
     return 0.0
 
@@ -44,7 +44,7 @@ def decide(
     candidate: MetricValues,
     champion: MetricValues | None,
     gates: Gates,
-    primary: str,
+    primary: AnyMetric,
     not_compared: str = "",
     unfit: str = "",
     most_lost: float = math.inf,
@@ -52,6 +52,8 @@ def decide(
     compared: MetricValues | None = None,
     rows: str = "the same rows",
     margin: MarginFunction = no_margin,
+    metrics: Sequence[AnyMetric] = (),
+    worse_part: str = "",
 ) -> Decision:
     """Checks the candidate's test metrics against the gates, stopping at the first failure.
 
@@ -59,24 +61,26 @@ def decide(
         candidate: The candidate's test metrics.
         champion: The champion's metrics on the same rows. If None, only absolute gates apply.
         gates: The requirements to check.
-        primary: The name of the primary metric.
+        primary: The primary metric.
         not_compared: The reason the champion could not be evaluated. Holds the candidate.
         unfit: The reason the candidate's metrics are meaningless. Holds the candidate.
         most_lost: The maximum relative regression in the primary metric, regardless of gates.
         compared: The candidate's metrics on the compared rows, if these are a subset.
         rows: A description of the compared rows, for messages.
         margin: Returns the regression that is tolerated as chance.
+        metrics: The model's other metrics, which the gates may limit.
+        worse_part: Why a segment or an output is worse than the champion's. Holds the candidate.
     """
     if unfit:
         return Hold(unfit)
-    value = candidate.get(primary)
+    value = candidate.get(str(primary))
     if value is None:
-        return Hold(f"{primary} cannot be measured: the test period contains only one class")
+        return Hold(f"{primary} cannot be measured: {_why_undefined(primary)}")
     if not math.isfinite(value):
         return Hold(f"{primary} is {value}: some predictions are NaN or infinite")
-    if problem := next(_failed_gates(candidate, value, gates, primary), ""):
+    if problem := next(_failed_gates(candidate, value, gates, primary, metrics), ""):
         return Hold(problem)
-    champion_value = champion.get(primary) if champion else None
+    champion_value = champion.get(str(primary)) if champion else None
     if champion_value is not None and not math.isfinite(champion_value):
         not_compared = (
             f"its {primary} is {champion_value} because some predictions are NaN or infinite"
@@ -89,15 +93,15 @@ def decide(
             "compare with"
         )
     candidate = compared or candidate
-    value = candidate.get(primary) or 0.0
-    loss = champion_value - value if primary in HIGHER_IS_BETTER else value - champion_value
+    value = candidate.get(str(primary)) or 0.0
+    loss = champion_value - value if is_higher_better(primary) else value - champion_value
     regression_message = (
         f"{primary} {format_score(value)} is worse than the champion's "
         f"{format_score(champion_value)} "
         f"on {rows}"
     )
     is_worse = _is_worse(
-        value, champion_value - gates.max_loss * (1 if primary in HIGHER_IS_BETTER else -1), primary
+        value, champion_value - gates.max_loss * (1 if is_higher_better(primary) else -1), primary
     )
     noise_margin = margin(primary) if is_worse else 0.0
     if is_worse and not loss <= gates.max_loss + noise_margin:
@@ -115,6 +119,8 @@ def decide(
         return Hold(
             f"{regression_message} by more than the {most_lost:.0%} limit for this platform"
         )
+    if worse_part:
+        return Hold(worse_part)
     reason = (
         f"{primary} {format_score(value)} against the champion's {format_score(champion_value)} "
         f"on {rows}"
@@ -123,7 +129,11 @@ def decide(
 
 
 def _failed_gates(
-    candidate: MetricValues, value: float, gates: Gates, metric: str
+    candidate: MetricValues,
+    value: float,
+    gates: Gates,
+    metric: AnyMetric,
+    others: Sequence[AnyMetric],
 ) -> Iterator[str]:
     """Yields a message for each absolute gate that the candidate fails."""
     if gates.min_primary is not None and _is_worse(value, gates.min_primary, metric):
@@ -132,6 +142,21 @@ def _failed_gates(
     if bound is not None and (error is None or not error <= bound):
         status = "could not be measured" if error is None else f"is {format_score(error)}"
         yield f"calibration error {status}, but the gate allows at most {format_score(bound)}"
+    for each in (metric, *others):
+        if (limit := (gates.limits or {}).get(str(each))) is None:
+            continue
+        if (other_value := candidate.get(str(each))) is None:
+            yield f"{each} could not be measured, but the gates limit it to {format_score(limit)}"
+        elif _is_worse(other_value, limit, each):
+            yield f"{each} {format_score(other_value)} fails the gate of {format_score(limit)}"
+
+
+def _why_undefined(metric: AnyMetric) -> str:
+    if isinstance(metric, Metric):
+        return "it has no value for the test rows"
+    return (
+        "all test labels are 0" if metric == "mape" else "the test period contains only one class"
+    )
 
 
 def _check_log_loss_gate(
@@ -160,6 +185,6 @@ def _check_log_loss_gate(
     )
 
 
-def _is_worse(value: float, bound: float, metric: str) -> bool:
+def _is_worse(value: float, bound: float, metric: AnyMetric) -> bool:
     """Returns whether a value is worse than a bound. NaN is always worse."""
-    return not (value >= bound if metric in HIGHER_IS_BETTER else value <= bound)
+    return not (value >= bound if is_higher_better(metric) else value <= bound)

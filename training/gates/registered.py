@@ -50,7 +50,9 @@ def judge_registered(
         return None if model.refit is True else predict(replace(dataset, test=dataset.validate))
 
     scores = predict(dataset)
-    metrics = compute_metrics(outcomes(dataset.test, scores), dataset.answer, model.top_k_metrics)
+    metrics = compute_metrics(
+        outcomes(dataset.test, scores), dataset.answer, model.declared_metrics
+    )
     verdict = judge(model, inputs, dataset, Scores(scores, metrics, score_validation))
     if is_flattered and inputs.champion and not isinstance(verdict.decision, Hold):
         why = (

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
@@ -17,9 +17,11 @@ from tondo.training.gates.constant import check_against_constant
 from tondo.training.gates.import_leakage import describe_test_overlap, import_leakage_warning
 from tondo.training.gates.naive import check_against_rules
 from tondo.training.gates.promotion import Decision, Hold, MetricValues, Promote, decide
-from tondo.training.package.arrays import Floats, Matrix
+from tondo.training.package.arrays import Floats, Ints, Matrix
 from tondo.training.package.child import with_retries
 from tondo.training.results import NaiveScore
+from tondo.training.scoring.joined_segments import join_segments
+from tondo.training.scoring.segments import segment_rows
 
 if TYPE_CHECKING:
     from tondo.training.run import RunInputs
@@ -30,11 +32,13 @@ class Scores:
     """A candidate's predictions for the test rows, and their metrics.
 
     ``validation`` returns those for the validation rows, or None if it was trained on them.
+    ``joined_segments`` are the result of ``join_segments``, if the caller has it already.
     """
 
     test: Floats
     metrics: MetricValues
     validation: Callable[[], Floats | None] = lambda: None
+    joined_segments: Mapping[str, Ints] | None = None
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -59,7 +63,7 @@ def judge(model: CanvasModel, inputs: RunInputs, dataset: Dataset, scores: Score
     """Compares a candidate with a constant, the naive rules, its limits and the champion."""
     constant_check = check_against_constant(model, dataset, scores.test, scores.validation)
     naive_check = check_against_rules(model, dataset, scores.test, inputs.labeled_rows)
-    comparison = _compare(model, inputs, dataset, scores.test)
+    comparison = _compare(model, inputs, dataset, scores)
     apply_gates = partial(
         decide,
         scores.metrics,
@@ -68,6 +72,8 @@ def judge(model: CanvasModel, inputs: RunInputs, dataset: Dataset, scores: Score
         unfit=_missing_features_problem(dataset)
         or describe_test_overlap(model.parameters, dataset, model.spine.time),
         most_lost=inputs.most_lost,
+        metrics=model.metrics,
+        worse_part=comparison.worse_part,
     )
     alone = apply_gates(None)
     decision = apply_gates(
@@ -93,7 +99,7 @@ def judge(model: CanvasModel, inputs: RunInputs, dataset: Dataset, scores: Score
     return Verdict(decision, alone, comparison, naive_check.best, bool(uselessness), (*remarks,))
 
 
-def _compare(model: CanvasModel, inputs: RunInputs, dataset: Dataset, scores: Floats) -> Comparison:
+def _compare(model: CanvasModel, inputs: RunInputs, dataset: Dataset, scores: Scores) -> Comparison:
     if inputs.champion is None:
         return Comparison()
     if inputs.label_change:
@@ -104,7 +110,14 @@ def _compare(model: CanvasModel, inputs: RunInputs, dataset: Dataset, scores: Fl
         return Comparison(problem=inputs.recommender.champion_problem)
     ranks = inputs.recommender.champion_ranks if inputs.recommender else None
     champion = Champion(inputs.champion, inputs.champion_learned, inputs.join, ranks)
-    return with_retries(lambda: compare_with_champion(model, dataset, scores, champion))
+    segments: dict[str, Ints] = {}
+    if model.gates.each_segment is not None:
+        if (joined := scores.joined_segments) is None:
+            joined = join_segments(model, dataset, inputs.segment_plan, inputs.join)
+        segments = {**segment_rows(model, dataset.plan, dataset.test.table), **joined}
+    return with_retries(
+        lambda: compare_with_champion(model, dataset, scores.test, champion, segments)
+    )
 
 
 def _missing_features_problem(dataset: Dataset) -> str:

@@ -11,9 +11,9 @@ import numpy as np
 
 from tondo.features.values.number_text import format_score
 from tondo.training.canvas import CanvasModel
+from tondo.training.definition.metrics import is_higher_better
 from tondo.training.gates.promotion import Decision, Hold, Promote, decide
 from tondo.training.package.arrays import Floats, Ints
-from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 
 METRICS = ("logloss", "exact_match")
 
@@ -90,7 +90,7 @@ def apply_gates(
 
     ``comparison`` is "" if there is no champion, or says why it could not be compared.
     """
-    metric, metrics = model.metric, candidate.metrics()
+    metric, metrics = str(model.metric), candidate.metrics()
     if isinstance(comparison, str):
         decision = decide(metrics, None, model.gates, metric, comparison)
     else:
@@ -103,7 +103,7 @@ def apply_gates(
             most_lost=most_lost,
             compared=comparison.candidate.metrics(),
             rows=comparison.rows,
-            margin=lambda name: noise_margin(model, *pair, name),
+            margin=lambda name: noise_margin(model, *pair, str(name)),
         )
     margin = noise_margin(model, candidate, base, metric)
     if isinstance(decision, Promote) and (reason := _not_better(metric, metrics, base, margin)):
@@ -115,7 +115,7 @@ def _not_better(
     metric: str, metrics: Mapping[str, float | None], base: Outcomes, margin: float
 ) -> str:
     value, base_value = metrics[metric] or 0.0, base.metrics()[metric] or 0.0
-    gain = value - base_value if metric in HIGHER_IS_BETTER else base_value - value
+    gain = value - base_value if is_higher_better(metric) else base_value - value
     if gain > margin:
         return ""
     return (

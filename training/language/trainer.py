@@ -66,7 +66,7 @@ class LanguageTrainer(ResumableTrainer):
             model.parameters.values(), weight_decay=settings.weight_decay, foreach=True
         )
         best = _restore(model, optimizer, start) if start.rounds else {}
-        checkpoint, curve = start, list(start.curve.get(job.metric, ()))
+        checkpoint, curve = start, list(start.curve.get(str(job.metric), ()))
         for step in range(start.rounds + 1, job.rounds + 1):
             if should_stop(checkpoint, job):
                 break
@@ -79,7 +79,7 @@ class LanguageTrainer(ResumableTrainer):
                 if best_round(curve, job.metric) == len(curve) - 1:
                     best = {name: p.detach().cpu().clone() for name, p in model.parameters.items()}
             if is_urgent(step) or is_due:
-                curves = {job.metric: tuple(curve)} if curve else {}
+                curves = {str(job.metric): tuple(curve)} if curve else {}
                 save(checkpoint := Checkpoint(_serialize(model, optimizer, best), step, curves))
         return checkpoint
 
@@ -88,7 +88,7 @@ class LanguageTrainer(ResumableTrainer):
     ) -> FittedModel:
         best = _part(safetensors.torch.load(last.model), "best")
         steps = min(
-            (best_round(last.curve[job.metric], job.metric) + 1) * job.report_every, job.rounds
+            (best_round(last.curve[str(job.metric)], job.metric) + 1) * job.report_every, job.rounds
         )
         weights = safetensors.torch.save(best)
         return FittedModel(

@@ -14,6 +14,7 @@ from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
 from tondo.training.rows.labeled_spine import read_times
 from tondo.training.rows.spine import LABEL
+from tondo.training.rows.weights import row_weights
 from tondo.training.scoring.jackknife import Predictions
 from tondo.training.scoring.metrics import Outcomes
 from tondo.training.scoring.paired import compute_lead, is_significant, jackknife_groups
@@ -37,11 +38,12 @@ def choose_rule(
     """
     validate = _sample(validate)
     labels, answer = validate[LABEL].to_numpy(), Answer(model.answer_kind)
-    reference = Predictions(Outcomes(labels, np.full(len(labels), constant)), answer)
+    rows = Outcomes(labels, np.full(len(labels), constant), weight=row_weights(validate))
+    reference = Predictions(rows, answer)
     best_rule, best = None, reference
     for rule in _candidates(history, keys, train):
         scores = rule_scores(model, history, rule, train, validate, constant)
-        predictions = Predictions(Outcomes(labels, scores), answer)
+        predictions = Predictions(rows.with_scores(scores), answer)
         if compute_lead(model.metric, predictions, best) > 0:
             best_rule, best = rule, predictions
     if best_rule is None:

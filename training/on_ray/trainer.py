@@ -32,6 +32,7 @@ from tondo.features.system.storage import copy_recursive
 from tondo.training.definition.task_options import minimum_workers
 from tondo.training.errors import TrainingError, WorkerDidNotStart
 from tondo.training.on_ray.checkpoint_index import CheckpointIndex
+from tondo.training.on_ray.metric_code import send_code_along
 from tondo.training.on_ray.worker_store import (
     FileWorkerStore,
     PreemptionNotice,
@@ -108,6 +109,7 @@ class RayTrainer(Trainer):
         store.remove(_ERROR_KEY)
         job = replace(job, memory=job.memory or int(self._options["memory"]))
         scaling = self._scaling_config(job)
+        send_code_along(job.metric)
         with (
             open_share(self._exchange) as share,
             _ray_train_environment(),

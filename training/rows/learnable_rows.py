@@ -21,6 +21,7 @@ from tondo.training.dataset import Dataset, refit_mask, split_rows
 from tondo.training.errors import NoRows
 from tondo.training.package.columns import output_types
 from tondo.training.rows.spine import LABEL, build_spine, complete_rows, spine_columns, spine_table
+from tondo.training.rows.weights import row_weights
 from tondo.training.splits import RollingSplit
 
 
@@ -52,7 +53,7 @@ def check_excluded_columns(model: CanvasModel, plan: ServicePlan) -> None:
 def check_rows(model: CanvasModel, spine: pa.Table) -> None:
     """Raises BadInput if the rows are unsuitable for training or evaluating the model.
 
-    Checks for empty splits, infinite labels, and splits with only one label value.
+    Checks for empty splits, infinite labels, invalid weights, and splits with only one label value.
     """
     splits = split_rows(model, spine)
     for name, split in splits.items():
@@ -65,13 +66,18 @@ def check_rows(model: CanvasModel, spine: pa.Table) -> None:
                 f"{model.family}: {infinite_count:,} labels in the {name} split are infinite",
                 "Filter out those rows with where=… in the spine.",
             )
+        if (weights := row_weights(split)) is not None and not weights.any():
+            raise BadInput(
+                f"{model.family}: all {len(weights):,} rows of the {name} split have the weight 0",
+                "Check Spine(weight=…) and the split.",
+            )
     if "imported" not in model.parameters:
         _check_label_not_constant(
             model, "training", splits["train"], "Training requires at least two distinct labels."
         )
-    if model.metric == "auc":
+    if name := {"auc": "AUC", "average_precision": "Average precision"}.get(str(model.metric), ""):
         _check_label_not_constant(
-            model, "test", splits["test"], "AUC is undefined for a single class."
+            model, "test", splits["test"], f"{name} is undefined for a single class."
         )
 
 

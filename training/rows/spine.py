@@ -26,6 +26,7 @@ from tondo.features.values.naming import did_you_mean
 from tondo.training.canvas import CanvasModel
 from tondo.training.definition.spine_checks import row_source
 from tondo.training.package.columns import compute_column
+from tondo.training.rows.weights import WEIGHT, weights_to_float
 from tondo.training.spine_definition import Spine
 
 LABEL = "__label"
@@ -73,7 +74,7 @@ def spine_columns(model: CanvasModel, plans: Iterable[ServicePlan]) -> list[str]
     expressions = [*spine.column_labels().values(), *([] if spine.where is None else [spine.where])]
     names = [name for expression in expressions for name in expression.names()]
     names += [name for label in spine.window_labels().values() for name in label.row_columns]
-    names += filter(None, [spine.label_known_at])
+    names += filter(None, [spine.label_known_at, *spine.weight_columns])
     return list(dict.fromkeys([*_passthrough_columns(model, plans), *names]))
 
 
@@ -155,12 +156,14 @@ def filter_rows(model: CanvasModel, table: pa.Table, plans: Sequence[ServicePlan
 def select_labeled_rows(
     model: CanvasModel, table: pa.Table, plans: Sequence[ServicePlan]
 ) -> pa.Table:
-    """Adds ``LABEL``, and drops unlabeled rows and the columns that training does not need."""
+    """Adds ``LABEL`` and any ``WEIGHT``. Drops unlabeled rows, and the columns not needed."""
     columns = _passthrough_columns(model, plans)
     columns = [*dict.fromkeys([*columns, *_id_columns(plans, table.column_names)])]
     columns += [KNOWN_AT] if KNOWN_AT in table.column_names else []
     values = {name: evaluate_column(expr, table) for name, expr in model.spine.labels().items()}
     spine = table.select(columns).append_column(LABEL, label_column(model, values))
+    if (weight := model.spine.weight_expression) is not None:
+        spine = spine.append_column(WEIGHT, weights_to_float(evaluate_column(weight, table)))
     has_label = pc.invert(pc.is_null(spine.column(LABEL), nan_is_null=True))
     if model.spine.group:
         has_label = pc.and_(has_label, pc.is_valid(spine.column(model.spine.group)))

@@ -1,10 +1,11 @@
-"""Combines splits for a refit, and weights training rows by recency."""
+"""Combines splits for a refit, and weights training rows for the trainer."""
 
 from __future__ import annotations
 
 import numpy as np
 import pyarrow as pa
 
+from tondo.features.errors import BadInput
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Split
 from tondo.training.package.arrays import Floats
@@ -27,15 +28,23 @@ def concat_splits(first: Split, second: Split) -> Split:
     )
 
 
-def recency_weights(model: CanvasModel, split: Split) -> Floats | None:
-    """Returns row weights that decay exponentially with age, or None without a ``half_life``.
+def training_weights(model: CanvasModel, split: Split) -> Floats | None:
+    """Returns the rows' own weights times their decay with age, or None if they have neither.
 
     The weights are normalized to a mean of 1, which preserves the scale of parameters such as
     ``min_child_weight``.
     """
-    if not model.half_life:
-        return None
-    column = split.table.column(model.spine.time)
-    times = column.cast(pa.timestamp("us", tz="UTC"), safe=False).cast(pa.int64()).to_numpy()
-    weights = np.exp2((times - times.max()) / int(model.half_life))
-    return np.asarray(weights / weights.mean())
+    weights = split.weight
+    if model.half_life:
+        column = split.table.column(model.spine.time)
+        times = column.cast(pa.timestamp("us", tz="UTC"), safe=False).cast(pa.int64()).to_numpy()
+        decay = np.exp2((times - times.max()) / int(model.half_life))
+        weights = decay if weights is None else weights * decay
+    return normalize_weights(weights)
+
+
+def normalize_weights(weights: Floats | None) -> Floats | None:
+    """Scales weights to a mean of 1. Raises BadInput if all of them are 0."""
+    if weights is not None and not weights.any():
+        raise BadInput(f"all {len(weights):,} rows have the weight 0", "Check Spine(weight=…).")
+    return None if weights is None else np.asarray(weights / weights.mean())

@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 
 from tondo.training.dataset import Dataset, Split
+from tondo.training.definition.metrics import AnyMetric
 from tondo.training.gallery import Metric
 from tondo.training.package import Runtime
 from tondo.training.package.answer import Answer
@@ -66,7 +67,7 @@ def evaluate(
     dataset: Dataset,
     runtime: Runtime,
     segments: Mapping[str, Ints] | None = None,
-    top_k_metrics: Sequence[str] = (),
+    declared: Sequence[AnyMetric] = (),
 ) -> Evaluation:
     """Scores every split with the runtime that will serve the model, and computes the metrics.
 
@@ -85,13 +86,15 @@ def evaluate(
         *(
             Metric(metric, value, k)
             for k, rows in split_outcomes.items()
-            for metric, value in compute_metrics(rows, answer, top_k_metrics).items()
+            for metric, value in compute_metrics(rows, answer, declared).items()
         ),
         *(
             Metric(metric, value, "test", split_rows)
-            for metric, split_rows, value in compute_per_output_metrics(test_outcomes, answer)
+            for metric, split_rows, value in compute_per_output_metrics(
+                test_outcomes, answer, declared
+            )
         ),
-        *segment_metrics(test_outcomes, answer, segments or {}, top_k_metrics),
+        *segment_metrics(test_outcomes, answer, segments or {}, declared),
     ]
     rows = {k: len(split.label) for k, split in splits.items()}
     curves = (
@@ -104,16 +107,17 @@ def evaluate(
 
 def outcomes(split: Split, score: Floats) -> Outcomes:
     """Pairs a split's labels with their scores."""
-    return Outcomes(split.label, score, split.group).listing(retrieved_mask(split.table))
+    rows = Outcomes(split.label, score, split.group, weight=split.weight)
+    return rows.listing(retrieved_mask(split.table))
 
 
 def segment_metrics(
-    rows: Outcomes, answer: Answer, segments: Mapping[str, Ints], top_k_metrics: Sequence[str]
+    rows: Outcomes, answer: Answer, segments: Mapping[str, Ints], declared: Sequence[AnyMetric]
 ) -> Iterator[Metric]:
     """Yields the metrics of each segment of the test rows."""
     for segment, indexes in segments.items():
         segment_rows = segment_outcomes(rows, answer, indexes)
-        for name, value in compute_metrics(segment_rows, answer, top_k_metrics).items():
+        for name, value in compute_metrics(segment_rows, answer, declared).items():
             yield Metric(name, value, "test", segment)
 
 

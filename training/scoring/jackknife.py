@@ -11,10 +11,11 @@ from statistics import NormalDist
 
 import numpy as np
 
+from tondo.training.definition.metrics import AnyMetric
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
 from tondo.training.rows.frame_files import Mask
-from tondo.training.scoring.metrics import METRIC_FUNCTIONS, Outcomes
+from tondo.training.scoring.metrics import Outcomes, measure
 
 GROUPS = 40
 MIN_GROUPS = 5
@@ -25,15 +26,19 @@ AMPLE_ENTITIES = 30
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Predictions:
-    """Labels and scores, together with the model's output type."""
+    """Labels and scores, together with the model's output type.
+
+    ``output`` is the index of the only target or quantile to measure.
+    """
 
     outcomes: Outcomes
     answer: Answer
+    output: int | None = None
 
-    def metric(self, name: str, rows: Ints | None = None) -> float | None:
+    def metric(self, metric: AnyMetric, rows: Ints | None = None) -> float | None:
         """Computes a metric on all rows, or on the given row indexes."""
         outcomes = self.outcomes if rows is None else self.outcomes.take(rows)
-        return METRIC_FUNCTIONS[self.answer.kind][name](outcomes, self.answer)
+        return measure(metric, outcomes, self.answer, self.output)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -72,14 +77,14 @@ def t_quantile(probability: float, degrees: int) -> float:
     return float(sum(term / degrees**power for power, term in enumerate(terms)))
 
 
-def jackknife(predictions: Predictions, metric: str, groups: Ints) -> Jackknife | None:
+def jackknife(predictions: Predictions, metric: AnyMetric, groups: Ints) -> Jackknife | None:
     """Computes a metric with its replicates. Returns None if the metric is undefined."""
     value = predictions.metric(metric)
     if value is None or not math.isfinite(value):
         return None
     has_rows = np.bincount(groups, minlength=GROUPS) > 0
-    if (predictions.answer.kind, metric) == ("probability", "auc"):
-        outcomes = predictions.outcomes
+    outcomes = predictions.outcomes
+    if (predictions.answer.kind, metric) == ("probability", "auc") and outcomes.weight is None:
         return Jackknife(
             value, _auc_replicates(outcomes.label, outcomes.score, groups, len(has_rows)), has_rows
         )

@@ -53,7 +53,7 @@ def with_segments(
 ) -> tuple[Evaluation, PageMeasurements]:
     """Returns the evaluation and the page's measurements, extended by more segments."""
     rows = with_entities(model, dataset.test.table, predict_test_rows(dataset, package))
-    metrics = segment_metrics(rows, dataset.answer, segments, model.top_k_metrics)
+    metrics = segment_metrics(rows, dataset.answer, segments, model.declared_metrics)
     sizes = measure_segments(rows, dataset.answer, segments, model.metric)
     return (
         replace(evaluation, metrics=(*evaluation.metrics, *metrics)),

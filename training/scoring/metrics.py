@@ -9,18 +9,14 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from tondo.training.definition.metric_names import NamesWithTopK, parse_top_k
+from tondo.training.definition.metric_names import parse_top_k
+from tondo.training.definition.metrics import AnyMetric, Metric
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
 from tondo.training.rows.frame_files import Mask
 from tondo.training.rows.groups import list_ranks
 from tondo.training.scoring import list_scores, scores
-
-HIGHER_IS_BETTER = NamesWithTopK(
-    {"auc", "accuracy", "f1", "mrr", "ndcg", "precision", "recall", "recall_10", "recall_100"}
-    | {"exact_match"}
-)
-"""Metrics for which higher is better. For all others, lower is better."""
+from tondo.training.scoring.custom_metrics import compute_value, row_values
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -33,6 +29,7 @@ class Outcomes:
     items, or its best and worst rank among ties. If ``entity`` is set, rows with the same value
     depend on each other, and intervals resample them together. With candidates, ``rank`` is
     the row's position in its list from 0, or infinity if it was not retrieved.
+    ``weight`` says how much each row counts.
     """
 
     label: Floats
@@ -40,6 +37,7 @@ class Outcomes:
     group: Ints | None = None
     entity: Ints | None = None
     rank: Floats | None = None
+    weight: Floats | None = None
 
     def listing(self, is_retrieved: Mask | None) -> Outcomes:
         """Adds the ranks among the retrieved rows, if the model has candidates."""
@@ -65,6 +63,7 @@ class Outcomes:
             None if self.group is None else self.group[rows],
             None if self.entity is None else self.entity[rows],
             None if self.rank is None else self.rank[rows],
+            None if self.weight is None else self.weight[rows],
         )
 
 
@@ -77,14 +76,23 @@ def segment_outcomes(rows: Outcomes, answer: Answer, indexes: Ints) -> Outcomes:
         return rows.take(indexes)
     label = np.zeros_like(rows.label)
     label[indexes] = rows.label[indexes]
-    return replace(rows, label=label).take(np.isin(rows.group, rows.group[indexes]))
+    return replace(rows, label=label).take(segment_members(rows, answer, indexes))
+
+
+def segment_members(rows: Outcomes, answer: Answer, indexes: Ints) -> Ints:
+    """Returns the indexes of the ``segment_outcomes``."""
+    if answer.kind != "ranking" or rows.group is None:
+        return indexes
+    return np.flatnonzero(np.isin(rows.group, rows.group[indexes]))
 
 
 MetricFunction = Callable[[Outcomes, Answer], float | None]
 
 
-def _as_metric_function(formula: Callable[[Floats, Floats], float | None]) -> MetricFunction:
-    return lambda rows, answer: formula(rows.label, rows.score)
+def _as_metric_function(
+    formula: Callable[[Floats, Floats, Floats | None], float | None],
+) -> MetricFunction:
+    return lambda rows, answer: formula(rows.label, rows.score, rows.weight)
 
 
 class _RankedMetrics(dict[str, MetricFunction]):
@@ -116,15 +124,15 @@ def _ndcg(rows: Outcomes, answer: Answer) -> float | None:
 _REGRESSION_METRICS: dict[str, MetricFunction] = {
     "rmse": _as_metric_function(scores.root_mean_squared_error),
     "mae": _as_metric_function(scores.mean_absolute_error),
+    "mape": _as_metric_function(scores.mean_absolute_percentage_error),
 }
-METRIC_FUNCTIONS: Mapping[str, Mapping[str, MetricFunction]] = {
+_FORMULAS: Mapping[str, Mapping[str, MetricFunction]] = {
     "probability": {
         "auc": _as_metric_function(scores.auc),
         "logloss": _as_metric_function(scores.log_loss),
         "brier": _as_metric_function(scores.brier),
-        "calibration_error": lambda rows, answer: scores.calibration_error(
-            scores.calibration(rows.label, rows.score)
-        ),
+        "calibration_error": _as_metric_function(scores.calibration_error),
+        "average_precision": _as_metric_function(scores.average_precision),
     },
     "value": _REGRESSION_METRICS,
     "values": _REGRESSION_METRICS,
@@ -136,7 +144,7 @@ METRIC_FUNCTIONS: Mapping[str, Mapping[str, MetricFunction]] = {
     },
     "quantiles": {
         "pinball": lambda rows, answer: scores.pinball(
-            rows.label, rows.parts, quantile_levels(answer)
+            rows.label, rows.parts, quantile_levels(answer), rows.weight
         ),
     },
     "ranking": _RankedMetrics(ndcg=_ndcg),
@@ -147,39 +155,96 @@ METRIC_FUNCTIONS: Mapping[str, Mapping[str, MetricFunction]] = {
     ),
     "embedding": {},
 }
-"""The metric functions by output type, then by name."""
+"""The built-in metrics by output type, then by name."""
+_ON_REQUEST = ("average_precision", "mape")
+
+
+def standard_metrics(kind: str) -> list[str]:
+    """Returns the names of the metrics that are computed for every model of an output type."""
+    return [name for name in _FORMULAS[kind] if name not in _ON_REQUEST]
+
+
+def measure(
+    metric: AnyMetric, rows: Outcomes, answer: Answer, output: int | None = None
+) -> float | None:
+    """Computes any metric, or returns None if it is undefined for these rows.
+
+    ``output`` is the index of the only target or quantile to measure, which requires
+    ``has_output_values``. Raises MetricFailed if a user's function fails.
+    """
+    if rows.weight is not None and not rows.weight.all():
+        if not rows.weight.any():
+            return None
+        rows = rows.take(rows.weight > 0)
+    if output is not None and answer.is_single:
+        output = None
+    if isinstance(metric, Metric):
+        if not np.isfinite(rows.score).all():  # the model's fault, which the gates report
+            return float("nan")
+        if output is None:
+            return compute_value(metric, answer, rows.label, rows.score, rows.weight)
+        values = row_values(metric, answer, rows.label, rows.score)[:, output]
+        return float(np.average(values, weights=rows.weight))
+    if output is not None:
+        label = rows.label[:, output] if rows.label.ndim > 1 else rows.label
+        rows = replace(rows, label=label, score=rows.score[:, output])
+        answer = Answer(answer.kind, (answer.names[output],))
+    return _FORMULAS[answer.kind][metric](rows, answer)
+
+
+def has_output_values(metric: AnyMetric, rows: Outcomes, answer: Answer) -> bool:
+    """Whether a metric has a value for each target or quantile."""
+    if isinstance(metric, str) or answer.is_single:
+        return True
+    is_used = np.isfinite(rows.parts).all(axis=1)
+    if rows.weight is not None:
+        is_used &= rows.weight > 0
+    if metric.per_row is None or not is_used.any():
+        return False
+    return row_values(metric, answer, rows.label[is_used], rows.score[is_used]).ndim > 1
+
+
+def output_label(answer: Answer, index: int) -> str:
+    """Names a target or quantile, as its metrics are recorded."""
+    return f"{'quantile' if answer.kind == 'quantiles' else 'target'}={answer.names[index]}"
+
+
+def all_metrics(answer: Answer, declared: Iterable[AnyMetric]) -> list[AnyMetric]:
+    """Returns the standard metrics, followed by the other ``declared`` ones."""
+    return [*{str(each): each for each in (*standard_metrics(answer.kind), *declared)}.values()]
 
 
 def compute_metrics(
-    rows: Outcomes, answer: Answer, top_k_metrics: Iterable[str] = ()
+    rows: Outcomes, answer: Answer, declared: Iterable[AnyMetric] = ()
 ) -> dict[str, float | None]:
-    """Computes the standard metrics and ``top_k_metrics`` by name. An undefined metric is None.
+    """Computes the standard and the ``declared`` metrics by name. An undefined metric is None.
 
     If any prediction is not finite, all metrics are NaN, even those based only on ranks.
     """
-    functions = METRIC_FUNCTIONS[answer.kind]
-    names = dict.fromkeys([*functions, *top_k_metrics])
+    metrics = all_metrics(answer, declared)
     if answer.kind != "retrieval" and not np.isfinite(rows.score).all():
-        return dict.fromkeys(names, float("nan"))
-    return {name: functions[name](rows, answer) for name in names}
+        return dict.fromkeys(map(str, metrics), float("nan"))
+    return {str(metric): measure(metric, rows, answer) for metric in metrics}
 
 
 def compute_per_output_metrics(
-    rows: Outcomes, answer: Answer
+    rows: Outcomes, answer: Answer, declared: Iterable[AnyMetric] = ()
 ) -> Iterator[tuple[str, str, float | None]]:
     """Yields (metric name, segment, value) for each class, target or quantile."""
+    metrics = all_metrics(answer, declared) if answer.kind == "values" else []
+    metrics = [metric for metric in metrics if has_output_values(metric, rows, answer)]
+    counted = rows if rows.weight is None else rows.take(rows.weight > 0)
     for index, name in enumerate(answer.names):
         if answer.kind == "classes":
-            values = scores.precision_and_recall(rows.label, rows.score, index)
+            values = scores.precision_and_recall(
+                counted.label, counted.score, index, counted.weight
+            )
             yield from zip(("precision", "recall"), [f"class={name}"] * 2, values, strict=True)
         elif answer.kind == "quantiles":
-            coverage = float(np.mean(rows.label <= rows.parts[:, index]))
-            yield "coverage", f"quantile={name}", coverage
-        else:
-            for metric in _REGRESSION_METRICS:
-                label = rows.label.reshape(len(rows.label), -1)[:, index]
-                output_rows = Outcomes(label, rows.parts[:, index])
-                yield metric, f"target={name}", _REGRESSION_METRICS[metric](output_rows, answer)
+            coverage = np.average(rows.label <= rows.parts[:, index], weights=rows.weight)
+            yield "coverage", output_label(answer, index), float(coverage)
+        for metric in metrics:
+            yield str(metric), output_label(answer, index), measure(metric, rows, answer, index)
 
 
 def quantile_levels(answer: Answer) -> Floats:

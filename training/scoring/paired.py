@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -10,9 +11,10 @@ import pyarrow as pa
 
 from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.training.canvas import CanvasModel
+from tondo.training.definition.metrics import AnyMetric, is_higher_better
 from tondo.training.package.arrays import Ints
 from tondo.training.scoring.jackknife import GROUPS, Predictions, jackknife, margin_of_error
-from tondo.training.scoring.metrics import HIGHER_IS_BETTER, Outcomes
+from tondo.training.scoring.metrics import Outcomes
 
 
 def count_distinct(rows: pa.Table, columns: Sequence[str]) -> int:
@@ -61,20 +63,21 @@ def jackknife_groups(model: CanvasModel, rows: pa.Table) -> Ints:
     return np.asarray(ranks * GROUPS // rows.num_rows, np.int64)
 
 
-def metric_improvement(metric: str, candidate: float, reference: float) -> float:
+def metric_improvement(metric: AnyMetric, candidate: float, reference: float) -> float:
     """Returns how much better ``candidate`` is than ``reference``; negative if it is worse."""
-    return candidate - reference if metric in HIGHER_IS_BETTER else reference - candidate
+    return candidate - reference if is_higher_better(metric) else reference - candidate
 
 
-def compute_lead(metric: str, predictions: Predictions, other: Predictions) -> float:
-    """Returns how much better ``predictions`` are than ``other``. An undefined metric is 0."""
-    return metric_improvement(
-        metric, predictions.metric(metric) or 0.0, other.metric(metric) or 0.0
-    )
+def compute_lead(metric: AnyMetric, predictions: Predictions, other: Predictions) -> float:
+    """Returns how much better ``predictions`` are than ``other``. Undefined is the worst."""
+    value, other_value = predictions.metric(metric), other.metric(metric)
+    if value is None:
+        return 0.0 if other_value is None else -math.inf
+    return math.inf if other_value is None else metric_improvement(metric, value, other_value)
 
 
 def is_significant(
-    metric: str, predictions: Predictions, other: Predictions, groups: Ints, level: float
+    metric: AnyMetric, predictions: Predictions, other: Predictions, groups: Ints, level: float
 ) -> bool:
     """Whether ``predictions`` are significantly better than ``other`` at ``level`` (one-sided)."""
     margin = significance_margin(metric, predictions, other, groups, level)
@@ -82,7 +85,7 @@ def is_significant(
 
 
 def significance_margin(
-    metric: str, candidate: Predictions, reference: Predictions, groups: Ints, level: float
+    metric: AnyMetric, candidate: Predictions, reference: Predictions, groups: Ints, level: float
 ) -> float:
     """Returns the smallest metric difference that is significant at ``level`` (one-sided).
 

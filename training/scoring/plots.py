@@ -9,8 +9,8 @@ from typing import Any
 
 import numpy as np
 
+from tondo.training.definition.metrics import AnyMetric, is_higher_better
 from tondo.training.scoring.evaluation import Curves
-from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 from tondo.training.tuning.space import Range, Space
 from tondo.training.tuning.trial import Trial
 
@@ -136,7 +136,7 @@ def _apply_style(axes: Any) -> None:
         side.set_visible(False)
 
 
-def plot_search(path: Path, trials: Iterable[Trial], space: Space, metric: str) -> Path:
+def plot_search(path: Path, trials: Iterable[Trial], space: Space, metric: AnyMetric) -> Path:
     """Plots a search's metric by trial number and against each parameter.
 
     Raises ModuleNotFoundError if the plot library is not installed.
@@ -162,9 +162,9 @@ def plot_search(path: Path, trials: Iterable[Trial], space: Space, metric: str) 
     return path
 
 
-def _draw_history(axes: Any, trials: list[Trial], metric: str) -> None:
+def _draw_history(axes: Any, trials: list[Trial], metric: AnyMetric) -> None:
     _draw_trials(axes, trials, [trial.number for trial in trials], "trial")
-    pick_best = np.maximum if metric in HIGHER_IS_BETTER else np.minimum
+    pick_best = np.maximum if is_higher_better(metric) else np.minimum
     values = pick_best.accumulate([trial.value or 0.0 for trial in trials])
     axes.step([trial.number for trial in trials], values, where="post", color=_COLORS[0])
 

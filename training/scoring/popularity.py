@@ -88,7 +88,7 @@ def popularity_remarks(
     model: CanvasModel, value: float | None, popularity: Mapping[str, float | None]
 ) -> list[Finding]:
     """Warns if a ranking does not beat popularity. For retrieval, a gate checks this."""
-    baseline = popularity.get(model.metric)
+    baseline = popularity.get(str(model.metric))
     if model.answer_kind != "ranking" or value is None or baseline is None or value > baseline:
         return []
     return [

@@ -1,9 +1,13 @@
-"""Evaluation metric implementations, computed from labels and predicted scores."""
+"""Evaluation metric implementations, computed from labels and predicted scores.
+
+A ``weight`` has a positive number for each row.
+"""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from itertools import pairwise
+from typing import Any
 
 import numpy as np
 
@@ -25,7 +29,7 @@ class CalibrationBin:
     rows: int
 
 
-def auc(label: Floats, score: Floats) -> float | None:
+def auc(label: Floats, score: Floats, weight: Floats | None = None) -> float | None:
     """Returns the area under the ROC curve, or None if only one class is present.
 
     Computed as the Mann–Whitney U statistic with mid-ranks for ties.
@@ -36,32 +40,76 @@ def auc(label: Floats, score: Floats) -> float | None:
         return None
     if np.isnan(score).any():  # which would otherwise rank above every number
         return float("nan")
+    if weight is not None:
+        hits, misses = _cumulative_weights(label, score, weight)
+        return float(np.diff(misses) @ (hits[1:] + hits[:-1]) / 2 / (hits[-1] * misses[-1]))
     others, scores = np.sort(score.compress(label != 1)), np.sort(score.compress(label == 1))
     twice_wins = int(others.searchsorted(scores).sum() + others.searchsorted(scores, "right").sum())
     return twice_wins / 2 / (positives * negatives)
 
 
-def log_loss(label: Floats, score: Floats) -> float:
+def average_precision(label: Floats, score: Floats, weight: Floats | None = None) -> float | None:
+    """Returns the mean precision at the positive rows, or None if only one class is present.
+
+    Rows with the same score form one threshold, and precision is not interpolated.
+    """
+    if (label == 1).all() or not (label == 1).any():
+        return None
+    if np.isnan(score).any():
+        return float("nan")
+    hits, misses = _cumulative_weights(label, score, weight)
+    return float(np.diff(hits) @ (hits[1:] / (hits[1:] + misses[1:])) / hits[-1])
+
+
+def _cumulative_weights(
+    label: Floats, score: Floats, weight: Floats | None
+) -> tuple[Floats, Floats]:
+    """Returns the true and the false positives at each threshold, from 0 to all of them."""
+    order = np.argsort(-score)
+    sorted_scores, is_positive = score[order], label[order] == 1
+    tie_ends = np.append(np.flatnonzero(np.diff(sorted_scores)), len(score) - 1)
+    weights = 1.0 if weight is None else weight[order]
+    hits, misses = (np.cumsum(mask * weights)[tie_ends] for mask in (is_positive, ~is_positive))
+    return np.append(0.0, hits), np.append(0.0, misses)
+
+
+def _mean(values: Any, weight: Floats | None) -> float:
+    """Averages over the rows, and over any outputs."""
+    if weight is None:
+        return float(np.mean(values))
+    return float(np.average(values, axis=0, weights=weight).mean())
+
+
+def _total(mask: Any, weight: Floats | None) -> float:
+    """Returns the number or the weight of the marked rows."""
+    return float(mask.sum() if weight is None else weight @ mask)
+
+
+def log_loss(label: Floats, score: Floats, weight: Floats | None = None) -> float:
     """Returns the binary log loss (cross-entropy)."""
     p = np.clip(score, _EPSILON, 1 - _EPSILON)
-    return float(-np.mean(np.where(label == 1, np.log(p), np.log1p(-p))))
+    return -_mean(np.where(label == 1, np.log(p), np.log1p(-p)), weight)
 
 
-def brier(label: Floats, score: Floats) -> float:
+def brier(label: Floats, score: Floats, weight: Floats | None = None) -> float:
     """Returns the Brier score, the mean squared error of the predicted probabilities."""
-    return float(np.mean((score - label) ** 2))
+    return _mean((score - label) ** 2, weight)
 
 
 def calibration(label: Floats, score: Floats) -> tuple[CalibrationBin, ...]:
     """Groups predictions into deciles and returns a calibration bin for each."""
-    order, (size, extra) = _stable_order(score), divmod(len(score), BIN_COUNT)
+    order = _stable_order(score)
     score, label = score[order], label[order]
-    bounds = pairwise(index * size + min(index, extra) for index in range(BIN_COUNT + 1))
     return tuple(
         CalibrationBin(float(score[a:b].sum() / (b - a)), float(label[a:b].sum() / (b - a)), b - a)
-        for a, b in bounds
-        if a < b
+        for a, b in _decile_bounds(len(score))
     )
+
+
+def _decile_bounds(count: int) -> list[tuple[int, int]]:
+    size, extra = divmod(count, BIN_COUNT)
+    bounds = pairwise(index * size + min(index, extra) for index in range(BIN_COUNT + 1))
+    return [(start, end) for start, end in bounds if start < end]
 
 
 def _stable_order(score: Floats) -> Ints:
@@ -74,78 +122,83 @@ def _stable_order(score: Floats) -> Ints:
     return np.argsort(score, kind="stable")
 
 
-def calibration_error(bins: tuple[CalibrationBin, ...]) -> float:
-    """Returns the expected calibration error (ECE) over equal-frequency bins."""
-    rows = sum(b.rows for b in bins)
-    return sum(abs(b.promised - b.observed) * b.rows for b in bins) / rows
+def calibration_error(label: Floats, score: Floats, weight: Floats | None = None) -> float:
+    """Returns the expected calibration error (ECE) over bins with the same number of rows."""
+    gaps = ((score - label) * (1.0 if weight is None else weight))[_stable_order(score)]
+    total = sum(abs(gaps[start:end].sum()) for start, end in _decile_bounds(len(gaps)))
+    return float(total / (len(gaps) if weight is None else weight.sum()))
 
 
 def roc(label: Floats, score: Floats) -> tuple[Floats, Floats]:
     """Returns the false and true positive rates at every threshold, from (0, 0) to (1, 1)."""
-    order = np.argsort(-score, kind="stable")
-    sorted_scores, is_positive = score[order], label[order] == 1
-    tie_ends = np.append(np.flatnonzero(np.diff(sorted_scores)), len(sorted_scores) - 1)
-    true_positives, false_positives = (
-        np.cumsum(is_positive)[tie_ends],
-        np.cumsum(~is_positive)[tie_ends],
-    )
-    return np.append(0.0, false_positives / max(1, false_positives[-1])), np.append(
-        0.0, true_positives / max(1, true_positives[-1])
-    )
+    hits, misses = _cumulative_weights(label, score, None)
+    return misses / max(1, misses[-1]), hits / max(1, hits[-1])
 
 
-def root_mean_squared_error(label: Floats, score: Floats) -> float:
+def root_mean_squared_error(label: Floats, score: Floats, weight: Floats | None = None) -> float:
     """Returns the root mean squared error (RMSE)."""
-    return float(np.sqrt(np.mean((score - label) ** 2)))
+    return float(np.sqrt(_mean((score - label) ** 2, weight)))
 
 
-def mean_absolute_error(label: Floats, score: Floats) -> float:
+def mean_absolute_error(label: Floats, score: Floats, weight: Floats | None = None) -> float:
     """Returns the mean absolute error (MAE)."""
-    return float(np.mean(np.abs(score - label)))
+    return _mean(np.abs(score - label), weight)
 
 
-def multiclass_log_loss(label: Floats, score: Floats) -> float:
+def mean_absolute_percentage_error(
+    label: Floats, score: Floats, weight: Floats | None = None
+) -> float | None:
+    """Returns the MAPE as a fraction. Labels of 0 are left out; None if there are no others."""
+    if not (is_used := label != 0).any():
+        return None
+    errors = np.abs(score - label) / np.where(is_used, np.abs(label), 1)
+    return _mean(np.where(is_used, errors, 0), weight) / _mean(is_used, weight)
+
+
+def multiclass_log_loss(label: Floats, score: Floats, weight: Floats | None = None) -> float:
     """Returns the multiclass log loss. An unseen class is given a probability of 0."""
     index = label.astype(np.int64)
     label_scores = np.take_along_axis(score, np.maximum(index, 0)[:, None], axis=1)[:, 0]
     # Rounding up must not lower the loss.
     label_scores = label_scores / np.maximum(score.sum(axis=1), 1)
-    return float(-np.mean(np.log(np.clip(np.where(index < 0, 0.0, label_scores), _EPSILON, 1))))
+    return -_mean(np.log(np.clip(np.where(index < 0, 0.0, label_scores), _EPSILON, 1)), weight)
 
 
-def accuracy(label: Floats, score: Floats) -> float:
+def accuracy(label: Floats, score: Floats, weight: Floats | None = None) -> float:
     """Returns the fraction of rows whose most probable class is correct."""
-    return float(np.mean(score.argmax(axis=1) == label))
+    return _mean(score.argmax(axis=1) == label, weight)
 
 
 def precision_and_recall(
-    label: Floats, score: Floats, index: int
+    label: Floats, score: Floats, index: int, weight: Floats | None = None
 ) -> tuple[float | None, float | None]:
     """Returns the precision and recall of one class.
 
     Precision is None if the class is never predicted, and recall is None if it never occurs.
     """
     is_predicted, is_actual = score.argmax(axis=1) == index, label == index
-    true_positives = float((is_predicted & is_actual).sum())
-    precision = true_positives / int(is_predicted.sum()) if is_predicted.any() else None
-    return precision, true_positives / int(is_actual.sum()) if is_actual.any() else None
+    true_positives = _total(is_predicted & is_actual, weight)
+    precision = true_positives / _total(is_predicted, weight) if is_predicted.any() else None
+    return precision, true_positives / _total(is_actual, weight) if is_actual.any() else None
 
 
-def macro_f1(label: Floats, score: Floats) -> float | None:
+def macro_f1(label: Floats, score: Floats, weight: Floats | None = None) -> float | None:
     """Returns the macro-averaged F1 score over classes present in the labels or predictions."""
     predictions = score.argmax(axis=1)
     scores = []
     for index in range(score.shape[1]):
-        denominator = (predictions == index).sum() + (label == index).sum()
-        if denominator:
-            scores.append(2 * ((predictions == index) & (label == index)).sum() / denominator)
+        is_predicted, is_actual = predictions == index, label == index
+        if denominator := _total(is_predicted, weight) + _total(is_actual, weight):
+            scores.append(2 * _total(is_predicted & is_actual, weight) / denominator)
     scores += [0.0] * _count_unseen_classes(label)
     return float(np.mean(scores)) if scores else None
 
 
-def macro_auc(label: Floats, score: Floats) -> float | None:
+def macro_auc(label: Floats, score: Floats, weight: Floats | None = None) -> float | None:
     """Returns the macro-averaged one-vs-rest AUC, or None if it is undefined for every class."""
-    class_aucs = (auc((label == k).astype(np.float64), score[:, k]) for k in range(score.shape[1]))
+    class_aucs = (
+        auc((label == k).astype(np.float64), score[:, k], weight) for k in range(score.shape[1])
+    )
     values = [value for value in class_aucs if value is not None]
     if (label != label[:1]).any():  # an unseen class has the probability 0 in every row
         values += [0.5] * _count_unseen_classes(label)
@@ -156,10 +209,10 @@ def _count_unseen_classes(label: Floats) -> int:
     return len(np.unique(label[label < 0]))
 
 
-def pinball(label: Floats, score: Floats, levels: Floats) -> float:
+def pinball(label: Floats, score: Floats, levels: Floats, weight: Floats | None = None) -> float:
     """Returns the pinball loss, averaged over rows and quantile levels."""
     error = label[:, None] - score
-    return float(np.mean(np.maximum(levels * error, (levels - 1) * error)))
+    return _mean(np.maximum(levels * error, (levels - 1) * error), weight)
 
 
 def ndcg(label: Floats, score: Floats, group: Ints | None) -> float | None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 
 import numpy as np
 import torch
@@ -12,11 +13,12 @@ from torch import distributed
 from torch.nn import functional
 
 from tondo.training.dataset import TrainingRows
+from tondo.training.definition.metrics import AnyMetric, Metric
 from tondo.training.errors import TrainingError
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
 from tondo.training.package.runtimes.network import Network
-from tondo.training.scoring.metrics import METRIC_FUNCTIONS, Outcomes, quantile_levels
+from tondo.training.scoring.metrics import Outcomes, measure, quantile_levels
 from tondo.training.scoring.scores import in_batch_item_ranks
 from tondo.training.trainers.loading import is_on_disk, rows_per_chunk
 from tondo.training.trainers.port import TrainingJob
@@ -27,13 +29,14 @@ from tondo.training.trainers.resumable import (
     never_urgent,
     should_stop,
 )
+from tondo.training.trainers.validation import ValidationRows
 
 _MAX_EPOCHS = 100_003
 _BEST_PREFIX, _CURRENT_PREFIX, _OPTIMIZER_PREFIX = "best.", "now.", "optimizer."
 """Prefixes of the tensor names in a checkpoint."""
 Tensors = dict[str, torch.Tensor]
-LossFunction = Callable[[torch.Tensor, torch.Tensor, torch.Tensor | None], torch.Tensor]
-"""A loss function that takes raw outputs, labels and ranking groups."""
+LossFunction = Callable[[torch.Tensor, torch.Tensor], torch.Tensor]
+"""Takes raw outputs and labels, and returns the loss of each row, or of each row and output."""
 
 
 class Diverged(TrainingError):
@@ -55,6 +58,7 @@ class _TrainingTensors:
     inputs: torch.Tensor
     label: torch.Tensor
     group: torch.Tensor | None
+    weight: torch.Tensor | None
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -96,7 +100,8 @@ class TrainingLoop:
         # A GPU gets its rows batch by batch, and preprocesses them at negligible cost.
         should_precompute = self.device == "cpu" and not is_on_disk(train.rows.matrix)
         inputs = network.precompute_inputs(train.inputs) if should_precompute else train.inputs
-        tensors = _TrainingTensors(inputs, label, group)
+        weight = None if train.rows.weight is None else torch.tensor(train.rows.weight).float()
+        tensors = _TrainingTensors(inputs, label, group, weight)
         while not state.should_stop(job):
             # Seed each epoch separately so that resumed runs are reproducible.
             torch.manual_seed(job.seed * _MAX_EPOCHS + len(state.curve))
@@ -138,9 +143,14 @@ class TrainingLoop:
             outputs = network.raw_from_precomputed(
                 tensors.inputs.index_select(0, shard).to(self.device)
             )
-        return _loss_function(self.job.answer)(
-            outputs.float(), tensors.label[shard].to(self.device), group
-        )
+        label = tensors.label[shard].to(self.device)
+        if self.job.answer.kind == "ranking":
+            return _listnet_loss(outputs.float(), label, group)
+        losses = _loss_function(self.job.answer)(outputs.float(), label)
+        if tensors.weight is None:
+            return losses.mean()
+        # The weights of all rows average 1. Dividing by those of a batch would bias the gradient.
+        return (losses.reshape(len(shard), -1).T * tensors.weight[shard].to(self.device)).mean()
 
     def _prepare_targets(self, network: Network, label: Floats) -> torch.Tensor:
         """Returns the targets. Standardizes numeric labels and sets ``network.target``."""
@@ -164,7 +174,7 @@ class TrainingLoop:
         if np.isinf(value):
             message = f"{self.job.name}: the network diverged in epoch {epoch + 1}"
             raise Diverged(message, "Lower learning_rate.")
-        if np.isnan(value):
+        if np.isnan(value) and not isinstance(self.job.metric, Metric):
             raise TrainingError(
                 f"{self.job.name}: {self.job.metric} cannot be measured on the validation rows",
                 "Check that the validation rows include both classes, or lower the learning rate.",
@@ -183,8 +193,7 @@ class TrainingLoop:
         )
         if not np.isfinite(score).all():
             return np.inf
-        outcomes = Outcomes(examples.rows.label, score, examples.rows.group)
-        value = METRIC_FUNCTIONS[self.job.answer.kind][self.job.metric](outcomes, self.job.answer)
+        value = ValidationRows(self.job, examples.rows).measure(self.job, self.job.metric, score)
         return np.nan if value is None else float(value)
 
 
@@ -226,17 +235,14 @@ class TwoTowerLoop(TrainingLoop):
             return np.inf
         label = examples.rows.label
         outcomes = Outcomes(label, in_batch_item_ranks(query, item, label))
-        return float(
-            METRIC_FUNCTIONS[self.job.answer.kind][self.job.metric](outcomes, self.job.answer)
-            or 0.0
-        )
+        return measure(self.job.metric, outcomes, self.job.answer) or 0.0
 
 
 @dataclass(slots=True, eq=False)
 class _TrainingState:
     """Tracks the validation curve and the weights of the best epoch."""
 
-    metric: str
+    metric: AnyMetric
     network: Network
     optimizer: torch.optim.Optimizer
     curve: list[float] = field(default_factory=list)
@@ -252,7 +258,9 @@ class _TrainingState:
 
     def should_stop(self, job: TrainingJob) -> bool:
         """Whether training has reached the last epoch or the early stopping criterion."""
-        return should_stop(Checkpoint(b"", len(self.curve), {self.metric: tuple(self.curve)}), job)
+        return should_stop(
+            Checkpoint(b"", len(self.curve), {str(self.metric): tuple(self.curve)}), job
+        )
 
     def checkpoint(self) -> Checkpoint:
         """Returns a checkpoint with all the state needed to resume."""
@@ -265,13 +273,13 @@ class _TrainingState:
             tensors |= {
                 f"{_OPTIMIZER_PREFIX}{index}.{name}": tensor for name, tensor in param_state.items()
             }
-        return Checkpoint(save(tensors), len(self.curve), {self.metric: tuple(self.curve)})
+        return Checkpoint(save(tensors), len(self.curve), {str(self.metric): tuple(self.curve)})
 
     def restore(self, start: Checkpoint) -> None:
         """Resumes from a checkpoint, unless it is empty."""
         if not start.model:
             return
-        self.curve = list(start.curve[self.metric])
+        self.curve = list(start.curve[str(self.metric)])
         self.best = checkpoint_tensors(start, _BEST_PREFIX)
         self.network.load_state_dict(checkpoint_tensors(start, _CURRENT_PREFIX), strict=False)
         state: dict[int, Tensors] = {}
@@ -347,23 +355,23 @@ def _sum_gradients(network: Network) -> None:
 def _loss_function(output_spec: Answer) -> LossFunction:
     """Returns the loss function for an output kind. Numeric labels must be standardized."""
     if output_spec.kind == "probability":
-        return lambda logits, label, _: functional.binary_cross_entropy_with_logits(logits, label)
+        return partial(functional.binary_cross_entropy_with_logits, reduction="none")
     if output_spec.kind == "classes":
-        return lambda logits, label, _: functional.cross_entropy(logits, label.long())
-    if output_spec.kind == "ranking":
-        return _listnet_loss
+        return lambda logits, label: functional.cross_entropy(
+            logits, label.long(), reduction="none"
+        )
     if output_spec.kind == "quantiles":
         return _pinball_loss(output_spec)
-    return lambda logits, label, _: functional.mse_loss(logits, label)
+    return partial(functional.mse_loss, reduction="none")
 
 
 def _pinball_loss(output_spec: Answer) -> LossFunction:
     quantiles = torch.from_numpy(quantile_levels(output_spec)).float()
 
-    def loss(outputs: torch.Tensor, label: torch.Tensor, _: torch.Tensor | None) -> torch.Tensor:
+    def loss(outputs: torch.Tensor, label: torch.Tensor) -> torch.Tensor:
         residual = label.unsqueeze(1) - outputs.reshape(len(label), -1)
         level = quantiles.to(residual.device)
-        return torch.maximum(level * residual, (level - 1) * residual).mean()
+        return torch.maximum(level * residual, (level - 1) * residual)
 
     return loss
 

@@ -19,10 +19,10 @@ import orjson
 
 from tondo.training.dataset import TrainingRows, read_parts
 from tondo.training.definition.kinds import OUTPUT_KINDS
+from tondo.training.definition.metrics import is_higher_better
 from tondo.training.errors import TrainingError
 from tondo.training.package.devices import CPU, GPU, training_refusal
 from tondo.training.package.reasons import summarize_error
-from tondo.training.scoring.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
 from tondo.training.trainers.loading import collect_rows, is_on_disk, mask_categories, sort_by_group
 from tondo.training.trainers.port import FittedModel, TrainingJob
 from tondo.training.trainers.resumable import (
@@ -34,6 +34,7 @@ from tondo.training.trainers.resumable import (
     never_urgent,
     should_stop,
 )
+from tondo.training.trainers.validation import ValidationRows
 
 _OBJECTIVES = {
     "probability": "binary",
@@ -107,11 +108,11 @@ class LightGBMTrainer(ResumableTrainer):
         train_rows = collect_rows(
             job, mask_categories(read_parts(job.train, shard, shards), job.categories)
         )
-        train_set = _build_dataset(job, train_rows, parameters)
-        validation_set = _build_dataset(
-            job, collect_rows(job, read_parts(job.validate, 0, 1)), parameters, train_set
-        )
-        return LoadedRows(train_set, validation_set, is_on_disk(train_rows.matrix))
+        train_set = _build_dataset(job, sort_by_group(train_rows), parameters)
+        rows = sort_by_group(collect_rows(job, read_parts(job.validate, 0, 1)))
+        validation_set = _build_dataset(job, rows, parameters, train_set)
+        labels = ValidationRows(job, rows)
+        return LoadedRows(train_set, validation_set, is_on_disk(train_rows.matrix), labels)
 
     def train(
         self,
@@ -133,7 +134,7 @@ class LightGBMTrainer(ResumableTrainer):
     def finish(
         self, job: TrainingJob, last: Checkpoint, seconds: float, attempts: int = 1
     ) -> FittedModel:
-        curve = last.curve[job.metric]
+        curve = last.curve[str(job.metric)]
         should_truncate = job.early_stopping and not _must_restart(job)
         best_index = best_round(curve, job.metric) if should_truncate else len(curve) - 1
         booster = lightgbm.Booster(model_str=last.model.decode())
@@ -164,7 +165,7 @@ def _train_block(rows: LoadedRows, job: TrainingJob, callback: _RoundCallback) -
         num_boost_round=min(rounds_left, block_size) if _uses_sampling(job) else rounds_left,
         valid_sets=[rows.validate],
         valid_names=["validate"],
-        feval=_metric_function(job),
+        feval=_metric_function(job, rows),
         init_model=lightgbm.Booster(model_str=start.model.decode()) if start.model else None,
         callbacks=[callback],
     )
@@ -183,11 +184,11 @@ class _RoundCallback:
     ) -> None:
         self.last = start
         self._job, self._save, self._is_urgent = job, save, is_urgent
-        self._curve = list(start.curve.get(job.metric, ()))
+        self._curve = list(start.curve.get(str(job.metric), ()))
 
     def __call__(self, state: lightgbm.callback.CallbackEnv) -> None:
         self._curve.append(state.evaluation_result_list[0][2])
-        rounds, curve = len(self._curve), {self._job.metric: tuple(self._curve)}
+        rounds, curve = len(self._curve), {str(self._job.metric): tuple(self._curve)}
         is_last = should_stop(Checkpoint(b"", rounds, curve), self._job)
         is_urgent = self._is_urgent(rounds) and not _uses_sampling(self._job)
         if is_last or rounds % self._job.report_every == 0 or is_urgent:
@@ -257,7 +258,6 @@ def _build_parameters(job: TrainingJob, first_round: int) -> dict[str, Any]:
 def _build_dataset(
     job: TrainingJob, rows: TrainingRows, parameters: Mapping[str, Any], reference: Any = None
 ) -> lightgbm.Dataset:
-    rows = sort_by_group(rows)
     return lightgbm.Dataset(
         rows.matrix,
         label=rows.label,
@@ -271,25 +271,12 @@ def _build_dataset(
 
 
 def _metric_function(
-    job: TrainingJob,
+    job: TrainingJob, rows: LoadedRows
 ) -> Callable[[Any, lightgbm.Dataset], tuple[str, float, bool]]:
     """Returns a LightGBM metric function that matches the evaluation step's metric."""
-    compute_metric = METRIC_FUNCTIONS[job.answer.kind][job.metric]
-
-    def measure(scores: Any, rows: lightgbm.Dataset) -> tuple[str, float, bool]:
-        sizes = rows.get_group()
-        group = None if sizes is None else np.repeat(np.arange(len(sizes)), sizes)
-        value = compute_metric(
-            Outcomes(np.asarray(rows.get_label(), np.float64), scores, group), job.answer
-        )
-        if value is None or not np.isfinite(value):
-            raise TrainingError(
-                f"{job.name}: {job.metric} cannot be measured on the validation rows",
-                "Check that the validation rows include every class and no infinite values.",
-            )
-        return job.metric, value, job.metric in HIGHER_IS_BETTER
-
-    return measure
+    labels, name, is_rising = rows.labels, str(job.metric), is_higher_better(job.metric)
+    assert labels is not None
+    return lambda scores, _: (name, labels.measure_round(job, scores), is_rising)
 
 
 def try_parameters(text: str) -> bytes:

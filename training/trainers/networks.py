@@ -96,7 +96,7 @@ class NetworkTrainer(ResumableTrainer):
         save: Callable[[Checkpoint], None],
         is_urgent: UrgencyCheck = never_urgent,
     ) -> Checkpoint:
-        settings, (train_rows, validation_rows, _) = self._resolve_settings(job), rows
+        settings, (train_rows, validation_rows, *_) = self._resolve_settings(job), rows
         with _use_threads_and_seed(job):
             network = self.network(job, self.build_architecture(job, train_rows.matrix.shape[1]))
             network = self.initialize(network, job, train_rows).to(self.device)
@@ -127,7 +127,7 @@ class NetworkTrainer(ResumableTrainer):
             expected_scores = predict_scores(network.double(), torch.from_numpy(matrix).double())
         fitted_model = FittedModel(
             model=model,
-            best_round=best_round(last.curve[job.metric], job.metric),
+            best_round=best_round(last.curve[str(job.metric)], job.metric),
             curve=last.curve,
             seconds=seconds,
             framework="torch",

@@ -15,7 +15,7 @@ import numpy as np
 from tondo.features.errors import BadInput
 from tondo.features.values.naming import did_you_mean
 from tondo.training.dataset import Dataset, Split
-from tondo.training.package.arrays import Floats, Floats32, Ints
+from tondo.training.package.arrays import Floats, Floats32, Ints, Matrix
 from tondo.training.package.columns import input_names
 
 _MIN_DEPTH, _MAX_DEPTH = 10, 16
@@ -45,8 +45,11 @@ class Offset:
 
     def subtract(self, split: Split) -> Split:
         """Returns the rows with their label's difference from the input as the label."""
-        steps = _find_steps(self.levels, split.matrix[:, self.column], self.default)
-        return replace(split, label=split.label - self.levels[steps])
+        return replace(split, label=split.label - self.values(split.matrix))
+
+    def values(self, matrix: Matrix) -> Floats32:
+        """Returns the rounded input of each row."""
+        return self.levels[_find_steps(self.levels, matrix[:, self.column], self.default)]
 
     def add_to(self, model: bytes) -> bytes:
         """Returns an XGBoost model whose predictions are higher by the input."""

@@ -8,8 +8,9 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from tondo.features.findings import Finding
+from tondo.training.definition.metrics import AnyMetric
 from tondo.training.package.answer import PROBABILITY, Answer
-from tondo.training.package.arrays import Floats
+from tondo.training.package.arrays import Floats, Floats32, Matrix
 from tondo.training.package.columns import MatrixColumn
 from tondo.training.progress import ProgressReporter
 from tondo.training.trainers.packed_files import PackedFiles
@@ -28,6 +29,7 @@ class TrainingJob:
         columns: The matrix column names, for messages.
         items: The indexes of the item columns, for a two-tower model.
         memory: Bytes per worker (0: the whole machine). Larger datasets stay on disk.
+        offset: Returns what was subtracted from the labels of these rows, if anything.
     """
 
     name: str
@@ -38,13 +40,14 @@ class TrainingJob:
     early_stopping: int
     report_every: int
     seed: int
-    metric: str
+    metric: AnyMetric
     threads: int = 1
     answer: Answer = PROBABILITY
     categories: tuple[int, ...] = ()
     columns: tuple[str, ...] = ()
     items: tuple[int, ...] = ()
     memory: int = 0
+    offset: Callable[[Matrix], Floats32] | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import math
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
@@ -14,13 +15,14 @@ import numpy as np
 import orjson
 
 from tondo.features.errors import DamagedData
+from tondo.training.definition.metrics import AnyMetric, Metric, is_higher_better
 from tondo.training.package.devices import CPU
 from tondo.training.progress import Progress, ProgressReporter
-from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
+from tondo.training.trainers.validation import ValidationRows
 
-_MAXIMIZED_METRICS = HIGHER_IS_BETTER | {"aucpr", "map"}
-"""Metrics for which higher is better, including XGBoost's built-in ones."""
+_MAXIMIZED_METRICS = ("aucpr", "map")
+"""XGBoost's own metrics for which higher is better."""
 UrgencyCheck = Callable[[int], bool]
 """Given the number of completed rounds, returns whether to save an unscheduled checkpoint."""
 _MODEL_FILE, _STATE_FILE = "model.ubj", "state.json"
@@ -40,8 +42,8 @@ class Checkpoint:
     curve: Mapping[str, tuple[float, ...]] = field(default_factory=dict)
 
     def numbers(self) -> dict[str, float]:
-        """Returns the validation metrics of the latest round."""
-        return {name: values[-1] for name, values in self.curve.items()}
+        """Returns the validation metrics of the latest round, where they are defined."""
+        return {name: each[-1] for name, each in self.curve.items() if not math.isnan(each[-1])}
 
 
 def write_checkpoint(folder: Path, checkpoint: Checkpoint) -> None:
@@ -61,7 +63,10 @@ def read_checkpoint(folder: Path) -> Checkpoint:
         model = (folder / _MODEL_FILE).read_bytes()
         state = orjson.loads((folder / _STATE_FILE).read_bytes())
         is_intact = hashlib.sha256(model).hexdigest() == state["digest"]
-        curve = {name: tuple(values) for name, values in state["curve"].items()}
+        curve = {
+            name: tuple(math.nan if value is None else value for value in values)
+            for name, values in state["curve"].items()
+        }
         rounds = int(state["rounds"])
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise DamagedData(f"the checkpoint {folder} cannot be read: {error}") from error
@@ -73,12 +78,14 @@ def read_checkpoint(folder: Path) -> Checkpoint:
 class LoadedRows(NamedTuple):
     """Training and validation data in the library's format.
 
-    ``from_disk`` is set if the data was spilled to disk.
+    ``from_disk`` is set if the data was spilled to disk. ``labels`` are set if the library leaves
+    it to Tondo to measure the validation rows.
     """
 
     train: Any
     validate: Any
     from_disk: bool
+    labels: ValidationRows | None = None
 
 
 class ResumableTrainer(Trainer, ABC):
@@ -138,16 +145,24 @@ def progress_callback(job: TrainingJob, report: ProgressReporter) -> Callable[[C
     )
 
 
-def best_round(values: Sequence[float], metric: str) -> int:
-    """Returns the index of the round with the best metric value. Ties go to the earliest."""
-    return int(np.argmax(values) if metric in _MAXIMIZED_METRICS else np.argmin(values))
+def best_round(values: Sequence[float], metric: AnyMetric) -> int:
+    """Returns the index of the round with the best metric value. Ties go to the earliest.
+
+    For a user's metric, they go to the latest. One that counts decisions stays the same until the
+    predictions cross its threshold, which must not end the training.
+    """
+    is_maximized = is_higher_better(metric) or metric in _MAXIMIZED_METRICS
+    gains = np.multiply(values, 1 if is_maximized else -1)
+    if isinstance(metric, Metric):
+        return len(gains) - 1 - int(np.argmax(np.where(np.isnan(gains), -np.inf, gains)[::-1]))
+    return int(np.argmax(gains))
 
 
 def should_stop(checkpoint: Checkpoint, job: TrainingJob) -> bool:
     """Whether training has reached the last round or the early stopping criterion."""
     if checkpoint.rounds >= job.rounds:
         return True
-    values = checkpoint.curve.get(job.metric, ())
+    values = checkpoint.curve.get(str(job.metric), ())
     if not values or not job.early_stopping:
         return False
     return len(values) - 1 - best_round(values, job.metric) >= job.early_stopping

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
@@ -103,6 +104,7 @@ def fit_sklearn(estimator: Any, dataset: Dataset) -> FittedModel:
         dataset: The dataset passed to the ``train`` step.
     """
     from tondo.training.dataset import Dataset
+    from tondo.training.rows.training_rows import normalize_weights
 
     check_argument("fit_sklearn", "dataset", dataset, Dataset)
     if isinstance(estimator, type) or not hasattr(estimator, "fit"):
@@ -115,10 +117,11 @@ def fit_sklearn(estimator: Any, dataset: Dataset) -> FittedModel:
     uses_names, answer = _selects_by_name(estimator), dataset.answer
     is_classifier = answer.kind in ("probability", "classes")
     rows = dataset.frame("train") if uses_names else train_split.matrix
+    label = train_split.label.astype(np.int64) if is_classifier else train_split.label
+    weight = normalize_weights(train_split.weight)
+    options = {} if weight is None else {_weight_argument(estimator): weight}
     try:
-        estimator.fit(
-            rows, train_split.label.astype(np.int64) if is_classifier else train_split.label
-        )
+        estimator.fit(rows, label, **options)
     except ValueError as error:
         raise TrainingError(
             f"{name} failed to train: {summarize_error(error)}", _IMPUTE_HINT
@@ -136,6 +139,23 @@ def fit_sklearn(estimator: Any, dataset: Dataset) -> FittedModel:
     )
     model = model.with_remarks(_fitted_levels_remark(estimator, answer))
     return replace(model, seconds=time.perf_counter() - start_time)
+
+
+def _weight_argument(estimator: Any) -> str:
+    """Returns the argument of ``fit`` for row weights. Raises BadInput if there is none."""
+    if steps := getattr(estimator, "steps", None):
+        return f"{steps[-1][0]}__{_weight_argument(steps[-1][1])}"
+    parameters = inspect.signature(estimator.fit).parameters.values()
+    if any(each.name == "sample_weight" for each in parameters):
+        return "sample_weight"
+    # Searches and target transformers pass their other arguments on to the estimator in them.
+    inner = getattr(estimator, "estimator", getattr(estimator, "regressor", None))
+    if inner is not None and any(each.kind is each.VAR_KEYWORD for each in parameters):
+        return _weight_argument(inner)
+    raise BadInput(
+        f"the rows have weights, but {type(estimator).__name__}.fit takes no sample_weight",
+        "Choose an estimator that does, or remove Spine(weight=…).",
+    )
 
 
 def _fitted_levels_remark(estimator: Any, answer: Answer) -> Finding | None:

@@ -52,6 +52,7 @@ from tondo.training.trainers.resumable import (
     write_checkpoint,
 )
 from tondo.training.trainers.settings import parameters_at_round
+from tondo.training.trainers.validation import ValidationRows
 
 _METRIC_NAMES = {
     ("classes", "logloss"): "mlogloss",
@@ -131,7 +132,7 @@ class LocalTrainer(ResumableTrainer):
         bin_settings = [job.parameters.get(name) for name in ("tree_method", "max_bin", "device")]
         files = [(path, path.stat()) for path in (job.train, job.validate)]
         file_stats = [(path, stat.st_mtime_ns, stat.st_size) for path, stat in files]
-        cache_key = file_stats, job.threads, [*job.categories], bin_settings
+        cache_key = file_stats, job.threads, [*job.categories], bin_settings, _is_native(job)
         if self._loaded is not None and self._loaded[0] == cache_key:
             return self._loaded[1]
         self._loaded = None  # free the memory before loading new rows
@@ -146,10 +147,14 @@ class LocalTrainer(ResumableTrainer):
             parts = mask_categories(read_parts(job.train, shard, shards), job.categories)
             train_rows = collect_rows(job, parts)
             train_matrix = _build_dmatrix(job, train_rows, is_training=True)
-            validation_matrix = _build_dmatrix(
-                job, collect_rows(job, read_parts(job.validate, shard, shards))
+            # XGBoost combines its own metrics across workers. For others, each needs all rows.
+            selection = (shard, shards) if _is_native(job) else (0, 1)
+            rows = collect_rows(job, read_parts(job.validate, *selection))
+            labels = None if _is_native(job) else ValidationRows(job, sort_by_group(rows))
+            validation_matrix = _build_dmatrix(job, rows)
+            return LoadedRows(
+                train_matrix, validation_matrix, is_on_disk(train_rows.matrix), labels
             )
-            return LoadedRows(train_matrix, validation_matrix, is_on_disk(train_rows.matrix))
 
     def train(
         self,
@@ -182,7 +187,9 @@ class LocalTrainer(ResumableTrainer):
         # Later rounds of DART change the weights of earlier trees.
         should_truncate = job.early_stopping and job.parameters.get("booster") != "dart"
         best_index = (
-            best_round(last.curve[job.metric], job.metric) if should_truncate else last.rounds - 1
+            best_round(last.curve[str(job.metric)], job.metric)
+            if should_truncate
+            else last.rounds - 1
         )
         booster = xgboost.Booster(model_file=bytearray(last.model))
         model = bytes(booster[: best_index + 1].save_raw("ubj"))
@@ -304,7 +311,7 @@ def _train_block(
     metrics: list[dict[str, float]] = []
     end = min(start.rounds - start.rounds % job.report_every + job.report_every, job.rounds)
     for round_index in range(start.rounds, end):
-        metrics.append(_train_round(booster, rows, round_index))
+        metrics.append(_train_round(booster, rows, job, round_index))
         if is_urgent(round_index + 1) and not _uses_sampling(job):
             break
     curve = _extend_curve(start.curve, metrics, job)
@@ -319,17 +326,27 @@ def _uses_sampling(job: TrainingJob) -> bool:
     )
 
 
-def _train_round(booster: xgboost.Booster, rows: LoadedRows, round_index: int) -> dict[str, float]:
+def _train_round(
+    booster: xgboost.Booster, rows: LoadedRows, job: TrainingJob, round_index: int
+) -> dict[str, float]:
     booster.update(rows.train, round_index)
     line = booster.eval_set([(rows.validate, "v")], round_index)
     pairs = (part.rsplit(":", 1) for part in line.split("\t")[1:])
-    return {_TONDO_METRIC_NAMES.get(name[2:], name[2:]): float(value) for name, value in pairs}
+    values = {_TONDO_METRIC_NAMES.get(name[2:], name[2:]): float(value) for name, value in pairs}
+    if rows.labels is not None:
+        values[str(job.metric)] = rows.labels.measure_round(job, booster.predict(rows.validate))
+    return values
+
+
+def _is_native(job: TrainingJob) -> bool:
+    """Whether XGBoost computes the job's metric. Its MAPE divides by labels of 0."""
+    return isinstance(job.metric, str) and job.metric != "mape"
 
 
 def _extend_curve(curve: Curve, metrics: Sequence[Mapping[str, float]], job: TrainingJob) -> Curve:
-    if job.metric not in metrics[0]:
+    if str(job.metric) not in metrics[0]:
         raise TrainingError(
-            f"{job.name}: XGBoost did not report metric {job.metric!r}",
+            f"{job.name}: XGBoost did not report metric {str(job.metric)!r}",
             f"Add the metric to eval_metric, which currently lists {', '.join(metrics[0])}.",
         )
     return {name: (*curve.get(name, ()), *(m[name] for m in metrics)) for name in metrics[0]}
@@ -357,9 +374,9 @@ def _build_parameters(job: TrainingJob, first_round: int) -> dict[str, Any]:
 def _eval_metrics(job: TrainingJob) -> list[str]:
     extra_metrics = job.parameters.get("eval_metric", ("logloss",) if job.metric == "auc" else ())
     metrics = [extra_metrics] if isinstance(extra_metrics, str) else list(extra_metrics)
-    return list(
-        dict.fromkeys([*metrics, _METRIC_NAMES.get((job.answer.kind, job.metric), job.metric)])
-    )
+    name = str(job.metric)
+    metrics += [_METRIC_NAMES.get((job.answer.kind, name), name)] if _is_native(job) else []
+    return list(dict.fromkeys(metrics))
 
 
 def _coerce_parameters(parameters: Mapping[str, Any]) -> dict[str, Any]:

@@ -13,6 +13,7 @@ from tondo.features.errors import BadInput
 from tondo.features.system.extras import install_hint
 from tondo.training import steps
 from tondo.training.canvas import CanvasModel
+from tondo.training.definition.metrics import Metric
 from tondo.training.gates.comparison import frame_for_service
 from tondo.training.progress import Progress, ProgressReporter, ignore_progress
 from tondo.training.run import RunExecutor, RunInputs, RunPorts, create_context
@@ -48,7 +49,10 @@ def select_hyperparameters(
         replace(run_ports, trainer=recorder, report=ignore_progress),
     )
     job = _pin_data_files(recorder.job, folder)
-    trials = search(plan, job, folder, ports, {"features": frame.plan.fingerprint})
+    about = {"features": frame.plan.fingerprint}
+    if isinstance(metric := model.metric, Metric) and inputs.caching:
+        about["metric"] = f"{metric.better} {inputs.caching.project.metric_code([metric])}"
+    trials = search(plan, job, folder, ports, about)
     data = summarize_trials(trials, plan.metric)
     try:
         plot_search(inputs.folder / PLOT_FILE, trials.values(), plan.space, plan.metric)

@@ -18,12 +18,13 @@ from tondo.features.errors import FeatureError, TondoError
 from tondo.features.system.files import atomic_write, unique_temp_path
 from tondo.features.values.number_text import format_score
 from tondo.training.dataset import read_rows
+from tondo.training.definition.metrics import AnyMetric, is_higher_better
 from tondo.training.errors import TrainingError
 from tondo.training.package.runtimes import FILES, open_runtime
 from tondo.training.progress import Progress
-from tondo.training.scoring.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
 from tondo.training.scoring.scores import in_batch_item_ranks
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
+from tondo.training.trainers.validation import ValidationRows
 from tondo.training.tuning.space import JOB_SETTINGS
 from tondo.training.tuning.trial import DONE, FAILED, FOLD_COUNT, Trial
 
@@ -38,7 +39,7 @@ class SearchTask:
 
     job: TrainingJob
     trainer: Trainer
-    metric: str
+    metric: AnyMetric
     folds: Path
 
 
@@ -48,7 +49,7 @@ def run_trial(task: SearchTask, trial: Trial, report: Callable[[Trial], None]) -
     ``report`` receives each intermediate result and can stop the trial by raising an exception.
     """
     job, start_time = override_parameters(task.job, trial.parameters), time.perf_counter()
-    metric, pick_best = job.metric, max if job.metric in HIGHER_IS_BETTER else min
+    metric, pick_best = str(job.metric), max if is_higher_better(job.metric) else min
     history: list[tuple[int, float]] = []
 
     def snapshot_trial(**outcome: Any) -> Trial:
@@ -102,7 +103,7 @@ def _drop_fold(path: Path, folder: Path, fold: int) -> Path:
     return fold_path
 
 
-def _validation_metric(fitted_model: FittedModel, job: TrainingJob, metric: str) -> float:
+def _validation_metric(fitted_model: FittedModel, job: TrainingJob, metric: AnyMetric) -> float:
     """Computes the validation metric. Raises TrainingError if it is undefined."""
     rows = read_rows(job.validate)
     scores, is_retrieval = fitted_model.expected, job.answer.kind == "retrieval"
@@ -115,9 +116,7 @@ def _validation_metric(fitted_model: FittedModel, job: TrainingJob, metric: str)
             scores = in_batch_item_ranks(query, item, rows.label)
         else:
             scores = runtime.predict(rows.matrix)
-    value = METRIC_FUNCTIONS[job.answer.kind][metric](
-        Outcomes(rows.label, scores, rows.group), job.answer
-    )
+    value = ValidationRows(job, rows).measure(job, metric, scores)
     if value is None or not math.isfinite(value):
         raise TrainingError(f"{metric} cannot be measured on the validation rows")
     return float(value)

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from tondo.features.errors import BadInput
 from tondo.training.canvas import CanvasModel
+from tondo.training.definition.metrics import AnyMetric
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.tuning.space import JOB_SETTINGS, Space
 
@@ -23,7 +24,7 @@ class SearchPlan:
     """
 
     space: Space
-    metric: str
+    metric: AnyMetric
     trials: int = 50
     method: str = "tpe"
     halving: bool = False

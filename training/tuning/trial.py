@@ -12,8 +12,8 @@ import numpy as np
 import orjson
 
 from tondo.features.system.files import atomic_write
+from tondo.training.definition.metrics import AnyMetric, is_higher_better
 from tondo.training.results import TuningSummary
-from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 
 DONE, STOPPED, FAILED = "done", "stopped", "failed"
 TRIALS_FILE = "trials.json"
@@ -47,16 +47,16 @@ Trials = Mapping[tuple[int, int], Trial]
 """Trials by number and fold."""
 
 
-def rank_trials(trials: Trials, metric: str) -> list[Trial]:
+def rank_trials(trials: Trials, metric: AnyMetric) -> list[Trial]:
     """Returns the completed full-data trials, best first. Ties go to the earlier trial."""
-    sign = -1 if metric in HIGHER_IS_BETTER else 1
+    sign = -1 if is_higher_better(metric) else 1
     scored_trials = [
         t for t in trials.values() if not t.fold and t.state == DONE and t.value is not None
     ]
     return sorted(scored_trials, key=lambda trial: (sign * (trial.value or 0.0), trial.number))
 
 
-def summarize_trials(trials: Trials, metric: str) -> TuningSummary:
+def summarize_trials(trials: Trials, metric: AnyMetric) -> TuningSummary:
     """Summarizes all trials, best first, followed by stopped and failed trials.
 
     ``noise`` is the metric's standard error. ``alike`` lists the trials that are statistically tied
@@ -67,7 +67,7 @@ def summarize_trials(trials: Trials, metric: str) -> TuningSummary:
         trial for trial in trials.values() if not trial.fold and trial not in ranking
     ]
     return {
-        "metric": metric,
+        "metric": str(metric),
         "best": ranking[0].number,
         "alike": [trial.number for trial in ranking[1:] if _is_tied(trials, ranking[0], trial)],
         "seconds": round(sum(trial.seconds for trial in trials.values()), 3),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -19,7 +20,7 @@ from tondo.app.monitoring.service.recommenders import RETURNED_ITEM_METRICS
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.values.naming import did_you_mean
 from tondo.training.package.answer import Answer
-from tondo.training.scoring.metrics import METRIC_FUNCTIONS, Outcomes
+from tondo.training.scoring.metrics import Outcomes, measure, standard_metrics
 
 LOG_METRICS: Mapping[str, Callable[[Exposures], Floats]] = {
     "latency_ms": lambda answers: _float_column(answers, "latency_us") / 1_000,
@@ -64,7 +65,7 @@ def resolve_metric_name(metric: MetricSpec, kind: str) -> str:
                 f"Use {QUALITY_METRIC}, the share of relevant items, or a metric with a table.",
             )
         return "precision"
-    names = [name for name in MODEL_METRICS if name in METRIC_FUNCTIONS[kind]]
+    names = [name for name in MODEL_METRICS if name in standard_metrics(kind)]
     name = names[0] if names and metric.name == QUALITY_METRIC else metric.name
     if name not in names:
         hint = did_you_mean(name, [*names, *LOG_METRICS], "built-in metrics")
@@ -96,8 +97,8 @@ def model_metric_values(
     for output_spec, indices, outcomes in labeled_rows:
         rows = np.flatnonzero(mask[indices])
         kind = RECOMMENDATION if recommends else output_spec.kind
-        formulas = RETURNED_ITEM_METRICS if recommends else METRIC_FUNCTIONS[kind]
-        formula = formulas[resolve_metric_name(metric, kind)]
+        name = resolve_metric_name(metric, kind)
+        formula = RETURNED_ITEM_METRICS[name] if recommends else partial(measure, name)
         rows = rows[np.argsort(exposures.unit[indices[rows]], kind="stable")]
         unit_ids, starts = np.unique(exposures.unit[indices[rows]], return_index=True)
         rows_per_unit = np.split(rows, starts[1:]) if len(unit_ids) else []

@@ -33,9 +33,9 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.lake import Condition, Lake
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.canvas import CanvasModel
+from tondo.training.definition.metrics import is_higher_better
 from tondo.training.package import load_package
 from tondo.training.package.answer import EMBEDDING
-from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 
 _LOG_COLUMNS = (
     *("request_id", "row", "version", "arm", "at", "entities", "request", "prediction"),
@@ -189,9 +189,7 @@ def _fill_defaults(metric: MetricSpec, time_columns: Mapping[str, str], kind: st
         return metric
     if not metric.table:
         name = metric.name if metric.name in LOG_METRICS else resolve_metric_name(metric, kind)
-        return metric.model_copy(
-            update={"better": "higher" if name in HIGHER_IS_BETTER else "lower"}
-        )
+        return metric.model_copy(update={"better": "higher" if is_higher_better(name) else "lower"})
     if metric.time:
         return metric
     if metric.table not in time_columns:

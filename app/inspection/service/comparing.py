@@ -19,6 +19,7 @@ from tondo.app.inspection.service.changes import describe_changes
 from tondo.app.inspection.service.holdout import Holdout
 from tondo.app.terminal.text import format_count
 from tondo.features.offline.shuffle.buckets import assign_buckets
+from tondo.training.definition.metrics import AnyMetric, Metric
 from tondo.training.evaluation_page.numbers import paired_difference
 from tondo.training.gates.comparison import MIN_UNSEEN_ROWS
 from tondo.training.gates.import_leakage import IMPORTED_KEY
@@ -30,12 +31,15 @@ from tondo.training.scoring.metrics import Outcomes, compute_metrics
 from tondo.training.scoring.paired import metric_improvement
 
 
-def compare_holdouts(holdouts: Sequence[Holdout], training_sets: Path) -> list[ComparedRun]:
-    """Compares each version with the first, by the first one's primary metric.
+def compare_holdouts(
+    holdouts: Sequence[Holdout], training_sets: Path, custom: Metric | None = None
+) -> list[ComparedRun]:
+    """Compares each version with the first, by the first one's primary metric and weights.
 
+    ``custom`` is that metric if it is the project's own. Without it, a built-in one stands in.
     Raises BadInput if labels or outputs differ, or if too few rows are shared.
     """
-    first, metric = holdouts[0], holdouts[0].version.primary_metric
+    first, metric = holdouts[0], custom or holdouts[0].built_in_metric
     for other in holdouts:
         _check_comparable(first, other, training_sets)
     outcomes, rows = _shared_outcomes(holdouts), list[ComparedRun]()
@@ -52,8 +56,8 @@ def compare_holdouts(holdouts: Sequence[Holdout], training_sets: Path) -> list[C
             {
                 "version": holdout.version.name,
                 "run": holdout.version.lineage.run_id,
-                "metric": metric,
-                "value": metrics[metric],
+                "metric": str(metric),
+                "value": metrics[str(metric)],
                 "difference": difference,
                 "low": low,
                 "high": high,
@@ -62,7 +66,7 @@ def compare_holdouts(holdouts: Sequence[Holdout], training_sets: Path) -> list[C
                 "testRows": holdout.evaluation["rows"]["test"],
                 "metrics": metrics,
                 **describe_changes(first, holdout),
-                "notes": [*_notes(first, holdout)],
+                "notes": [*_notes(first, holdout, metric)],
             }
         )
     return rows
@@ -126,8 +130,9 @@ def _shared_outcomes(holdouts: Sequence[Holdout]) -> list[Outcomes]:
     if keys := first.evaluation.get("resampled"):
         entity = assign_buckets(first.rows.select(keys), 2**31 - 1)[indexes[0]]
     outcomes = [each.outcomes.take(rows) for each, rows in zip(holdouts, indexes, strict=True)]
+    group, weight = outcomes[0].group, outcomes[0].weight
     # The bootstrap is paired only if all versions number their groups and entities alike.
-    outcomes = [replace(each, group=outcomes[0].group, entity=entity) for each in outcomes]
+    outcomes = [replace(each, group=group, entity=entity, weight=weight) for each in outcomes]
     if first.items is None:
         return outcomes
     is_ranked = np.all([np.isfinite(each.score[:, 0]) for each in outcomes], axis=0)
@@ -142,7 +147,11 @@ def _identities(rows: pa.Table, names: Sequence[str]) -> pa.Table:
     return rows.select(names).append_column(LABEL, label)
 
 
-def _notes(first: Holdout, holdout: Holdout) -> Iterator[str]:
+def _notes(first: Holdout, holdout: Holdout, metric: AnyMetric) -> Iterator[str]:
+    if holdout is first and (name := first.version.primary_metric) != str(metric):
+        yield f"compared by {metric}, because the project no longer defines {name}"
+    if (weight := first.version.inputs.get("weight")) != holdout.version.inputs.get("weight"):
+        yield f"measured like the first: {f'weighted by {weight}' if weight else 'unweighted'}"
     if holdout.registered.is_refit:
         yield "refitted on all rows, so the held-out model was compared"
     if IMPORTED_KEY in holdout.version.lineage.parameters:

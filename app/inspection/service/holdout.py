@@ -33,6 +33,7 @@ from tondo.features.offline.joining.splits import (
 )
 from tondo.features.offline.training_set import TrainingSet
 from tondo.training.dataset import label_values
+from tondo.training.definition.kinds import OUTPUT_KINDS
 from tondo.training.evaluation_page.results import PageNumbers
 from tondo.training.gallery import ModelVersion, check_not_pruned
 from tondo.training.package import Package, load_package
@@ -40,7 +41,8 @@ from tondo.training.package.answer import Answer
 from tondo.training.rows.frame_files import read_selected_rows
 from tondo.training.rows.groups import group_ids, retrieved_mask
 from tondo.training.rows.spine import KNOWN_AT, LABEL
-from tondo.training.scoring.metrics import METRIC_FUNCTIONS, Outcomes
+from tondo.training.rows.weights import row_weights
+from tondo.training.scoring.metrics import Outcomes, measure
 from tondo.training.scoring.retrieval import ItemRankRuntime, select_items
 
 
@@ -76,6 +78,13 @@ class Holdout:
             return []
         return layout.get("group_columns", [*filter(None, [layout["group"]])])
 
+    @property
+    def built_in_metric(self) -> str:
+        """The primary metric, or the default one if only the project's code can compute that."""
+        name = self.version.primary_metric
+        is_custom = name in self.version.inputs.get("better", {})
+        return OUTPUT_KINDS[self.answer.kind].metrics[0] if is_custom else name
+
     @cached_property
     def outcomes(self) -> Outcomes:
         """The labels and the scores from which the run computed its metrics."""
@@ -87,9 +96,11 @@ class Holdout:
             scores = scorer.predict(prepare(self.rows))
         labels = label_values(self.answer, self.rows.column(LABEL))
         if not self.group:
-            return Outcomes(labels, scores)
+            return Outcomes(labels, scores, weight=row_weights(self.rows))
         groups = group_ids(self.rows, self.group)
-        return Outcomes(labels, scores, groups).listing(retrieved_mask(self.rows))
+        return Outcomes(labels, scores, groups, weight=row_weights(self.rows)).listing(
+            retrieved_mask(self.rows)
+        )
 
 
 def load_holdout(platform: Platform, caller: Identity, version: ModelVersion) -> Holdout:
@@ -166,7 +177,8 @@ def _reproduces_run(holdout: Holdout) -> bool:
     version, answer = holdout.version, holdout.answer
     if holdout.rows.num_rows != holdout.evaluation["rows"]["test"]:
         return False
-    if version.primary is None or (answer.kind == "ranking" and not holdout.group):
+    recorded = version.metric(holdout.built_in_metric)
+    if recorded is None or (answer.kind == "ranking" and not holdout.group):
         return True
-    value = METRIC_FUNCTIONS[answer.kind][version.primary_metric](holdout.outcomes, answer)
-    return value is not None and math.isclose(value, version.primary, rel_tol=1e-6)
+    value = measure(holdout.built_in_metric, holdout.outcomes, answer)
+    return value is not None and math.isclose(value, recorded, rel_tol=1e-6)

@@ -15,6 +15,7 @@ from tondo.app.runs.service.trainers import in_process_trainer
 from tondo.features.offline.join import create_local_join
 from tondo.features.system.progress import ProgressCallback
 from tondo.training import steps
+from tondo.training.definition.metrics import AnyMetric
 from tondo.training.evaluation_page.numbers import paired_difference
 from tondo.training.gallery import ModelVersion, check_not_pruned
 from tondo.training.gates.comparison import MIN_UNSEEN_ROWS, predict_test_rows, unseen_rows
@@ -22,7 +23,7 @@ from tondo.training.gates.label_change import VersionLabel, describe_label_chang
 from tondo.training.gates.learned_rows import load_seen_rows
 from tondo.training.package import Package, load_package
 from tondo.training.package.answer import Answer
-from tondo.training.scoring.metrics import METRIC_FUNCTIONS, Outcomes
+from tondo.training.scoring.metrics import Outcomes, measure
 from tondo.training.scoring.paired import with_entities
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import LazyTrainer
@@ -88,18 +89,19 @@ def measure_difference(
             with_entities(run.model, test_split.table, each).take(unseen_indexes)
             for each in predictions
         ]
-    return _paired_result(rows, output_spec, newer.primary_metric)
+    metric = run.model.metric if run.model.custom_metrics else newer.primary_metric
+    return _paired_result(rows, output_spec, metric)
 
 
-def _paired_result(rows: Sequence[Outcomes], output_spec: Answer, metric: str) -> ModelDifference:
-    first_value, second_value = [
-        METRIC_FUNCTIONS[output_spec.kind][metric](each, output_spec) for each in rows
-    ]
+def _paired_result(
+    rows: Sequence[Outcomes], output_spec: Answer, metric: AnyMetric
+) -> ModelDifference:
+    first_value, second_value = [measure(metric, each, output_spec) for each in rows]
     change, margin = paired_difference(rows[0], rows[1], output_spec, metric)
     assert first_value is not None  # difference() raises if either is undefined
     assert second_value is not None
     return {
-        "metric": metric,
+        "metric": str(metric),
         "rows": len(rows[0].label),
         "first": first_value,
         "second": second_value,

@@ -89,7 +89,7 @@ def restore_run_inputs(platform: Platform, version: ModelVersion) -> Iterator[Re
         )
     platform.home.training.mkdir(parents=True, exist_ok=True)  # all nodes share its disk
     scratch_dir = tempfile.TemporaryDirectory(prefix="rebuild-", dir=platform.home.training)
-    with _restore_code(platform, version) as file, scratch_dir as name:
+    with restore_code(platform, version) as file, scratch_dir as name:
         folder = Path(name)
         service = _restore_plan(platform, version, file)
         record = {"id": lineage.training_set, "snapshots": lineage.snapshots}
@@ -141,7 +141,7 @@ def _restore_train_step(
 
 
 @contextmanager
-def _restore_code(platform: Platform, version: ModelVersion) -> Iterator[Path]:
+def restore_code(platform: Platform, version: ModelVersion) -> Iterator[Path]:
     """Yields the original model file, from the stored code, a commit or an unchanged folder."""
     lineage = version.lineage
     if digest := version.inputs.get("bundle"):

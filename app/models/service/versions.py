@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
@@ -42,8 +43,8 @@ from tondo.app.runs.service.runs import evaluation_findings
 from tondo.app.times import format_time, parse_time
 from tondo.features.findings.results import with_findings
 from tondo.training import gallery as registry
+from tondo.training.definition.metric_names import is_built_in, is_rising
 from tondo.training.gallery import AliasMove, Gallery, ModelVersion
-from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 
 if TYPE_CHECKING:
     from tondo.training.evaluation_page import Costs
@@ -326,11 +327,16 @@ def search(
             for field_name, operator, operand in parsed_conditions
         ),
         sort_key,
-        descending=sort_key in HIGHER_IS_BETTER or sort_key in _DESCENDING_FIELDS,
+        descending=is_rising(sort_key) or sort_key in _DESCENDING_FIELDS,
         limit=limit,
         after=cursor,
     )
     with platform.gallery() as gallery:
+        if not query.descending and not is_built_in(sort_key):
+            # It may be a metric of the models' own, whose direction their versions record.
+            examples = gallery.search(replace(query, limit=1, after=None))
+            is_rising_metric = any(each.is_higher_better(sort_key) for each in examples)
+            query = replace(query, descending=is_rising_metric)
         versions = gallery.search(query)
         return [
             {

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
@@ -45,7 +45,8 @@ from tondo.features.system.progress import ProgressCallback
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import label_values
-from tondo.training.package.answer import PREDICTION, SCALAR_KINDS, Answer
+from tondo.training.package.answer import PREDICTION, PROBABILITY, SCALAR_KINDS, Answer
+from tondo.training.rows.weights import is_valid_weight
 from tondo.training.scoring.metrics import Outcomes, compute_metrics
 from tondo.training.scoring.scores import expected_metrics, is_calibrated
 
@@ -85,6 +86,7 @@ def live_quality(
     outcome_counts = Counter[str]()
     plan, lake = resolve(platform.library(), model.service), platform.lake()
     tables, rows = prediction_tables(lake, table_name(model.family)), list[VersionQuality]()
+    unweighted_count = 0
     for index, table in enumerate(tables):
         on_progress("read the prediction log", 3 * index, 3 * len(tables))
         log, counts = _sample_log_table(lake, table, model, filters, period)
@@ -92,6 +94,10 @@ def live_quality(
             on_progress("join outcomes", 3 * index + 1, 3 * len(tables))
             outcomes = log_outcomes(platform, model, plan, log, within=within, may_use_cluster=True)
             outcome_counts += outcomes.counts
+            if outcomes.weights is not None:
+                unweighted_count += int(
+                    (outcomes.is_known & ~is_valid_weight(outcomes.weights)).sum()
+                )
             on_progress("measure", 3 * index + 2, 3 * len(tables))
             rows += _measure_versions(platform, model, log, outcomes, counts, period)
     if not rows:
@@ -99,11 +105,18 @@ def live_quality(
     rows.sort(key=lambda row: (row["version"], row["from"]))
     result: LiveQuality = {
         "family": family,
-        "metric": "precision" if model.candidates else model.metric,
+        "metric": "precision" if model.candidates else str(model.metric),
         "within": max_delay,
         "versions": rows,
     }
     notes = [RETURNED_ITEMS_NOTE] if model.candidates else []
+    if weight := model.spine.weight_text():
+        notes.append(f"the metrics weight each prediction by {weight}")
+    if unweighted_count:
+        notes.append(
+            f"{unweighted_count:,} prediction{'s' * (unweighted_count != 1)}: no row of "
+            f"{model.spine.place} with a valid weight, so not measured"
+        )
     if notes := notes + describe_outcomes(model, outcome_counts):
         result["notes"] = notes
     return result
@@ -199,7 +212,9 @@ def _measure_versions(
 ) -> Iterator[VersionQuality]:
     """Yields the quality metrics for each version and time step."""
     indices_by_stratum = dict(split_by_stratum(log, period.every))
-    labels, has_label = outcomes.labels, outcomes.is_known
+    labels, has_label, weights = outcomes.labels, outcomes.is_known, outcomes.weights
+    if weights is not None:
+        has_label = has_label & is_valid_weight(weights)
     output_types = {v: _output_type(platform, model, v) for v in {s.version for s in counts}}
     mismatches = {version: label_mismatch(platform, model, version) for version in output_types}
     for stratum, count in counts.items():
@@ -212,8 +227,11 @@ def _measure_versions(
             rows = _to_outcomes(
                 log.take(labeled_indices), labels.take(labeled_indices), output_type
             )
+            if weights is not None:
+                rows = replace(rows, weight=weights[labeled_indices.to_numpy()])
             metrics = _compute_metrics(model, rows, output_type)
-        if output_type is not None and output_type.kind == "probability" and len(indices):
+        # A weight arrives with the outcome, so nothing can be expected before that.
+        if output_type == PROBABILITY and weights is None and len(indices):
             scores = log.column(PREDICTION).take(indices).to_numpy()
             if is_calibrated(_calibration_error(platform, model.family, version), scores):
                 expected_values = expected_metrics(scores)
@@ -237,7 +255,7 @@ def _measure_versions(
 def _compute_metrics(model: CanvasModel, rows: Outcomes, answer: Answer) -> dict[str, float | None]:
     if model.candidates:
         return {name: formula(rows, answer) for name, formula in RETURNED_ITEM_METRICS.items()}
-    return compute_metrics(rows, answer, model.top_k_metrics if answer.kind == "ranking" else ())
+    return compute_metrics(rows, answer, model.declared_metrics)
 
 
 def _to_outcomes(log: pa.Table, labels: pa.ChunkedArray, output_type: Answer) -> Outcomes:

@@ -16,6 +16,7 @@ from tondo.app.times import format_time
 from tondo.features.batch.queries import Ints, Mask
 from tondo.features.durations import duration
 from tondo.training.canvas import CanvasModel
+from tondo.training.package.arrays import Floats
 
 
 class OutcomeFlag(IntFlag):
@@ -42,12 +43,15 @@ class LoggedOutcomes:
         units: Predictions with the same number share an entity's events or a row, so a test of
             significance must not treat them as independent.
         flags: Each prediction's ``OutcomeFlag`` bits.
+        weights: The weight of each prediction's row, unchecked and NaN without a row. None if the
+            spine has no weight.
     """
 
     labels: pa.ChunkedArray
     complete_at: Ints
     units: Ints
     flags: Ints
+    weights: Floats | None = None
 
     @property
     def is_known(self) -> Mask:
@@ -66,8 +70,13 @@ class LoggedOutcomes:
 
     def take(self, indices: Ints) -> LoggedOutcomes:
         """Selects predictions by index."""
-        arrays = (array[indices] for array in (self.complete_at, self.units, self.flags))
-        return LoggedOutcomes(self.labels.take(indices), *arrays)
+        return LoggedOutcomes(
+            self.labels.take(indices),
+            self.complete_at[indices],
+            self.units[indices],
+            self.flags[indices],
+            None if self.weights is None else self.weights[indices],
+        )
 
     def summarize_pending(self) -> PendingOutcomes:
         """Counts the pending outcomes, and says when they are due."""
@@ -84,11 +93,13 @@ def summarize_pending(due_times: Ints) -> PendingOutcomes:
 
 def concat_outcomes(parts: Sequence[LoggedOutcomes]) -> LoggedOutcomes:
     """Concatenates at least one batch."""
+    weights = [part.weights for part in parts if part.weights is not None]
     return LoggedOutcomes(
         pa.chunked_array([c for part in parts for c in part.labels.chunks], parts[0].labels.type),
         np.concatenate([part.complete_at for part in parts]),
         np.concatenate([part.units for part in parts]),
         np.concatenate([part.flags for part in parts]),
+        np.concatenate(weights) if weights else None,
     )
 
 

@@ -32,6 +32,7 @@ from tondo.training.canvas import CanvasModel
 from tondo.training.definition.spine_checks import row_source
 from tondo.training.rows.labeled_spine import NO_TIME, read_times
 from tondo.training.rows.spine import evaluate_column, spine_table
+from tondo.training.rows.weights import WEIGHT, weights_to_float
 from tondo.training.spine_definition import Spine
 
 DEFAULT_WITHIN = 7 * DAY
@@ -151,7 +152,7 @@ class OutcomeRows:
         end = span[1] + max(rule.after for rule in self.rules)
         is_dated = source is not None and not source.has_facts
         times = {source.event_time, source.available_at} if source and is_dated else set()
-        expressions = [*spine.column_labels().values(), spine.where]
+        expressions = [*spine.column_labels().values(), spine.where, spine.weight_expression]
         columns = {spine.time, *self.match_columns, *self.row_inputs, *(times & self._names)}
         columns |= {name for each in expressions if each is not None for name in each.names()}
         columns |= {spine.label_known_at} - {""}
@@ -191,6 +192,8 @@ class OutcomeRows:
         columns |= {row_column(name): rows[name] for name in self.row_inputs}
         if spine.label_known_at:
             columns[LABEL_KNOWN_AT] = spine_column(rows, spine.label_known_at, "time")
+        if (weight := spine.weight_expression) is not None:
+            columns[WEIGHT] = weights_to_float(evaluate_column(weight, rows))
         is_eligible = pa.array(np.ones(len(rows), dtype=bool))
         if spine.where is not None:
             is_eligible = evaluate_column(spine.where, rows).fill_null(False)

@@ -48,8 +48,10 @@ from tondo.features.offline.join import create_local_join
 from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN
 from tondo.training.canvas import CanvasModel
+from tondo.training.package.arrays import Floats
 from tondo.training.rows.labeled_spine import NO_TIME, read_times, with_applied_sources
 from tondo.training.rows.spine import label_column
+from tondo.training.rows.weights import WEIGHT
 
 __all__ = [
     "REQUEST_ID_COLUMN",
@@ -253,4 +255,12 @@ class _BatchOutcomes:
             self._complete_at,
             assign_buckets(unit, _HASH_RANGE),
             self._flags,
+            self._weights(),
         )
+
+    def _weights(self) -> Floats | None:
+        if self._model.spine.weight is None:
+            return None
+        if WEIGHT not in self._batch.column_names:  # no request can be matched with a row
+            return np.full(len(self._batch), np.nan)
+        return np.asarray(self._batch[WEIGHT].to_numpy(), np.float64)

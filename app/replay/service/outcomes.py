@@ -62,6 +62,8 @@ class ReplayOutcomeReader:
             self.has_other_label = True
         else:
             self._model = replace(model, family=family)
+            if weight := model.spine.weight_text():
+                self._notes.append(f"Each outcome counts once here, not by its weight {weight}.")
 
     def with_model_settings(self, settings: ComparisonSettings) -> ComparisonSettings:
         """Adds the model's metric, segments and targets."""
@@ -70,7 +72,7 @@ class ReplayOutcomeReader:
         targets = [*model.spine.labels()] if model.answer_kind == "values" else []
         return replace(
             settings,
-            metric=model.metric,
+            metric=str(model.metric),
             model_segments=model.segments,
             time_column=model.spine.time,
             targets=targets,

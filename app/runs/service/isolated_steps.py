@@ -80,7 +80,10 @@ class IsolatedStepRunner:
         folder = context.folder.absolute() / f"apart-{step}"
         shutil.rmtree(folder, ignore_errors=True)
         values, model = StepCache(folder / "values", sys.maxsize), context.model
-        settings = {f.name: getattr(model, f.name) for f in fields(model) if f.name not in STEPS}
+        code_fields = {*STEPS, *model.code_fields}
+        settings = {
+            f.name: getattr(model, f.name) for f in fields(model) if f.name not in code_fields
+        }
         values.put("settings", settings)
         for index, value in enumerate(inputs):
             values.put(f"input-{index}", value)

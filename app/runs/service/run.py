@@ -107,6 +107,7 @@ _RECORDED_FIELDS: Final = (
     "metric",
     "value",
     "metrics",
+    "better",
     "parameters",
     "promoted",
     "held",
@@ -501,7 +502,9 @@ class Run:
         if version is not None:
             champion = self._load_package(version)
             seen_rows = seen_rows_of(self.platform, self.model, self.code, version)
-            champion_metrics = {name: version.metric(name) for name in ("auc", self.model.metric)}
+            champion_metrics = {
+                name: version.metric(name) for name in ("auc", str(self.model.metric))
+            }
         if self.recorded_inputs is not None:
             inputs = self.recorded_inputs
             join = row_source.create_champion_join(inputs.frames.values())

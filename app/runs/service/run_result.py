@@ -29,6 +29,8 @@ def registered_result(
     """Builds the result of a run that registered a version. ``digest`` is the inputs digest."""
     model, decision = result.version, result.decision
     details: TrainingDetails = {"held": decision.why} if isinstance(decision, Hold) else {}
+    if better := model.inputs.get("better"):
+        details["better"] = better
     if result.popularity:
         details["popularity"] = dict(result.popularity)
     if result.naive:
@@ -98,8 +100,8 @@ def unregistered_result(
         "family": model.family,
         "version": None,
         "digest": "",
-        "metric": model.metric,
-        "value": metrics.get(model.metric),
+        "metric": str(model.metric),
+        "value": metrics.get(str(model.metric)),
         "metrics": metrics,
         "baselines": {},
         "champion": None,

@@ -11,6 +11,7 @@ from tondo.app.errors import BadInput
 from tondo.app.runs.results import ListedRun, RunComparison, RunDetails
 from tondo.app.times import parse_time
 from tondo.features.values.naming import did_you_mean
+from tondo.training.definition.metric_names import is_rising
 
 _NESTED_FIELDS: Final = ("metrics", "parameters")
 _TIME_FIELD = "began"
@@ -59,13 +60,11 @@ def parse_condition(text: str) -> tuple[str, str, str]:
 def sort_runs(runs: Sequence[ListedRun], name: str) -> list[ListedRun]:
     """Sorts runs by a field, best metric first. Runs without the field come last."""
     _check_field_name(runs, name)
-    from tondo.training.scoring.metrics import HIGHER_IS_BETTER
-
     sortable_runs = [run for run in runs if get_run_value(run, name) is not None]
     keys = _to_comparable(name, *(get_run_value(run, name) for run in sortable_runs))
-    order = sorted(
-        range(len(sortable_runs)), key=keys.__getitem__, reverse=name in HIGHER_IS_BETTER
-    )
+    directions = (run.get("better", {}).get(name) for run in sortable_runs)
+    is_descending = is_rising(name) or next(directions, None) == "higher"
+    order = sorted(range(len(sortable_runs)), key=keys.__getitem__, reverse=is_descending)
     unsortable_runs = [run for run in runs if get_run_value(run, name) is None]
     return [*(sortable_runs[index] for index in order), *unsortable_runs]
 

@@ -16,6 +16,7 @@ from tondo.features.system.project_folders import find_import_roots, list_projec
 from tondo.features.system.shared_files import FileShare, SharedFiles
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.dataset import TrainingFrame
+from tondo.training.definition.metrics import Metric
 
 
 def run_exchange(platform: Platform, cluster: Cluster | None, run_id: str) -> str:
@@ -43,8 +44,8 @@ class SharedProject:
     def restore_steps(self, model: CanvasModel) -> Iterator[tuple[CanvasModel, Path]]:
         """Reverses ``without_steps``, and yields the model with its file on this node."""
         with self.local_model_file() as file, locate_user_errors(find_import_roots(file)[1]):
-            definition = load_model(file)
-            yield replace(model, **{step: getattr(definition, step) for step in STEPS}), file
+            definition, names = load_model(file), (*STEPS, *model.code_fields)
+            yield replace(model, **{name: getattr(definition, name) for name in names}), file
 
 
 def share_project(share: FileShare, model_file: Path, home: Path) -> SharedProject:
@@ -56,13 +57,13 @@ def share_project(share: FileShare, model_file: Path, home: Path) -> SharedProje
 
 def has_custom_steps(model: CanvasModel) -> bool:
     """Whether running the model needs its project's code."""
-    return any(getattr(model, step) for step in STEPS)
+    return bool(model.code_fields)
 
 
 def without_steps(model: CanvasModel) -> CanvasModel:
     """Returns a model that can be sent to a worker, where pickle would not find its modules."""
     no_steps: dict[str, Any] = dict.fromkeys(STEPS)
-    return replace(model, **no_steps)
+    return replace(model, **no_steps, **model.map_metrics(Metric.without_code))
 
 
 @dataclass(frozen=True, slots=True)

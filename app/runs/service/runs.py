@@ -213,7 +213,7 @@ def _run_row(run: StoredResource, version: ModelVersion | None = None) -> Listed
         run.status.phase not in ACTIVE_PHASES,
         detail.get("began", run.created_at),
     )
-    return {
+    row: ListedRun = {
         "run": run.resource.name,
         "model": spec["model"],
         "phase": run.status.phase,
@@ -232,6 +232,9 @@ def _run_row(run: StoredResource, version: ModelVersion | None = None) -> Listed
         "parameters": detail.get("parameters", spec.get("settings", {})),
         "code": detail.get("code", {}),
     }
+    if "better" in detail:
+        row["better"] = detail["better"]
+    return row
 
 
 def _detail_from_version(version: ModelVersion | None) -> dict[str, Any]:

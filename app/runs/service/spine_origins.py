@@ -10,6 +10,7 @@ from tondo.features.language.expressions import Col
 from tondo.training.canvas import CanvasModel
 from tondo.training.rows.groups import RETRIEVED
 from tondo.training.rows.spine import KNOWN_AT, LABEL
+from tondo.training.rows.weights import WEIGHT
 
 _SELECTING_KINDS = ("first", "last", "max", "min", "mode", "top_k")
 """The aggregations that return values of their input."""
@@ -20,7 +21,7 @@ def spine_origins(model: CanvasModel, names: Iterable[str]) -> Iterator[RowLinea
     spine = model.spine
     if spine.every is not None:  # the times are not the table's
         names = model.row_keys
-    added = {LABEL, KNOWN_AT, RETRIEVED}
+    added = {LABEL, WEIGHT, KNOWN_AT, RETRIEVED}
     if candidates := model.candidates:
         added |= {candidates.item, candidates.nearest.score if candidates.nearest else ""}
     columns = {name: name for name in names if name not in added}

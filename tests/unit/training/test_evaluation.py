@@ -39,9 +39,8 @@ def test_losses_of_known_cases() -> None:
 def test_a_calibrated_score_has_no_calibration_error() -> None:
     """Scores equal to the observed rates have error 0; shifted by 0.1 they have 0.1."""
     label = np.tile([0.0, 1.0], 500)
-    assert scores.calibration_error(scores.calibration(label, np.full(1_000, 0.5))) == 0
-    shifted = scores.calibration(label, np.full(1_000, 0.6))
-    assert scores.calibration_error(shifted) == pytest.approx(0.1)
+    assert scores.calibration_error(label, np.full(1_000, 0.5)) == 0
+    assert scores.calibration_error(label, np.full(1_000, 0.6)) == pytest.approx(0.1)
 
 
 @pytest.mark.parametrize(

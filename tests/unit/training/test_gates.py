@@ -40,7 +40,7 @@ from tondo.training.provenance import CodeState
 from tondo.training.run import RunInputs, RunPorts, RunResult, run_model
 from tondo.training.scoring import scores
 from tondo.training.scoring.jackknife import Predictions
-from tondo.training.scoring.metrics import METRIC_FUNCTIONS, Outcomes, compute_metrics
+from tondo.training.scoring.metrics import Outcomes, compute_metrics, standard_metrics
 from tondo.training.scoring.paired import jackknife_groups, metric_improvement, significance_margin
 from tondo.training.trainers.xgboost import LocalTrainer
 
@@ -98,11 +98,13 @@ def checked(kind: str, metric: str, skill: float, noise: float, seed: int) -> Co
     random = np.random.default_rng(seed)
     signals = [random.normal(size=rows) for rows in (1_000, 200, 200)]
     splits = [split_of(kind, signal, random) for signal in signals]
+    level = 20 * (metric == "mape")  # near 0, no prediction has a small relative error
+    splits = [replace(split, label=split.label + level) for split in splits]
     dataset = Dataset(None, (), *splits, 0, 0, ANSWERS[kind])  # type: ignore[arg-type]
     _, validation, test = (
         random.integers(0, 5 if skill else 300, len(signal)).astype(float)
         if kind == "retrieval"
-        else scores_of(kind, skill * signal + noise * random.normal(size=len(signal)))
+        else scores_of(kind, skill * signal + noise * random.normal(size=len(signal))) + level
         for signal in signals
     )
     return check_against_constant(model_of(kind, metric), dataset, test, lambda: validation)
@@ -246,7 +248,7 @@ def test_nan_has_no_rank(kind: str) -> None:
     split, predicted = split_of(kind, signal, random), scores_of(kind, signal)
     predicted[3] = np.nan
     values = compute_metrics(Outcomes(split.label, predicted, split.group), ANSWERS[kind])
-    assert values.keys() == METRIC_FUNCTIONS[kind].keys()
+    assert [*values] == standard_metrics(kind)
     assert np.isnan([*values.values()]).all()
 
 

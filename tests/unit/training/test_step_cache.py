@@ -21,7 +21,7 @@ from tests.support.training.trained import tried_here
 from tondo.features import ref
 from tondo.features.errors import BadInput
 from tondo.features.testing import ManualClock
-from tondo.training import custom_model
+from tondo.training import Metric, custom_model
 from tondo.training.artifacts import LocalArtifacts
 from tondo.training.caching import keys
 from tondo.training.caching.cache import StepCache
@@ -245,3 +245,27 @@ def test_keys_count_installed_packages_but_not_those_inside_them(tmp_path, monke
         monkeypatch.syspath_prepend((tmp_path / package).parent)
         fingerprints.append(keys.environment_fingerprint.__wrapped__())
     assert fingerprints[0] != fingerprints[1] == fingerprints[2]
+
+
+def test_an_edited_metric_repeats_only_the_steps_that_call_it(runner: Runner) -> None:
+    """The same function is a further metric first, and then the one for early stopping."""
+    file = runner.folder / "project" / "model.py"
+    file.parent.mkdir()
+
+    def run(field: str, price: int) -> tuple[list[str], float | None]:
+        file.write_text(f"PRICE = {price}\ndef cost(y, p):\n    return PRICE * abs(y - p)\n")
+        metric = Metric("cost", per_row=runpy.run_path(str(file))["cost"], better="lower")
+        model = replace(MODEL, **{field: metric if field == "metric" else (metric,)})
+        inputs = runner.inputs()
+        caching = replace(inputs.caching, project=Project(file, (file.parent,)))
+        with tried_here():
+            result = run_model(model, replace(inputs, caching=caching), runner.ports)
+        return [name for name in ran(result) if name != "plot"], result.version.metric("cost")
+
+    runner.run(MODEL)
+    steps, value = run("metrics", 1)
+    assert steps == ["evaluate", "page"]
+    assert run("metrics", 1) == ([], value)
+    assert run("metrics", 2) == (["evaluate", "page"], 2 * value)
+    run("metric", 2)
+    assert run("metric", 3)[0][0] == "train"

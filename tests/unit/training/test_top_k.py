@@ -15,8 +15,9 @@ from tests.support.training.learnable_flights import flights_model
 from tondo.features.errors import DefinitionError
 from tondo.training import Spine
 from tondo.training.dataset import Dataset, Split
+from tondo.training.definition.metrics import is_higher_better
 from tondo.training.package.answer import Answer
-from tondo.training.scoring.metrics import HIGHER_IS_BETTER, Outcomes, compute_metrics
+from tondo.training.scoring.metrics import Outcomes, compute_metrics
 from tondo.training.scoring.popularity import popularity_notes, popularity_scores
 from tondo.training.scoring.scores import item_rank_ranges, popularity_ranks, recall
 
@@ -94,7 +95,7 @@ def test_any_k_can_be_set_and_is_restored_from_the_lineage():
     model = replace(RANKER, metric="recall_3")
     model = model.with_settings(model.with_settings({"top_k": "20,5"}).settings())
     assert model.top_k_metrics[1::2] == ("recall_3", "recall_5", "recall_20")
-    assert model.metric in HIGHER_IS_BETTER
+    assert is_higher_better(model.metric)
 
 
 @pytest.mark.parametrize(

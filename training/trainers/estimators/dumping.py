@@ -34,7 +34,7 @@ def dump_estimator(estimator: Any, file: Path) -> None:
         from joblib.externals import cloudpickle
     with ExitStack() as stack:
         # Include the project's other modules, since custom code may import helpers from them.
-        for module in _project_modules(local_modules):
+        for module in project_modules(local_modules):
             cloudpickle.register_pickle_by_value(module)
             stack.callback(cloudpickle.unregister_pickle_by_value, module)
         file.write_bytes(cloudpickle.dumps(estimator))
@@ -51,10 +51,14 @@ def _is_installed(name: str) -> bool:
     )
 
 
-def _project_modules(names: Sequence[str]) -> list[ModuleType]:
+def project_modules(names: Sequence[str]) -> list[ModuleType]:
     """Returns all imported modules that belong to the same projects as the named modules."""
     files = {name: getattr(module, "__file__", None) for name, module in [*sys.modules.items()]}
-    projects = {find_import_roots(Path(file))[1] for name in names if (file := files.get(name))}
+    projects = {
+        find_import_roots(Path(file))[1]
+        for name in names
+        if (file := files.get(name)) and not _is_installed(name)
+    }
     return [
         sys.modules[name]
         for name, file in files.items()

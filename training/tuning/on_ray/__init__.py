@@ -13,9 +13,9 @@ from typing import Any
 from ray.tune.schedulers import AsyncHyperBandScheduler, FIFOScheduler, TrialScheduler
 
 from tondo.features.system.clock import Clock
+from tondo.training.definition.metrics import is_higher_better
 from tondo.training.errors import TrainingError
 from tondo.training.progress import ProgressReporter
-from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 from tondo.training.trainers.port import Trainer, TrainingJob
 from tondo.training.tuning.fitting import SearchTask, run_trial
 from tondo.training.tuning.journal import Journal
@@ -58,9 +58,9 @@ def search(
     journal_inputs = {
         **(about or {}),
         "parameters": dict(job.parameters),
-        "settings": [job.rounds, job.early_stopping, job.report_every, job.seed, job.metric],
+        "settings": [job.rounds, job.early_stopping, job.report_every, job.seed, str(job.metric)],
         "space": {name: repr(option) for name, option in plan.space.items()},
-        "search": [plan.metric, plan.method, plan.halving, plan.trials],
+        "search": [str(plan.metric), plan.method, plan.halving, plan.trials],
     }
     if plan.method == "pbt":  # PBT searches from earlier releases cannot be resumed
         journal_inputs["population based training"] = "by Ray Tune"
@@ -85,7 +85,7 @@ def _asha_scheduler(job: TrainingJob, trials: Trials) -> AsyncHyperBandScheduler
     scheduler = AsyncHyperBandScheduler(
         "rounds",
         "watched",
-        "max" if job.metric in HIGHER_IS_BETTER else "min",
+        "max" if is_higher_better(job.metric) else "min",
         max_t=job.rounds - 1,
         grace_period=max(1, job.rounds // 9 // job.report_every) * job.report_every,
         reduction_factor=3,

@@ -23,8 +23,8 @@ from ray.tune.schedulers import PopulationBasedTraining
 
 from tondo.features.system.compute_time import ComputeMeter
 from tondo.features.system.scratch_folder import scratch_folder
+from tondo.training.definition.metrics import is_higher_better
 from tondo.training.package.devices import CPU
-from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 from tondo.training.trainers.settings import parameters_at_round
 from tondo.training.trainers.shared_job import SharedJob
 from tondo.training.trainers.xgboost import LocalTrainer
@@ -104,7 +104,7 @@ def _train_generation(
 def _report(task: SearchTask, model: Path, meter: ComputeMeter) -> None:
     trial, ends = _read_trial(model), generation_ends(task.job)
     generation = ends.index(trial.parameters["rounds"])
-    worst_value = -np.inf if task.metric in HIGHER_IS_BETTER else np.inf
+    worst_value = -np.inf if is_higher_better(task.metric) else np.inf
     result = {
         "trial": trial,
         "value": worst_value if trial.value is None else trial.value,

@@ -12,8 +12,8 @@ from ray.tune import Stopper
 from ray.tune.search import Searcher
 
 from tondo.features.system.compute_time import ComputeTime, count
+from tondo.training.definition.metrics import is_higher_better
 from tondo.training.progress import Progress, ProgressReporter
-from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.tuning.journal import Journal
 from tondo.training.tuning.search import SearchPlan
@@ -34,7 +34,7 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
     def __init__(
         self, plan: SearchPlan, job: TrainingJob, journal: Journal, report: ProgressReporter
     ) -> None:
-        super().__init__(metric="value", mode="max" if plan.metric in HIGHER_IS_BETTER else "min")
+        super().__init__(metric="value", mode="max" if is_higher_better(plan.metric) else "min")
         self.plan, self.job, self.journal, self._report = plan, job, journal, report
         self._is_finished = self.is_cancelled = False
         self._running: dict[str, Trial] = {}

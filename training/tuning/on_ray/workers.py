@@ -18,6 +18,7 @@ from ray.tune.schedulers import TrialScheduler
 from tondo.features.system.compute_time import ComputeMeter
 from tondo.features.system.lake_files import resolve_file_system
 from tondo.features.system.shared_files import open_share
+from tondo.training.on_ray.metric_code import send_code_along
 from tondo.training.trainers.shared_job import SharedJob, share_job
 from tondo.training.tuning.fitting import SearchTask, run_trial
 from tondo.training.tuning.on_ray.trials import JournaledSearch
@@ -86,6 +87,7 @@ def run_tuner(
         ThreadPoolExecutor(1) as executor,
     ):
         storage, path = resolve_file_system(share.url) if share.url else (None, folder.absolute())
+        send_code_along(task.metric, task.job.metric)
         trainable = tune.with_parameters(trial, task=task, job=share_job(share, task.job))
         tuner = tune.Tuner(
             tune.with_resources(trainable, workers.needed if workers else {"cpu": 1}),

@@ -7,7 +7,6 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from tondo.app.catalog.resources import Resource
-from tondo.app.catalog.version_facts import FRACTION_METRICS
 from tondo.app.control.warnings.units import UnitChecker
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.projects.service.loading.source_lines import location_prefix
@@ -18,6 +17,7 @@ from tondo.features.durations import SECOND, duration, is_duration
 from tondo.features.findings import Finding
 from tondo.features.language.units.quantities import PLAUSIBLE_TIME_RANGE
 from tondo.features.values.checks import duration_hint, is_round_in_another_unit
+from tondo.training.definition.metric_names import is_rising
 
 if TYPE_CHECKING:
     from tondo.training.canvas import CanvasModel
@@ -66,6 +66,7 @@ def model_warnings(
         labels = spine.column_labels()
         expressions = {f"the label {name}".rstrip(): expr for name, expr in labels.items()}
         expressions |= {} if spine.where is None else {"where": spine.where}
+        expressions |= {} if (weight := spine.weight_expression) is None else {"weight": weight}
         schema = spine.table.schema if isinstance(spine.table, Source) else schemas.get(spine.table)
         yield from unit_checker.expression_warnings(address, expressions, schema or {})
         yield from unit_checker.expression_warnings(address, model.columns or {}, {})
@@ -116,7 +117,7 @@ def _option_problems(model: CanvasModel) -> Iterator[Finding]:
                 "Use a datetime.",
             )
     limits = {"max_calibration_error": gates.max_calibration_error}
-    if model.metric in FRACTION_METRICS:
+    if is_rising(str(model.metric)):
         limits |= {"min_primary": gates.min_primary, "max_loss": gates.max_loss}
     for name, limit in limits.items():
         if limit is not None and 1 < limit <= 100:

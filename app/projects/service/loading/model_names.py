@@ -136,6 +136,7 @@ def _spine_warnings(address: str, spine: Spine, columns: Sequence[str]) -> Itera
         "label": [name for label in spine.window_labels().values() for name in label.row_columns],
         "label_known_at": [spine.label_known_at],
         "where": () if spine.where is None else spine.where.names(),
+        "weight": spine.weight_columns,
         "time": [spine.time] if spine.every is None else [],
         "group": [spine.group],
         "served": [spine.served],

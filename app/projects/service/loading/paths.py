@@ -455,7 +455,7 @@ def family_resource(model: CanvasModel, origin: str = "") -> Resource:
     check_parameters(model)
     spec: dict[str, object] = {
         "service": model.service,
-        "metric": model.metric,
+        "metric": str(model.metric),
         "owner": model.owner,
         "label_delay": Duration(model.spine.delay),
     }

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 import sys
 from collections.abc import Collection, Iterator
-from dataclasses import fields
+from dataclasses import fields, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
@@ -26,6 +26,7 @@ from tondo.features.user_code.capture.originals import find_original, remember_o
 from tondo.features.user_code.specs import PYTHON_OP
 from tondo.features.values.naming import short_name
 from tondo.training.canvas import STEPS, CanvasModel
+from tondo.training.definition.metrics import Metric
 
 
 class Difference(NamedTuple):
@@ -124,10 +125,18 @@ class ProjectCode:
         changes: dict[str, Any] = {"services": ()}
         if model.metric == model.default_metric:
             changes["metric"] = ""
-        if steps := {step: function for step in STEPS if (function := getattr(model, step))}:
-            files, names = write_steps(steps)
-            changes |= {step: module.imported(STEPS_MODULE, name) for step, name in names.items()}
-        module.assign("MODEL", SyntaxWriter(module, refer).construct(model, **changes))
+        steps = {step: function for step in STEPS if (function := getattr(model, step))}
+        metrics = {f"{metric}_metric": metric.function for metric in model.custom_metrics}
+        writer = SyntaxWriter(module, refer)
+        if steps or metrics:
+            files, names = write_steps(steps | metrics)
+            functions = {key: module.imported(STEPS_MODULE, name) for key, name in names.items()}
+
+            def write_metric(metric: Metric) -> ast.expr:
+                return writer.construct(metric, **{metric.form: functions[f"{metric}_metric"]})
+
+            changes = model.map_metrics(write_metric) | changes | {s: functions[s] for s in steps}
+        module.assign("MODEL", writer.construct(model, **changes))
         return files | {MODEL_FILE: module.content()}
 
     def differences(self) -> list[Difference]:
@@ -170,6 +179,8 @@ def _run(file: Path) -> dict[str, Any]:
 def _changed_field(a: Any, b: Any) -> str:
     """Returns the first field that differs, or ""."""
     ignored = ("services", *STEPS) if isinstance(a, CanvasModel) else ()
+    if isinstance(a, CanvasModel) and a.custom_metrics:  # their functions are copies
+        a, b = (replace(each, **each.map_metrics(Metric.without_code)) for each in (a, b))
     names = (each.name for each in fields(a) if each.compare and each.name not in ignored)
     name = next((n for n in names if not is_equal(getattr(a, n), getattr(b, n))), "")
     return {"keys": "key", "types": "type"}.get(name, name)

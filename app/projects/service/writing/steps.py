@@ -14,6 +14,7 @@ from tondo.features.errors import DefinitionError
 from tondo.features.user_code.bundles import MAX_CODE_BYTES
 from tondo.features.user_code.capture.module_writer import ModuleWriter
 from tondo.features.user_code.capture.values import LOAD_HINT
+from tondo.training.canvas import STEPS
 
 STEPS_MODULE, _CLASSES_MODULE = "custom_steps", "custom_classes"
 _VALUE_HINT = (
@@ -30,7 +31,7 @@ class StepCode(NamedTuple):
 
 
 def write_steps(steps: Mapping[str, Callable[..., Any]]) -> StepCode:
-    """Captures functions by step name. Raises DefinitionError for a value that has no source."""
+    """Captures functions by step or ``NAME_metric``. Raises DefinitionError without source."""
     writer, names, text = _StepWriter(allows_tondo=True), {}, ""
     for step, function in steps.items():
         try:
@@ -41,7 +42,8 @@ def write_steps(steps: Mapping[str, Callable[..., Any]]) -> StepCode:
                 raise DefinitionError(f"its code and constants exceed {limit}", LOAD_HINT)
         except DefinitionError as error:
             hint = _VALUE_HINT if "files=" in error.hint else error.hint  # steps lack that option
-            raise DefinitionError(f"step {step}: {error.what}", hint) from None
+            subject = f"step {step}" if step in STEPS else f"metric {step.removesuffix('_metric')}"
+            raise DefinitionError(f"{subject}: {error.what}", hint) from None
     future, *body = (new for each in ast.parse(text).body for new in _lambda_as_def(each))
     files = {name: code.encode() for name, code in writer.imports.project_modules.items()}
     if "custom_model" in text and (classes := _class_statements(body)):

@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterable, Sequence
 import numpy as np
 
 from tondo.app.replay.results.comparison import OutcomeResult, ReplayMetric
+from tondo.training.definition.metrics import is_higher_better
 from tondo.training.package.arrays import Floats, Ints
 from tondo.training.scoring.jackknife import AMPLE_ENTITIES, MIN_GROUPS, margin_of_error
-from tondo.training.scoring.metrics import HIGHER_IS_BETTER
 
 GROUPS = 256
 _ROUNDING = 1e-12
@@ -67,7 +67,7 @@ def paired_metric(
     margin = max(margins, default=math.inf)
     result: OutcomeResult = "unclear"
     if abs(difference) > margin + rounding:
-        result = "better" if (difference > 0) == (metric in HIGHER_IS_BETTER) else "worse"
+        result = "better" if (difference > 0) == (is_higher_better(metric)) else "worse"
     elif abs(difference) <= rounding and max(margins, default=0.0) <= rounding * GROUPS:
         result, difference, margin = "same", 0.0, 0.0
     return {

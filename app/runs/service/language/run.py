@@ -212,7 +212,7 @@ class LanguageRun(Run):
         result: TrainingResult = {
             **run_result.unregistered_result(self.request.run_id, model, metrics),
             "why": f"trained on a sample of {self.request.sample}",
-            "baselines": {"base model": base_metrics[model.metric]},
+            "baselines": {"base model": base_metrics[str(model.metric)]},
             "trainingSeconds": fitted.seconds,
             "notes": self._save_answers(evaluator, frame, rows, candidate, base),
         }
@@ -283,7 +283,7 @@ class LanguageRun(Run):
             family=model.family,
             digest=digest,
             service=model.service,
-            primary_metric=model.metric,
+            primary_metric=str(model.metric),
             lineage=Lineage(
                 run_id=self.request.run_id,
                 code_digest=code.digest,

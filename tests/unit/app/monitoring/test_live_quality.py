@@ -240,3 +240,26 @@ def test_a_late_comparison_takes_back_no_other_version(
     monkeypatch.setattr("tondo.app.deployments.service.rollouts.compare_outcomes", lambda *_: found)
     assert check_outcomes(platform, "fraud") == found
     assert tondo("rollout", "status", "fraud", "-o", "json").data["phase"] == CANARY
+
+
+def test_live_metrics_are_weighted_and_include_the_projects_own(
+    platform: Platform, shop: Path
+) -> None:
+    """A row whose weight is negative is left out and counted, since the others can be measured."""
+    text = MODEL.format(served='served="request", weight=col("loss") - 1.0')
+    text += """
+from dataclasses import replace
+from tondo.training import Metric
+
+MODEL = replace(MODEL, metric=Metric("gap", per_row=lambda y, p: abs(y - p), better="lower"))
+"""
+    (shop / "models" / "fraud" / "model.py").write_text(text)
+    result = live_quality(platform, FAMILY, EvaluationPeriod(), HOUR, lambda *_: None)
+    losses = {r["request"]: r["loss"] for r in platform.lake().scan("lake.outcomes").to_pylist()}
+    log = platform.lake().scan("lake.predictions_shop_fraud").to_pylist()
+    pairs = [(losses[row["request_id"]], row["prediction"]) for row in log if row["version"] == 2]
+    loss, score = np.array([pair for pair in pairs if pair[0] >= 1]).T
+    gap = np.average(abs((loss > 10) - score), weights=loss - 1)
+    assert result["metric"] == "gap"
+    assert result["versions"][1]["metrics"]["gap"] == pytest.approx(gap)
+    assert result["notes"][1].startswith(f"{sum(each < 1 for each in losses.values())} predictions")

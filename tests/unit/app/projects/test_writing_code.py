@@ -167,6 +167,23 @@ def test_the_class_of_a_custom_model_runs_without_tondo(cell, tmp_path):
     assert "tondo" not in (tmp_path / predict.__code__.co_filename).read_text()
 
 
+def test_metrics_and_the_weight_are_written_with_their_code(cell, tmp_path):
+    model = cell("""
+        from dataclasses import replace
+        from sklearn.metrics import r2_score
+        from tondo.training import Metric
+        PRICE = 3
+        cost = Metric("cost", per_row=lambda y, p: PRICE * np.abs(y - p), better="lower")
+        r2 = Metric("r2", compute=r2_score, better="higher")
+        result = model(metric=cost, metrics=["brier", r2])
+        result = replace(result, spine=replace(result.spine, weight=f.col("fare") * 2))
+    """)
+    copy = written_model(tmp_path / "shop", model)
+    assert (copy.metric.name, copy.metric.better, copy.metric.per_row(1, 3)) == ("cost", "lower", 6)
+    assert copy.metrics == model.metrics
+    assert copy.spine.weight_text() == model.spine.weight_text()
+
+
 def test_a_step_that_uses_a_data_frame_is_refused(cell):
     model = cell("""
         frame = pd.DataFrame({"x": [1]})

@@ -1,0 +1,89 @@
+"""A project's own metric and row weights, from the training to every reader of its results."""
+
+from __future__ import annotations
+
+import shutil
+
+import numpy as np
+import pandas as pd
+import pytest
+
+from tests.support.app.backtest_shop import DELAYED, FAMILY, BacktestShop, sale_rows
+from tondo.app.runs.service.run_search import sort_runs
+
+pytestmark = pytest.mark.thorough
+
+CODE = """
+def saved(returned, risk):
+    return (risk > 0.5) * ({gain} * returned - 1) - 10
+
+SAVED = Metric("saved", per_row=saved, better="higher")
+"""
+WEIGHTED = f'{DELAYED}, weight=f.col("visit") + 1'
+
+
+def define(shop, options="", gain=2):
+    shop.define(WEIGHTED, f"metric=SAVED, {options}", code=CODE.format(gain=gain))
+
+
+def saved(rows, column, gain=2):
+    rows = rows.merge(pd.DataFrame(sale_rows())[["at", "buyer_id", "visit"]])
+    values = (rows[column] > 0.5) * (gain * rows["label"] - 1) - 10
+    return np.average(values, weights=rows["visit"] + 1)
+
+
+@pytest.fixture
+def shop(tmp_path):
+    return BacktestShop.create(tmp_path)
+
+
+def test_versions_are_measured_sorted_and_compared_by_the_metric(shop):
+    store = shop.client
+    define(shop, 'without=["cart:amount"]')
+    weak = store.train(FAMILY, local=True)
+    store.promote(f"{FAMILY}:1", force=True, reason="a weak champion to compare with")
+    shop.load("tiers", [{"buyer_id": f"buyer-{k:03}", "tier": "ab"[k % 2]} for k in range(100)])
+    define(shop, 'segments=["kind", "tier:tier"], gates=Gates(each_segment=0.02)')
+    strong = store.train(FAMILY, local=True)
+    assert strong["value"] == pytest.approx(saved(store.test_predictions(strong), "prediction"))
+    assert strong["value"] > weak["value"]
+    assert strong["champion"]["saved"] == pytest.approx(weak["value"])
+    assert not strong.get("held")
+    assert [each["version"] for each in store.search_models(sort="saved")] == [2, 1]
+    assert [each["version"] for each in sort_runs(store.runs()[::-1], "saved")] == [2, 1]
+    rows = store.compare_runs(weak, strong)
+    assert [row["value"] for row in rows] == pytest.approx([weak["value"], strong["value"]])
+    assert rows[1]["verdict"] == "better"
+    assert store.measure_difference(f"{FAMILY}:1", f"{FAMILY}:2")["metric"] == "saved"
+    shutil.rmtree(shop.project)
+    fallback = store.compare_runs(weak, strong)[0]
+    assert fallback["notes"] == ["compared by auc, because the project no longer defines saved"]
+
+
+def test_a_plan_shows_an_edit_of_the_function_or_the_weight(shop):
+    def changes():
+        plan = shop.client.plan(shop.project)
+        return [each for each in plan["changes"] if each["action"] != "unchanged"]
+
+    define(shop)
+    shop.client.apply(shop.project)
+    assert not changes()
+    define(shop, gain=3)
+    assert "model.py changed" in str(changes())
+    shop.define(WEIGHTED.replace("+ 1", "+ 2"), "metric=SAVED", code=CODE.format(gain=2))
+    assert "visit + 2" in str(changes())
+
+
+def test_a_backtest_weights_rows_and_periods(shop, tmp_path):
+    define(shop)
+    result = shop.backtest(84, 98, predictions=tmp_path / "rows.parquet")
+    rows = pd.read_parquet(tmp_path / "rows.parquet")
+    assert "weight" in rows
+    assert (result["metric"], result["higher_is_better"]) == ("saved", True)
+    for name in ("retrained", "baseline"):
+        estimate = result["summary"][name]
+        assert estimate["value"] == pytest.approx(saved(rows, name))
+        assert estimate["low"] <= estimate["value"] <= estimate["high"] < 0
+    define(shop, gain=3)
+    again = shop.backtest(84, 98)
+    assert again["resumed_folds"] == 0
