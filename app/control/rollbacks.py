@@ -52,7 +52,10 @@ def read_undo_options(catalog: Catalog, gallery: Gallery, stored: StoredResource
         and outcomes.get(version) != ROLLING_BACK
     )
     pruned = {v for v in {*served, *champions} if gallery.get(family, v).pruned_at is not None}
-    return UndoOptions(resource.address, family, history, serving, served, champions, pruned)
+    command = f"tondo rollout undo {resource.name}"
+    return UndoOptions(
+        resource.address, command, history, serving, served, champions, pruned, family
+    )
 
 
 def write_rollback(

@@ -47,7 +47,7 @@ from tondo.app.control.plan import Plan
 from tondo.app.control.rollbacks import read_undo_options, write_rollback
 from tondo.app.deployments.policy.checks import check_node_pools
 from tondo.app.deployments.policy.state_machine import ROLLOUT_ACTIONS
-from tondo.app.deployments.policy.undo import AlreadyUndone, decide_undo
+from tondo.app.deployments.policy.undo import Rollback, decide_undo, undo_result
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.installation.table_size import TableSize
 from tondo.app.monitoring.policy.retraining import ACTED_CONDITION, WAITED_CONDITION, WATCHING
@@ -216,15 +216,9 @@ class ControlService:
             stored = self.catalog.get(kind, name)
             options = read_undo_options(self.catalog, self.gallery, stored)
             decision = decide_undo(options, from_version, to_version)
-            if isinstance(decision, AlreadyUndone):
-                return {
-                    "from": decision.from_version,
-                    "to": decision.current,
-                    "nothingToDo": True,
-                    "hint": decision.hint,
-                }
-            write_rollback(self.catalog, self.gallery, stored, decision, actor, reason)
-        return {"from": decision.from_version, "to": decision.to_version}
+            if isinstance(decision, Rollback):
+                write_rollback(self.catalog, self.gallery, stored, decision, actor, reason)
+        return undo_result(decision)
 
     def end_experiment(
         self, name: str, why: str, data: Mapping[str, Any], actor: str = ""

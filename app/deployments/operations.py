@@ -49,27 +49,13 @@ from tondo.app.operations.reading import (
     name_data,
     returns_data,
 )
+from tondo.app.operations.requests import VersionUndo
 from tondo.features.findings.results import with_findings
 from tondo.features.system.progress import ProgressCallback
 from tondo.serving.results import PredictionResponse
 
 
-class AdapterUndo(BaseModel):
-    """A rollback, with its reason. Repeating it changes nothing."""
-
-    model_config = ConfigDict(extra="forbid")
-
-    reason: str = ""
-    from_version: Annotated[
-        int | None,
-        Field(alias="from", ge=1, description="The version to roll back, if it is still current."),
-    ] = None
-    to_version: Annotated[
-        int | None, Field(alias="to", ge=1, description="The earlier version to return to.")
-    ] = None
-
-
-class Order(AdapterUndo):
+class Order(VersionUndo):
     """An action to apply to a deployment's rollout, with a reason. Only undo takes versions."""
 
     order: Literal["pause", "resume", "promote", "abort", "undo"]
@@ -114,7 +100,7 @@ def order_rollout(
 
 @operation("POST", "/adapters/{adapter}/undo", Role.OWNER)
 def undo_adapter(
-    platform: Platform, who: Identity, adapter: str, request: AdapterUndo
+    platform: Platform, who: Identity, adapter: str, request: VersionUndo
 ) -> UndoneRollout:
     """Returns a fine-tuned language model's route to its previous version."""
     with platform.catalog() as catalog:

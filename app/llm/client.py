@@ -16,9 +16,10 @@ from tondo.features.durations import as_duration, is_duration
 
 if TYPE_CHECKING:
     from tondo.app.catalog.results import ResourceDocument
+    from tondo.app.deployments.results import UndoneRollout
     from tondo.app.llm import operations
     from tondo.app.llm.results.gateway import ListedLlmKey, LlmAccount, LlmCost, LlmModel
-    from tondo.app.llm.results.prompts import ListedPrompt, PromptVersion
+    from tondo.app.llm.results.prompts import ListedPrompt, PromotedPrompt, PromptVersion
     from tondo.app.projects import operations as project_operations
     from tondo.app.resources import operations as resource_operations
 else:
@@ -121,21 +122,59 @@ class LlmMethods(OperationClient):
         """Returns a prompt version, given as ``NAME``, ``NAME@VERSION`` or ``NAME@LABEL``."""
         return as_result(self._run_operation(operations.show_prompt, prompt=reference))
 
-    def promote_prompt(self, reference: str, label: str = "production") -> None:
-        """Assigns a label to a prompt version.
+    def promote_prompt(
+        self, reference: str, label: str = "production", *, force: bool = False, reason: str = ""
+    ) -> PromotedPrompt:
+        """Assigns a label to a prompt version, after checking it against the one that has it.
 
         Args:
             reference: The version, as ``NAME@VERSION``.
             label: The label. Requests that specify no version use ``production``.
+            force: Promote it even if it breaks callers or scores worse. Needs a ``reason``.
+            reason: The reason, for the audit log.
         """
-        self._run_operation(operations.promote_prompt, prompt=reference, request={"label": label})
+        options = {"force": force, "reason": reason}  # an older platform does not know them
+        request = {"label": label, **{key: value for key, value in options.items() if value}}
+        return as_result(
+            self._run_operation(operations.promote_prompt, prompt=reference, request=request)
+        )
 
-    def add_prompt(self, name: str, content: Mapping[str, Any]) -> str:
+    def undo_prompt(
+        self,
+        name: str,
+        label: str = "production",
+        *,
+        from_version: int | None = None,
+        to_version: int | None = None,
+        reason: str = "",
+    ) -> UndoneRollout:
+        """Returns a prompt's label to its previous version. Repeating this changes nothing.
+
+        Args:
+            name: ``NAME`` or ``PROJECT/NAME``.
+            label: The label.
+            from_version: The version to undo. It is an error if a newer one has taken over.
+            to_version: The earlier version to return to.
+            reason: The reason, for the audit log.
+        """
+        request = {"label": label, "from": from_version, "to": to_version, "reason": reason}
+        return as_result(self._run_operation(operations.undo_prompt, prompt=name, request=request))
+
+    def add_prompt(
+        self, name: str, content: Mapping[str, Any], *, force: bool = False, reason: str = ""
+    ) -> str:
         """Stores a new prompt version if the content changed, and returns ``NAME@VERSION``.
+
+        Only the first version gets callers without being promoted.
 
         Args:
             name: ``NAME`` or ``PROJECT/NAME``.
             content: The ``model`` and ``messages``, plus optional ``variables``, ``settings``,
                 ``features`` and ``caller_features``.
+            force: Store it even if it breaks the callers of a shared prompt or an adapter with
+                its name. Needs a ``reason``.
+            reason: The reason, for the audit log.
         """
-        return self._run_operation(operations.add_prompt, prompt=name, request=content)["stored"]
+        return self._run_operation(
+            operations.add_prompt, prompt=name, request=content, force=force, reason=reason
+        )["stored"]

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Annotated, Any
 
 from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
+from tondo.app.deployments.results import UndoneRollout
 from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
@@ -32,6 +34,7 @@ from tondo.app.llm.service.keys import LlmKeyFile
 from tondo.app.llm.service.propagation import wait_for_replicas
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import require_role, scope_to_caller
+from tondo.app.operations.requests import VersionUndo
 from tondo.app.operations.route import ESCAPED_SLASH
 from tondo.features.durations import DAY
 from tondo.genai_gateway.errors import Forbidden as GatewayForbidden
@@ -67,9 +70,17 @@ class Prompt(BaseModel):
 
 
 class Promotion(BaseModel):
-    """The label to assign to a prompt version."""
+    """The label to assign to a prompt version. ``force`` overrides a failed check."""
 
     model_config = ConfigDict(extra="forbid")
+
+    label: str = PRODUCTION_LABEL
+    force: bool = False
+    reason: str = ""
+
+
+class PromptUndo(VersionUndo):
+    """A rollback of a prompt's label. Repeating it changes nothing."""
 
     label: str = PRODUCTION_LABEL
 
@@ -188,13 +199,23 @@ def show_prompt(platform: Platform, who: Identity, prompt: str) -> PromptVersion
 
 
 @operation("POST", "/llm/prompts/{prompt}", Role.DEVELOPER, Scope.CHOSEN, noted="Prompt")
-def add_prompt(platform: Platform, who: Identity, prompt: str, request: Prompt) -> StoredPrompt:
+def add_prompt(
+    platform: Platform,
+    who: Identity,
+    prompt: str,
+    request: Prompt,
+    force: bool = False,
+    reason: str = "",
+) -> StoredPrompt:
     """Stores a prompt as a new version, unless its content is unchanged.
 
     ``PROJECT/NAME`` belongs to a project, which must be allowed to use its model and features.
     Only operators can store platform-wide prompts, which have the rights of their callers.
+    A later version gets no callers until it is promoted. A first one needs ``force`` and a
+    ``reason`` if it would break the callers of a shared prompt or an adapter with its name.
     """
     from tondo.app.llm.service.assembly import open_prompt_store
+    from tondo.app.llm.service.prompt_promotion import store_version
 
     name = prompt.replace(ESCAPED_SLASH, "/")
     if not (prompt_project(name) or who.may(Role.OPERATOR, ALL_PROJECTS)):
@@ -203,8 +224,9 @@ def add_prompt(platform: Platform, who: Identity, prompt: str, request: Prompt) 
     store, content = open_prompt_store(platform), request.model_dump()
     with _reraise_as(BadInput):
         version = max(store.versions(name), default=0) + 1
-        _require_rights(platform, who, read_template(name, version, content))
-        template = store.add(name, content)
+        template = read_template(name, version, content)
+        _require_rights(platform, who, template)
+        template = store_version(platform, template, content, force=force, reason=reason)
     wait_for_replicas(platform)
     return {"stored": template.label}
 
@@ -215,17 +237,40 @@ def promote_prompt(
 ) -> PromotedPrompt:
     """Assigns a label to the prompt version ``NAME@VERSION``.
 
-    Requests that specify no version use the version labeled ``production``.
+    Requests that specify no version use the version labeled ``production``. The version must not
+    break the callers of the one that has the label now, or score worse on the same cases.
     """
-    from tondo.app.llm.service.assembly import open_prompt_store
+    from tondo.app.llm.service.prompt_promotion import promote_version
 
     template = resolve_prompt(platform, who, prompt)
     require_role(who, Role.DEVELOPER, prompt_project(template.name) or ALL_PROJECTS)
     _require_rights(platform, who, template)
     with _reraise_as(BadInput):
-        open_prompt_store(platform).promote(template.name, template.version, request.label)
+        result = promote_version(
+            platform, template, request.label, force=request.force, reason=request.reason
+        )
     wait_for_replicas(platform)
-    return {"promoted": template.label, "label": request.label}
+    return result
+
+
+@operation("POST", "/llm/prompts/{prompt}/undo", Role.DEVELOPER, Scope.CHOSEN, noted="Prompt")
+def undo_prompt(
+    platform: Platform, who: Identity, prompt: str, request: PromptUndo
+) -> UndoneRollout:
+    """Returns a prompt's label to its previous version, unless that was done already."""
+    from tondo.app.llm.service.prompt_promotion import undo_promotion
+
+    name = resolve_prompt(platform, who, prompt).name
+    require_role(who, Role.DEVELOPER, prompt_project(name) or ALL_PROJECTS)
+    if "@" in prompt:
+        raise BadInput("undo takes a prompt's name alone", "Name the version with --from or --to.")
+    versions, require_rights = (
+        (request.from_version, request.to_version),
+        partial(_require_rights, platform, who),
+    )
+    result = undo_promotion(platform, name, request.label, *versions, require_rights)
+    wait_for_replicas(platform)
+    return result
 
 
 def resolve_prompt(platform: Platform, caller: Identity, reference: str) -> PromptTemplate:

@@ -55,3 +55,18 @@ def parse_cutoff(clock: Clock, until: str | None) -> int:
 def parse_optional_time(text: str | None) -> int | None:
     """Parses a time as UTC microseconds, or returns None if it is empty."""
     return parse_time(text) if text else None
+
+
+class VersionUndo(BaseModel):
+    """A rollback, with its reason. Repeating it changes nothing."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    reason: str = ""
+    from_version: Annotated[
+        int | None,
+        Field(alias="from", ge=1, description="The version to roll back, if it is still current."),
+    ] = None
+    to_version: Annotated[
+        int | None, Field(alias="to", ge=1, description="The earlier version to return to.")
+    ] = None

@@ -1,7 +1,8 @@
 """Stores prompts as immutable ``NAME/VERSION.json`` files.
 
-Each prompt's ``labels`` file maps labels to versions. A request without a version gets the
-``production`` version, or the latest if that label is not set.
+Each prompt's ``labels`` file maps labels to versions, and ``history`` lists each label's versions.
+A request without a version gets the ``production`` version, which is the first until another is
+promoted. Earlier releases stored prompts without that label, and those serve their latest version.
 
 The prompt ``shop/capital`` belongs to the project ``shop`` and is stored in ``shop@capital``.
 """
@@ -20,7 +21,7 @@ from tondo.genai_gateway.prompts.template import PromptTemplate, prompt_project,
 
 _PROMPT_NAME_PATTERN = re.compile(r"([A-Za-z0-9][A-Za-z0-9_.-]*/)?[a-z0-9][a-z0-9_.-]{0,62}")
 _LABEL_PATTERN = re.compile(r"[a-z][a-z0-9_.-]{0,62}")
-_LABELS_FILE = "labels"
+_LABELS_FILE, _HISTORY_FILE = "labels", "history"
 PRODUCTION_LABEL = "production"
 
 
@@ -51,7 +52,7 @@ class PromptStore:
         return sorted(int(path.stem) for path in self._prompt_dir(name).glob("*.json"))
 
     def add(self, name: str, data: Any) -> PromptTemplate:
-        """Stores a new version of a prompt and returns it.
+        """Stores a new version of a prompt and returns it. Only the first gets callers at once.
 
         If the content is unchanged, returns the latest version instead. Raises BadRequest if the
         name or template is invalid.
@@ -63,17 +64,27 @@ class PromptStore:
             latest_template = self.get(name, versions[-1])
             if latest_template.digest == template.digest:
                 return latest_template
+            if PRODUCTION_LABEL not in self.labels(name):
+                self.promote(name, versions[-1])
         path = self._prompt_dir(name) / f"{version}.json"
         path.parent.mkdir(parents=True, exist_ok=True)
         content = orjson.dumps(data, option=orjson.OPT_INDENT_2)
         # Exclusive, so that two processes cannot create the same version.
         write_atomically(path, content, mode=0o600, sync=True, exclusive=True)
+        if not versions:
+            self.promote(name, version)
         return template
 
     def labels(self, name: str) -> dict[str, int]:
         """Returns a prompt's labels, mapped to their versions."""
-        path = self._prompt_dir(name) / _LABELS_FILE
-        return orjson.loads(path.read_bytes()) if path.exists() else {}
+        return self._read(name, _LABELS_FILE)
+
+    def history(self, name: str, label: str = PRODUCTION_LABEL) -> list[int]:
+        """Returns the versions that a label has pointed to, ending with the current one."""
+        if (current := self.labels(name).get(label)) is None:
+            return self.versions(name) if label == PRODUCTION_LABEL else []
+        versions: list[int] = self._read(name, _HISTORY_FILE).get(label, [])
+        return versions if versions[-1:] == [current] else [*versions, current]
 
     def promote(self, name: str, version: int, label: str = PRODUCTION_LABEL) -> PromptTemplate:
         """Points a label at a prompt version and returns that version.
@@ -84,8 +95,9 @@ class PromptStore:
             hint = "Start with a letter and use lower-case letters, digits, _ . and -."
             raise BadRequest(f"{label!r} is not a valid label", hint)
         template = self.get(name, version)
-        path = self._prompt_dir(name) / _LABELS_FILE
-        write_atomically(path, orjson.dumps({**self.labels(name), label: template.version}))
+        # The history gets only the past, so it is right even if the label is never written.
+        self._write(name, _HISTORY_FILE, label, self.history(name, label))
+        self._write(name, _LABELS_FILE, label, template.version)
         return template
 
     def get(self, name: str, version: int | str = 0, project: str | None = None) -> PromptTemplate:
@@ -103,11 +115,11 @@ class PromptStore:
             name = qualified_name
         if project is not None and prompt_project(name) not in ("", project):
             raise self._not_found_error(name, version, project)
-        resolved_version = (
-            version
-            or self.labels(name).get(PRODUCTION_LABEL)
-            or max(self.versions(name), default=0)
-        )
+        resolved_version = version or self.labels(name).get(PRODUCTION_LABEL)
+        if not resolved_version:
+            latest_version = max(self.versions(name), default=0)
+            # If that was added just now, its predecessor was given the label first.
+            resolved_version = self.labels(name).get(PRODUCTION_LABEL, latest_version)
         if isinstance(resolved_version, str):
             resolved_version = self.labels(name).get(resolved_version, resolved_version)
         template = (
@@ -120,6 +132,14 @@ class PromptStore:
             template = read_template(name, resolved_version, orjson.loads(path.read_bytes()))
             self._cache[name, resolved_version] = template
         return template
+
+    def _read(self, name: str, file: str) -> dict[str, Any]:
+        path = self._prompt_dir(name) / file
+        return orjson.loads(path.read_bytes()) if path.exists() else {}
+
+    def _write(self, name: str, file: str, label: str, value: object) -> None:
+        content = orjson.dumps({**self._read(name, file), label: value})
+        write_atomically(self._prompt_dir(name) / file, content, sync=True)
 
     def _not_found_error(self, name: str, version: int | str, project: str | None) -> NotFound:
         return NotFound(

@@ -20,7 +20,7 @@ from tondo.genai_gateway.reading import FieldReader
 
 VariableType = Literal["text", "number", "float", "integer", "boolean", "json"]
 _VARIABLE_PATTERN = re.compile(r"\{\{\s*([A-Za-z_][A-Za-z0-9_]*)\s*\}\}")
-_PYTHON_TYPES: dict[VariableType, tuple[type, ...]] = {
+PYTHON_TYPES: dict[VariableType, tuple[type, ...]] = {
     "text": (str,),
     "number": (int, float),
     "float": (int, float),
@@ -42,7 +42,7 @@ class Variable:
 
     def written(self, value: Any) -> str:
         """Formats a value as a string. Raises BadRequest if it is too long or the wrong type."""
-        allowed_types = _PYTHON_TYPES[self.type]
+        allowed_types = PYTHON_TYPES[self.type]
         if not isinstance(value, allowed_types) or (
             isinstance(value, bool) and bool not in allowed_types
         ):

@@ -26,6 +26,18 @@ DeploymentArgument = Annotated[
     str, typer.Argument(metavar="DEPLOYMENT", help="The name of a deployment.")
 ]
 ReasonOption = Annotated[str, typer.Option(help="The reason, for the audit log.")]
+FromOption = Annotated[
+    int | None,
+    typer.Option(
+        "--from", min=1, metavar="VERSION", help="The version to roll back (default: current)."
+    ),
+]
+ToOption = Annotated[
+    int | None,
+    typer.Option(
+        "--to", min=1, metavar="VERSION", help="The version to return to (default: previous)."
+    ),
+]
 _RolloutAction = Literal["pause", "resume", "abort"]
 
 
@@ -71,18 +83,8 @@ def promote(
 @app.command()
 def undo(
     name: DeploymentArgument,
-    from_version: Annotated[
-        int | None,
-        typer.Option(
-            "--from", min=1, metavar="VERSION", help="The version to roll back (default: current)."
-        ),
-    ] = None,
-    to_version: Annotated[
-        int | None,
-        typer.Option(
-            "--to", min=1, metavar="VERSION", help="The version to return to (default: previous)."
-        ),
-    ] = None,
+    from_version: FromOption = None,
+    to_version: ToOption = None,
     reason: ReasonOption = "",
     output: OutputOption = Output.table,
 ) -> None:
@@ -94,10 +96,11 @@ def undo(
         result = current_client().rollout(
             name, "undo", reason=reason, from_version=from_version, to_version=to_version
         )
-    show_result(result, output, lambda: _format_undo(name, result))
+    show_result(result, output, lambda: format_undo(name, result))
 
 
-def _format_undo(name: str, result: UndoneRollout) -> str:
+def format_undo(name: str, result: UndoneRollout) -> str:
+    """Formats the result of a rollback."""
     old, new = result["from"], result["to"]
     if not result.get("nothingToDo"):
         return f"{name} is reverting from version {old} to version {new}"

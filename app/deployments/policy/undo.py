@@ -1,4 +1,4 @@
-"""Decides what ``tondo rollout undo`` does to a deployment or an adapter.
+"""Decides what an undo does to a deployment, an adapter or a prompt.
 
 The decision follows from the history of the alias or pin, and not from how far the control loop
 has got. So it is the same for everyone who follows that alias, however often they ask.
@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from tondo.app.deployments.results import UndoneRollout
 from tondo.app.errors import Conflict
 
 
@@ -53,24 +54,27 @@ def replay_changes(changes: Iterable[VersionChange]) -> VersionHistory:
 
 @dataclass(frozen=True, slots=True)
 class UndoOptions:
-    """What a deployment or an adapter can return to.
+    """What a deployment, an adapter or a prompt can return to.
 
     Attributes:
         address: The resource, for messages.
+        command: The command that undoes it, for hints.
         history: That of its alias or pin.
         serving: The version that has its traffic.
         served: The versions that have had all of its traffic, the latest last.
         champions: The former champions that it has not rejected in a rollout, the latest last.
         pruned: The versions that have no package.
+        family: The model family, if any.
     """
 
     address: str
-    family: str
+    command: str
     history: VersionHistory
     serving: int | None = None
     served: Sequence[int] = ()
     champions: Sequence[int] = ()
     pruned: Collection[int] = ()
+    family: str = ""
 
     def usable(self, versions: Sequence[int]) -> list[int]:
         """Returns those of ``versions`` that a rollback may go to, the latest first."""
@@ -127,11 +131,19 @@ def decide_undo(
     raise _refusal(options, to_version)
 
 
+def undo_result(decision: Rollback | AlreadyUndone) -> UndoneRollout:
+    """Returns a decision as the result of an operation."""
+    if isinstance(decision, Rollback):
+        return {"from": decision.from_version, "to": decision.to_version}
+    old, hint = decision.from_version, decision.hint
+    return {"from": old, "to": decision.current, "nothingToDo": True, "hint": hint}
+
+
 def _further_back_hint(options: UndoOptions) -> str:
     if not options.earlier:
         return ""
-    name, current = options.address.partition("/")[2], options.history.standing[-1]
-    command = f"tondo rollout undo {name} --from {current} --to {options.earlier[0]}"
+    current = options.history.standing[-1]
+    command = f"{options.command} --from {current} --to {options.earlier[0]}"
     return f"To roll back version {current}: {command} --reason worse"
 
 
@@ -145,5 +157,5 @@ def _refusal(options: UndoOptions, version: int) -> Conflict:
     choices = ", ".join(map(str, options.earlier[:10])) or "none"
     return Conflict(
         f"{message}: {reason}",
-        f"Promote or pin it, so that it goes through a rollout. Earlier versions: {choices}.",
+        f"Promote it instead, so that it is checked. Earlier versions: {choices}.",
     )

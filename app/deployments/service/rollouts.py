@@ -10,7 +10,7 @@ from tondo.app.control.client import control
 from tondo.app.control.rollbacks import read_undo_options
 from tondo.app.deployments.policy.label_delays import describe_short_stages
 from tondo.app.deployments.policy.rollout import build_stages
-from tondo.app.deployments.policy.undo import Rollback, decide_undo
+from tondo.app.deployments.policy.undo import Rollback, decide_undo, undo_result
 from tondo.app.deployments.results import (
     RolloutOutcomes,
     RolloutStage,
@@ -56,7 +56,7 @@ def get_rollout_status(platform: Platform, name: str) -> RolloutStatus:
         status["warning"] = warning
     with suppress(Conflict):  # there is no version to return to
         if isinstance(rollback := decide_undo(undo_options), Rollback):
-            status["undo"] = {"from": rollback.from_version, "to": rollback.to_version}
+            status["undo"] = undo_result(rollback)
     return status
 
 

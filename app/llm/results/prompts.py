@@ -68,10 +68,17 @@ class StoredPrompt(TypedDict):
 
 
 class PromotedPrompt(TypedDict):
-    """The result of labeling a prompt. ``promoted`` identifies the version as ``NAME@VERSION``."""
+    """The result of labeling a prompt. ``promoted`` identifies the version as ``NAME@VERSION``.
+
+    It was checked against ``previous``, the version that had the label. ``forced`` lists the
+    problems that were overridden, and ``notes`` says what was compared.
+    """
 
     promoted: str
     label: str
+    previous: int | None
+    forced: list[str]
+    notes: list[str]
 
 
 class PromptCaseResult(TypedDict):

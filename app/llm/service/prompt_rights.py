@@ -53,6 +53,29 @@ def check_prompt_rights(
             raise closed_service_error(template.name, service, project)
 
 
+def projects_losing_access(
+    catalog: Catalog,
+    old: tuple[PromptTemplate, Route | None],
+    new: tuple[PromptTemplate, Route | None],
+) -> list[str]:
+    """Returns the projects that may call version ``old`` of a shared prompt, but not ``new``."""
+    if new[0].project:  # it has its project's rights, which are checked anyway
+        return []
+    readers = ServiceReaders(_applied_services(catalog))
+
+    def may_call(project: str, template: PromptTemplate, route: Route | None) -> bool:
+        lookup = template.lookup if template.features else None
+        may_read = lookup is None or readers.readable_name(lookup.service, project) is not None
+        return may_read and (route is None or route.is_open_to(project))
+
+    projects = [*(each.name for each in catalog.resources("Project")), ""]
+    return [
+        project or "keys without a project"
+        for project in projects
+        if may_call(project, *old) and not may_call(project, *new)
+    ]
+
+
 class ReadersPublisher:
     """Tells the gateway's replicas, which have no catalog, who may read each feature service."""
 

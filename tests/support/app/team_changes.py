@@ -312,6 +312,12 @@ def _access(target: Target) -> list[Change]:
             lambda remote: remote.promote_prompt(f"{prompt}@1", "test"),
             f"llm prompts promote {prompt}@1 --label test",
         ),
+        Change(
+            llm_operations.undo_prompt,
+            {"prompt": prompt, "request": {"to": 1}},
+            lambda remote: remote.undo_prompt(prompt, to_version=1),
+            f"llm prompts undo {prompt} --to 1",
+        ),
     ]
 
 

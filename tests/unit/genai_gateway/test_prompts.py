@@ -70,7 +70,7 @@ def test_the_same_words_are_the_same_version(tmp_path: Path) -> None:
     second = store.add("late", {**DATA, "model": "n"})
     assert (first.version, second.version) == (1, 2)
     assert store.versions("late") == [1, 2]
-    assert store.get("late").model == "n"
+    assert store.get("late", 2).model == "n"
     assert store.get("late", 1) == first
     with pytest.raises(NotFound):
         store.get("late", 3)
@@ -170,28 +170,29 @@ def test_a_version_is_there_as_a_whole_or_not_at_all(
     """A gateway that asks for the newest version meanwhile gets the one before."""
     store = PromptStore(tmp_path)
     store.add("late", DATA)
-    seen: list[int] = []
-    monkeypatch.setattr("os.fsync", lambda _: seen.append(store.get("late").version))
+    seen: list[list[int]] = []
+    monkeypatch.setattr("os.fsync", lambda _: seen.append(store.versions("late")))
     store.add("late", {**DATA, "model": "n"})
-    assert (seen, store.get("late").model) == ([1], "n")
-    assert [path.name for path in (tmp_path / "late").iterdir() if path.suffix != ".json"] == []
+    assert (seen, store.get("late", 2).model) == ([[1]], "n")
+    assert list((tmp_path / "late").glob("*.part")) == []
 
 
 def test_a_version_is_read_once(tmp_path: Path) -> None:
-    """Requests that call a prompt do not wait for the disk; a new version counts at once."""
+    """Requests that call a prompt do not wait for the disk; a promotion counts at once."""
     store = PromptStore(tmp_path)
     store.add("late", DATA)
     assert store.get("late", 1) is store.get("late")
     PromptStore(tmp_path).add("late", {**DATA, "model": "n"})
+    PromptStore(tmp_path).promote("late", 2)
     assert store.get("late").version == 2
 
 
 def test_a_version_goes_live_when_it_is_promoted(tmp_path: Path) -> None:
-    """Until then the newest one answers; later ones wait. Any label names a version."""
+    """Until then the first one answers; later ones wait. Any label names a version."""
     store = PromptStore(tmp_path)
     for model in "abc":
         store.add("late", {**DATA, "model": model})
-    assert store.get("late").version == 3
+    assert store.get("late").version == 1
     store.promote("late", 2)
     store.promote("late", 3, "test")
     store.add("late", {**DATA, "model": "d"})

@@ -126,6 +126,7 @@ BODIES: dict[tuple[str, str], dict[str, Any]] = {
     ("POST", "/llm/keys"): {"name": "another"},
     ("POST", "/llm/prompts/{prompt}"): {"model": "small", "messages": []},
     ("POST", "/llm/prompts/{prompt}/label"): {"label": "test"},
+    ("POST", "/llm/prompts/{prompt}/undo"): {"to": 1},
     ("POST", "/tables/maintenance"): {"dryRun": True},
     ("POST", "/silences"): {"resource": "Deployment/fraud", "for": "1h"},
     ("POST", "/keys"): {"name": "another", "projects": ["shop"]},

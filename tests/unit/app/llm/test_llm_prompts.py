@@ -103,6 +103,21 @@ def test_versions_are_scored_and_compared(
     assert said(capsys, "prompts", "show", "capital@1", "-o", "json").count("please") == 0
 
 
+def test_a_version_that_scored_worse_is_not_promoted(
+    gateway: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """It is compared with the version that it replaces now, not with that of its evaluation."""
+    cases = stored(tmp_path, capsys)
+    (tmp_path / "prompt.yaml").write_text(PROMPT.replace("What is", "Name"))
+    said(capsys, "prompts", "add", "capital", str(tmp_path / "prompt.yaml"))
+    said(capsys, "evaluate", "capital@1", "capital@2", "capital@3", "--gate", *cases)
+    said(capsys, "prompts", "promote", "capital@2")
+    assert run(["llm", "prompts", "promote", "capital@3"]) == 1
+    assert "scores 0.250 against 1.000 on the same 20 cases" in capsys.readouterr().err
+    said(capsys, "prompts", "promote", "capital@1")
+    said(capsys, "prompts", "promote", "capital@3")
+
+
 def test_models_are_compared(
     gateway: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -118,7 +133,7 @@ def test_a_judge_scores_too(
 ) -> None:
     """A model may grade, by a rubric; without one the command says what is missing."""
     cases = stored(tmp_path, capsys)
-    judge = ["evaluate", "capital", "--grader", "judge", "--judge", "m"]
+    judge = ["evaluate", "capital@2", "--grader", "judge", "--judge", "m"]
     (row,) = json.loads(said(capsys, *judge, "--rubric", "true?", *cases))
     assert row["score"] == pytest.approx(0.7)
     assert (row["answers"][0]["answer"], row["answers"][0]["reason"]) == ("Paris", "7")

@@ -18,7 +18,7 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.documents import serialize_resource
 from tondo.app.client.local import Store
 from tondo.app.cluster.service.loop.plane import ControlPlane
-from tondo.app.errors import BadInput, NotFound
+from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.compose import open_platform
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.llm import operations
@@ -196,6 +196,18 @@ def test_a_shared_prompt_has_the_rights_of_its_caller(world):
     assert world.statuses("note", *keys) == [200] * 4
 
 
+def test_a_shared_prompts_callers_keep_their_access(world):
+    """A version is not promoted if its features or its model are closed to some, or missing."""
+    content = {**prompt(), "messages": [{"role": "user", "content": "{{who}}"}]}
+    world.store.add_prompt("note", {**content, "variables": {"who": {}}, "features": None})
+    world.store.add_prompt("note", prompt())
+    with pytest.raises(Conflict, match="features are closed to q, keys without a project"):
+        world.store.promote_prompt("note@2")
+    world.store.add_prompt("note", prompt(model="misspelled"))
+    with pytest.raises(Conflict, match="has no model misspelled"):
+        world.store.promote_prompt("note@3")
+
+
 def test_a_key_without_a_project_has_no_projects_rights(world):
     """Not even those of the project that it is charged to."""
     world.apply("default", DEFINITIONS)
@@ -262,8 +274,20 @@ def test_a_caller_replaces_a_feature_only_if_the_prompt_allows_that(world, tmp_p
         read_cases(cases, GraderConfig(), [open_prompt_store(world.platform).get("p/note")])
     (file := tmp_path / "note.yaml").write_text(yaml.safe_dump(prompt(caller_features=True)))
     assert world.store.add_prompt("p/note", read_prompt(file)) == "p/note@2"
+    world.store.promote_prompt("p/note@2")
     assert world.store.prompt("p/note")["caller_features"] is True
     assert b"ann earns 1" in world.call("note", world.p, who="ann", salary=1)[0].body
+
+
+def test_a_later_version_does_not_take_over_a_prompt_of_release_1_0(tmp_path, monkeypatch):
+    monkeypatch.chdir(shop := unpacked(tmp_path, 5))
+    monkeypatch.setenv("TONDO_HOME", str(shop / ".tondo"))
+    store = World(tmp_path).store
+    content = {"model": "echo", "messages": [{"role": "user", "content": "Thanks."}]}
+    assert store.add_prompt("thanks", content) == "thanks@2"
+    assert store.prompt("thanks")["version"] == 1
+    with pytest.raises(Conflict, match="it refuses name"):
+        store.promote_prompt("thanks@2")
 
 
 def test_the_prompts_and_keys_of_release_1_0_keep_only_their_projects_rights(tmp_path, monkeypatch):

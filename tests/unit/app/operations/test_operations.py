@@ -81,6 +81,7 @@ CALLS: dict[str, tuple[Any, ...]] = {
     "train": ("f",),
     "tune": ("f",),
     "undo": ("Project", "p"),
+    "undo_prompt": ("p",),
     "write_join": ("r.csv", "fraud", "out.csv"),
     "write_predictions": ("f:1", "r.csv", "out.csv"),
 }
