@@ -14,6 +14,7 @@ from tests.conftest import Tondo
 from tests.support.app.agents import asked, over_http
 from tests.support.loopback import on_port
 from tests.support.paths import ROOT
+from tondo import Store
 from tondo.app.api.agents.tools import TOOLS
 from tondo.app.api.application import build_app
 from tondo.app.installation.compose import open_platform
@@ -59,6 +60,19 @@ def test_an_agent_finds_features_and_promotes_a_version(url: str, mode: str) -> 
         ("models_aliases", {"family": "shop.fraud"}),
     )
     assert (done["to"], again[0]["reason"]) == (2, "better")
+
+
+def test_an_agent_names_the_versions_of_a_rollback(url: str) -> None:
+    """Sending the same request again changes nothing."""
+    store, owner = Store(open_platform()), key("owner")
+    for text in "ab":
+        content = {"model": "m", "messages": [{"role": "user", "content": text}]}
+        store.promote_prompt(store.add_prompt("shop/note", content))
+    request = {"prompt": "note", "from": 2, "to": 1}
+    (plan,) = asked(over_http(url, owner), ("llm_undo_prompt", request))
+    confirmed = ("llm_undo_prompt", {**request, "confirm": plan["confirm"]})
+    done, again = asked(over_http(url, owner), confirmed, confirmed)
+    assert (done, again["nothingToDo"]) == ({"from": 2, "to": 1}, True)
 
 
 def test_an_agent_has_the_rights_of_its_key(url: str) -> None:
