@@ -21,7 +21,7 @@ CHECK_KEY = "check"
 FORCED, TENSOR_USE = "force", "tensor use"
 """Actions in the history of a model family."""
 TENSOR_USE_PERIOD = 30 * DAY
-_CRITERIA = ("gates", "metric", "segments")
+_CRITERIA = ("gates", "metric", "metrics", "segments")
 _CHECK_PREFIX = "check of version "
 
 
@@ -81,7 +81,8 @@ def criteria_digest(definition: Mapping[str, Any] | None) -> str:
     if not definition:
         return ""
     parts = [*map(definition.get, _CRITERIA), definition.get("spine", {}).get("weight")]
-    if isinstance(definition.get("metric"), Mapping):  # a function, which has no digest of its own
+    metrics = definition.get("metric"), *definition.get("metrics", ())
+    if any(isinstance(each, Mapping) for each in metrics):  # a function has no digest of its own
         parts.append(definition.get("code"))
     text = orjson.dumps(parts, option=orjson.OPT_SORT_KEYS)
     return hashlib.sha256(text).hexdigest()[:16]

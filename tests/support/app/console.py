@@ -32,7 +32,6 @@ PAGES = {
     "/models?find=auc>0.75": "shop.fraud:2",
     "/models?find=nonsense": "nonsense",
     "/models/shop.fraud:2": "Compared with the champion",
-    "/models/shop.fraud:2?": "was never compared with shop.fraud:1",
     "/features": "2 features",
     "/features?text=mean": "1 feature matching your search",
     "/features/spending": "Affected by a change",

@@ -6,9 +6,12 @@ import numpy as np
 import orjson
 import pytest
 
+from tondo.features.durations import HOUR
 from tondo.features.errors import BadInput
+from tondo.features.testing import ManualClock
 from tondo.serving.inference.request import read_infer_request
 from tondo.serving.inference.scores import build_feature_matrix
+from tondo.serving.inference.tensor_use import TensorUse
 
 COLUMNS = ("amount", "city", "age")
 CODES = {"city": {"Oslo": 0, "Lima": 1, "Pune": 2}}
@@ -48,3 +51,16 @@ def test_a_layout_that_does_not_fit_is_refused(parameters, message):
     """The tensor is never read by position instead."""
     with pytest.raises(BadInput, match=message):
         _matrix([[1, 1, 1]], parameters)
+
+
+def test_a_replica_reports_its_riskiest_clients_for_an_hour():
+    clock = ManualClock(HOUR)
+    use = TensorUse(clock)
+    use.record("m", is_positional=True)
+    clock.advance(HOUR // 2)
+    use.record("m", is_positional=False)
+    seen = [use.recent("other")]
+    for _ in range(3):
+        seen.append(use.recent("m"))
+        clock.advance(HOUR // 2)
+    assert seen == ["", "positional", "named", ""]

@@ -12,9 +12,13 @@ AGE = MatrixColumn("age", col("age"))
 PLAN = MatrixColumn("plan", col("plan"), categories=("basic", "pro"))
 
 
-def test_only_layouts_that_are_misread_get_a_remark():
-    """An added category keeps the codes, and a tensor of another width is refused anyway."""
+def test_only_layouts_that_their_clients_would_notice_get_a_remark():
+    """An added category keeps the codes. Moved columns count even if no client is known."""
     swapped = replace(PLAN, categories=("pro", "basic"))
     extended = replace(PLAN, categories=("basic", "pro", "team"))
     layouts = [[AGE, PLAN], [AGE, extended], [AGE], [AGE, swapped], [PLAN, AGE]]
-    assert [len([*layout_remarks([AGE, PLAN], new)]) for new in layouts] == [0, 0, 0, 1, 1]
+    counts = {
+        use: [len([*layout_remarks([AGE, PLAN], new, use)]) for new in layouts]
+        for use in ("", "named", "positional")
+    }
+    assert counts == {"": [0, 0, 0, 0, 1], "named": [0, 0, 1, 0, 1], "positional": [0, 0, 1, 1, 1]}

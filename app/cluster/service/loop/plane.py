@@ -366,7 +366,9 @@ class ControlPlane:
     ) -> ValidationVerdict:
         """Checks that a version can be served. An experiment needs no more, so it may be held."""
         spec = DeploymentSpec.model_validate(deployment.resource.spec)
-        verdict = self._check_consistency(spec, progress_from_status(deployment.status).serving)
+        progress = progress_from_status(deployment.status)
+        # A skew in the current version is a reason for a rollback, not against it.
+        verdict = self._check_consistency(spec, None if progress.is_rollback else progress.serving)
         if not verdict.refused:
             verdict = self.validate(spec.family, candidate)
         if spec.gpus and not verdict.refused:

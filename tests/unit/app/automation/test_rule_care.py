@@ -15,6 +15,7 @@ from tondo.app.catalog.changes import Put
 from tondo.app.catalog.documents import serialize_status
 from tondo.app.catalog.resources import Status, make
 from tondo.app.catalog.run_status import build_run_status
+from tondo.app.catalog.version_checks import VersionCheck
 from tondo.app.control.service import ControlService
 from tondo.app.errors import Unavailable
 from tondo.app.runs.service.request import RunRequest
@@ -293,14 +294,14 @@ def test_only_the_last_word_on_a_version_counts(
 
 @pytest.mark.parametrize("action", ["deploy", "promote"])
 def test_an_imported_version_waits_for_a_person(action: str, bench: Ruled) -> None:
-    """Its gates compared it elsewhere, with another champion."""
+    """Without rows, its gates compared it only elsewhere, with another champion."""
     bench.register()
     bench.deploy(version=1)
     bench.rule(when="version", then=action)
     lineage = Lineage(run_id="theirs", origin={"version": f"{FAMILY}:9", "held": ""})
     bench.gallery.create(version_of(FAMILY, lineage=lineage))
     bench.look()
-    assert bench.why("Acted").endswith("the version was imported without a gate check")
+    assert "was imported, and there are no rows to judge it by" in bench.why("Acted")
     assert bench.champion == 1
     assert bench.catalog.get("Deployment", "fraud").resource.spec["version"] == 1
 
@@ -320,9 +321,10 @@ def test_a_label_can_approve_a_version(bench: Ruled) -> None:
 
 def test_a_refused_action_does_not_count(bench: Ruled) -> None:
     """It uses up neither the cool-down nor the budget."""
-    for run, held in (("bad", "auc 0.5"), ("good", "")):
+    for run, problem in (("bad", "auc 0.5"), ("good", "")):
         put(bench, "Run", run, {"model": FAMILY})
-        bench.catalog.set_status("Run", run, build_run_status("Succeeded", "", 1, {"held": held}))
+        detail = {"check": VersionCheck(None, "", own_problem=problem).data()}
+        bench.catalog.set_status("Run", run, build_run_status("Succeeded", "", 1, detail))
     bench.rule(when="version", then="promote", cool_down="1d", budget=1)
     bench.register(champion=False, run="bad")
     bench.look()

@@ -55,9 +55,7 @@ def test_a_better_version_is_promoted(bench: Ruled) -> None:
         bench.look()
         champions.append(bench.champion)
     assert champions == [1, 1, 3, 3]
-    done, _, warning = bench.why("Acted").partition("; warning: ")
-    assert done == f"promote: {FAMILY}:3: the version is now champion"
-    assert f"was never compared with {FAMILY}:1" in warning
+    assert bench.why("Acted") == f"promote: {FAMILY}:3: the version is now champion"
     assert "metrics.auc is missing, champion.metrics.auc is 0.75" in bench.why("Waited")
     move = bench.gallery.history(FAMILY)[-1]
     assert (move.actor, move.to) == ("Rule/rule", 3)
@@ -72,7 +70,7 @@ def test_a_better_version_is_promoted(bench: Ruled) -> None:
 @pytest.mark.parametrize("action", ["deploy", "promote"])
 def test_a_rule_serves_no_version_that_was_held(action: str, bench: Ruled) -> None:
     """Gates decide at the end of the training, after the version was registered."""
-    bench.deploy(version=1)
+    bench.deploy(version=bench.register(champion=False))
     bench.rule(when="version", then=action)
     bench.catalog.write([Put(make("Run", "run-1", {"model": FAMILY}), 0)])
     bench.catalog.set_status("Run", "run-1", build_run_status("Running", "", 1, {}))
@@ -85,7 +83,7 @@ def test_a_rule_serves_no_version_that_was_held(action: str, bench: Ruled) -> No
     bench.restart()
     assert bench.look()
     assert EFFECTS[action](bench) == []
-    assert bench.why("Acted") == f"Refused: {FAMILY}:1: the version failed its gates: auc 0.5"
+    assert bench.why("Acted") == f"Refused: {FAMILY}:2: the version failed its gates: auc 0.5"
     bench.register(champion=False)
     assert bench.look()
     assert len(EFFECTS[action](bench)) == 1

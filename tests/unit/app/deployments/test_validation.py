@@ -21,11 +21,13 @@ from tondo.app.catalog.deployment_status import ValidationVerdict, VersionCandid
 from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.errors import DamagedData, Unavailable
 from tondo.features import FeatureService, FeatureView, Library, col, hours, mean
+from tondo.features.findings import Finding
 from tondo.training.artifacts import LocalArtifacts
 from tondo.training.canvas import Gates
 from tondo.training.definition.naive_rules import NaiveRules
 from tondo.training.gates.constant import ConstantCheck
 from tondo.training.gates.naive import NaiveCheck
+from tondo.training.gates.objections import Objections
 from tondo.training.gates.promotion import Hold, decide
 from tondo.training.package.answer import Answer
 
@@ -149,6 +151,12 @@ def test_the_documented_checks_are_made(with_view: Stored, tmp_path: Path) -> No
     assert useless(ConstantCheck(doubt="chance"), Gates()) == "passes"
     assert lost(0.73, Gates(max_loss=1.0)) == "passes"
 
+    def objected(proofs: list[Finding], project: Any = None) -> str:
+        reason = Objections(project or {}).reason(proofs, [Finding("old-data", "It is old")])
+        return "is held" if reason else "passes"
+
+    assert objected([]) == "passes"
+
     def judged(library: Library, root: Path = with_view[0], **seen: Any) -> str:
         validate = PackageValidator(LocalArtifacts(root), lambda: library, **seen)
         found = validate(FAMILY, VersionCandidate(1, with_view[1]))
@@ -172,6 +180,9 @@ def test_the_documented_checks_are_made(with_view: Stored, tmp_path: Path) -> No
         "test": held({}, None),
         "champion": held(good, None, "a column is gone"),
         "refit": "is held" if isinstance(refit_decision, Hold) else "passes",
+        "callers": objected([Finding("request-change", "It needs a field")]),
+        "leak": objected([Finding("label-leak", "It reads the label")]),
+        "errors": objected([], {"findings": {"error": ["old-data"]}}),
         "package": judged(flights_library(), tmp_path),
         "meaning": judged(Library()),
         "online": judged(flights_library(), is_online=lambda view: False),

@@ -194,7 +194,8 @@ def test_a_decision_deploys_the_version_of_an_arm(
     )
 
     assert "Did you mean deeper?" in tondo(*decide, "deper").err
-    ran = tondo(*decide, "deeper", "-o", "json")
+    assert "it could not be checked" in tondo(*decide, "deeper").err
+    ran = tondo(*decide, "deeper", "--force", "-o", "json")
     assert (ran.data["deployment"], ran.data["version"]) == ("fraud", 2)
     with platform.gallery() as gallery, platform.catalog() as catalog:
         wanted = catalog.get("Deployment", "fraud").resource.spec["version"]
@@ -229,6 +230,9 @@ def test_a_decision_overwrites_nobodys_change(
     (shop / "deployment.yaml").write_text(DEPLOYMENT.replace("@champion", "1"))
     assert tondo("apply", shop, "--yes").code == 0
     start_experiment(platform)
+    with platform.gallery_writer("test") as gallery:
+        for number in (1, 2, 3):
+            gallery.create(ModelVersion("shop.fraud", f"{number}" * 64, "fraud"))
 
     def overtaken(*given: Any) -> Any:
         found = deployment_of(*given)
@@ -238,7 +242,7 @@ def test_a_decision_overwrites_nobodys_change(
 
     monkeypatch.setattr("tondo.app.experiments.service.deciding.deployment_of", overtaken)
     decide = ("experiment", "decide", "deeper-trees", "--arm", "deeper", "--reason", "faster")
-    assert "modified after the plan was created" in tondo(*decide).err
+    assert "modified after the plan was created" in tondo(*decide, "--force").err
     with platform.catalog() as catalog:
         assert catalog.get("Deployment", "fraud").resource.spec["version"] == "3"
         assert catalog.get("Experiment", "deeper-trees").status.phase == RUNNING

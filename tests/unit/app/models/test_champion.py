@@ -28,12 +28,6 @@ from tests.support.training.learnable_flights import flights_model
 SPINE = Spine("lake.payments", time="paid_at", label=col("amount") > 10.0, served={served!r})
 MODEL = flights_model(family="shop.fraud", service="fraud", spine=SPINE, rounds=5)
 """
-PINNED = """
-apiVersion: tondo/v1
-kind: Deployment
-metadata: {{name: pinned}}
-spec: {{family: shop.fraud, version: {version}}}
-"""
 
 
 def payments() -> pa.Table:
@@ -117,33 +111,14 @@ def test_rows_that_the_champion_learned_from_are_left_out(tondo: Any, shop: Path
 
 
 @pytest.mark.thorough
-def test_doubtful_changes_of_champion_come_with_a_warning(tondo: Any, shop: Path) -> None:
-    """That is a version that was never compared with the champion, or one for another label."""
+def test_only_another_meaning_of_the_label_holds_a_version(tondo: Any, shop: Path) -> None:
     model, train = shop / "models" / "fraud" / "model.py", ("train", "shop.fraud", "--local")
     model.write_text(MODEL.format(served=""))
     assert tondo("apply", shop, "--yes").code == 0
     create_table(open_platform().lake(), "lake.payments", payments())
     with tried_here():
-        first = tondo(*train, "--set", "rounds=2", "-o", "json").data
-        second = tondo(*train, "--promote", "-o", "json").data
-        ran = tondo("models", "promote", "shop.fraud:1")
-        assert ran.code == 0
-        assert (
-            f"[uncompared-version] shop.fraud:1 (auc {first['value']:.4f}) was never compared"
-            in ran.err
-        )
-        assert f"shop.fraud:2 (auc {second['value']:.4f})" in ran.err
-        assert "tondo models compare shop.fraud:1 shop.fraud:2" in ran.err
-        assert "never compared" in python_api.open().promote("shop.fraud:2")["remarks"][0]
+        assert tondo(*train, "--promote", "-o", "json").data["promoted"]
         assert "may have changed" not in str(tondo(*train, "-o", "json").data["remarks"])
-        for version in (3, 2):  # 3 was trained against 2
-            ran = tondo("models", "promote", f"shop.fraud:{version}")
-            assert (ran.code, "never compared" in ran.err) == (0, False)
-        for number, is_warned in ((2, False), (3, False), (1, True)):
-            (shop / "pinned.yaml").write_text(PINNED.format(version=number))
-            plan = tondo("plan", shop / "pinned.yaml", "-o", "json").data
-            assert ("never compared with shop.fraud:3" in str(plan["warnings"])) == is_warned
-            assert tondo("apply", shop / "pinned.yaml", "--yes").code == 0
         model.write_text(MODEL.format(served="").replace("> 10.0", "> 10"))
         assert not tondo(*train, "-o", "json").data["notCompared"]
         model.write_text(MODEL.format(served="").replace("> 10.0", "> 11.0"))
@@ -152,6 +127,7 @@ def test_doubtful_changes_of_champion_come_with_a_warning(tondo: Any, shop: Path
         assert (
             "from (amount > 10.0) to (amount > 11.0), so the versions are not comp" in other["why"]
         )
-        assert "not comparable" in tondo("models", "compare", "shop.fraud:2", "shop.fraud:5").err
-        forced = tondo("models", "promote", "shop.fraud:5", "--force", "--reason", "new label")
-        assert "[uncompared-version] shop.fraud:5 predicts (amount > 11.0), but" in forced.err
+        assert "not comparable" in tondo("models", "compare", "shop.fraud:1", "shop.fraud:4").err
+        forced = tondo("models", "promote", "shop.fraud:4", "--force", "--reason", "new label")
+        assert forced.code == 0
+        assert "version 4 on @champion" in tondo("why", "ModelFamily/shop.fraud").out

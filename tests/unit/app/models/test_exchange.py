@@ -107,7 +107,7 @@ def test_a_pruned_version_comes_back(source: Platform, file: Path) -> None:
         version = gallery.get(FAMILY, 2)
         gallery.prune([(FAMILY, 2)])
     assert source.artifacts().remove(version.digest, 2**62)
-    assert import_version(source, FAMILY, file, ())["version"] == f"{FAMILY}:2"
+    assert import_version(source, FAMILY, file, ()).name == f"{FAMILY}:2"
     with source.gallery() as gallery:
         assert gallery.get(FAMILY, 2) == version
     assert source.artifacts().path(version.digest).exists()
@@ -236,11 +236,11 @@ def test_a_file_that_is_too_large_is_rejected(
 
 
 def test_options_that_make_no_sense_are_refused(tondo: Tondo, file: Path, tmp_path: Path) -> None:
-    """A wrong key, another family, gates for an export, and trust for a file without signature."""
+    """A wrong key, another family, a fill for an export, and trust for a file without signature."""
     (tmp_path / "model.json").write_text("{}")
     for given, said in (
         (("x.y", file, "--trust", "abc"), "'abc' is not a valid installation key"),
-        ((FAMILY, file, "--promote"), "can only be imported unchanged"),
+        ((FAMILY, file, "--fill", "0"), "can only be imported unchanged"),
         ((FAMILY, tmp_path / "model.json", "--trust", OTHER), "was not written by"),
     ):
         ran = tondo("models", "import", *given)
