@@ -91,9 +91,8 @@ def code_state(
 
 def read_checkout(project: Path) -> Checkout:
     """Returns a project's Git state, or the one that was saved when the project was copied."""
-    with suppress(OSError, TypeError, ValueError, KeyError):
-        data = orjson.loads((project / _CHECKOUT_FILE).read_bytes())
-        return Checkout(str(data["commit"]), [*map(str, data["changed"])], str(data["bundle"]))
+    if checkout := saved_checkout(project):
+        return checkout
     prefix, _, commit = (_run_git(project, "rev-parse", "--show-prefix", "HEAD") or "").rpartition(
         "\n"
     )
@@ -105,6 +104,14 @@ def read_checkout(project: Path) -> Checkout:
     return Checkout(
         commit, ["."] if status is None else [e for e in entries if "__pycache__" not in e]
     )
+
+
+def saved_checkout(project: Path) -> Checkout | None:
+    """Returns what ``save_checkout`` recorded in a project, if anything."""
+    with suppress(OSError, TypeError, ValueError, KeyError):
+        data = orjson.loads((project / _CHECKOUT_FILE).read_bytes())
+        return Checkout(str(data["commit"]), [*map(str, data["changed"])], str(data["bundle"]))
+    return None
 
 
 def save_checkout(project: Path, checkout: Checkout) -> Path:
@@ -132,7 +139,7 @@ def _version(library: str) -> str:
 
 def _run_git(directory: Path, *arguments: str) -> str | None:
     """Runs a Git command and returns its output, or None if it fails."""
-    command = ["git", "-C", str(directory), *arguments]
+    command = ["git", "--no-optional-locks", "-C", str(directory), *arguments]
     try:
         result = subprocess.run(command, capture_output=True, timeout=20, check=True)
     except (OSError, subprocess.SubprocessError):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
@@ -29,7 +29,9 @@ def upload_code(connection: Connection, body: Any) -> Connection:
     Returns the connection to send the request with, which waits longer if the request has code.
     """
     fields = [body.get(name) for name in _DEFINITION_FIELDS] if isinstance(body, Mapping) else []
-    return _upload_missing(connection, bundle_digests(find_code(fields)))
+    # A plan does not need the code of models, but it restores what the platform has lost.
+    models = _model_digests(body.get("resources") or ()) if fields else {}
+    return _upload_missing(connection, bundle_digests(find_code(fields)), models.values())
 
 
 def upload_model_code(connection: Connection, documents: Iterable[Any], planned: ChangeSet) -> None:
@@ -37,14 +39,22 @@ def upload_model_code(connection: Connection, documents: Iterable[Any], planned:
     changes = (each for each in planned["changes"] if each["kind"] == "ModelFamily")
     names = {each["name"] for each in changes if each["action"] != "unchanged"}
     names |= {name.partition(".")[2] for name in names}  # a stored name may have a project's prefix
-    families = (
-        d for d in documents if d["kind"] == "ModelFamily" and d["metadata"]["name"] in names
-    )
-    _upload_missing(connection, {each["spec"]["code"]["digest"] for each in families})
+    digests = _model_digests(documents)
+    _upload_missing(connection, {digests[name] for name in names & digests.keys()})
 
 
-def _upload_missing(connection: Connection, digests: Iterable[str]) -> Connection:
-    bundles = {digest: bundle for digest in sorted(digests) if (bundle := captured_bundle(digest))}
+def _model_digests(documents: Iterable[Any]) -> dict[str, str]:
+    families = (d for d in documents if isinstance(d, Mapping) and d["kind"] == "ModelFamily")
+    codes = {each["metadata"]["name"]: each["spec"].get("code") for each in families}
+    return {name: code["digest"] for name, code in codes.items() if code}
+
+
+def _upload_missing(
+    connection: Connection, digests: Collection[str], only_if_lost: Iterable[str] = ()
+) -> Connection:
+    bundles = {
+        d: bundle for d in sorted({*digests, *only_if_lost}) if (bundle := captured_bundle(d))
+    }
     if not bundles:
         return connection
     connection = replace(connection, timeout_s=_CODE_TIMEOUT_S)
@@ -57,7 +67,8 @@ def _upload_missing(connection: Connection, digests: Iterable[str]) -> Connectio
         ) from None
     # Without the permission, the request itself is refused, with the name of the function.
     for digest in response["digests"] if response["mayUpload"] else ():
-        _upload_bundle(connection, bundles[digest])
+        if digest in digests or digest in response.get("lost", ()):
+            _upload_bundle(connection, bundles[digest])
     return connection
 
 

@@ -55,7 +55,7 @@ class ImpactAnalyzer:
         if resource.kind == "ModelFamily" and resource.spec.keys() & _MODEL_PARTS == {"definition"}:
             return (
                 "its code is not stored, which needs the permission to upload code: schedules and "
-                "rules cannot train this definition until the platform has its code",
+                "rules refuse to train any files that differ from this definition",
             )
         if isinstance(view, Source) and view.derived is not None:
             inputs = ", ".join(source.name for source in view.inputs.values())

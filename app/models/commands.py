@@ -603,6 +603,8 @@ _CUSTOM_FORMAT_FIELDS = (
 def _format_details(data: ModelDetails) -> str:
     """Formats a version's metadata and metrics. Long lists appear only in YAML and JSON."""
     inputs = dict(data["inputs"])
+    if "described" in inputs:  # it says in words what the digests stand for
+        inputs["definition"] = inputs.pop("described")
     if "features" in inputs:
         inputs["features"] = f"{len(data['inputs']['features'])} from service {data['service']}"
     if "left_out" in inputs:

@@ -4,9 +4,13 @@ from typing_extensions import TypedDict
 
 
 class MissingBundles(TypedDict):
-    """The digests of the bundles to upload, and whether the caller may upload code."""
+    """The digests of the bundles to upload, and whether the caller may upload code.
+
+    ``lost`` has those of them that were once applied.
+    """
 
     digests: list[str]
+    lost: list[str]
     mayUpload: bool
 
 

@@ -43,11 +43,12 @@ def missing_code(platform: PlatformDep, who: Caller, request: BundleDigests) -> 
     """Returns the code bundles to upload before sending definitions that refer to them."""
     access = CodeAccess(platform, who)
     digests = [digest for digest in dict.fromkeys(request.digests) if not access.can_read(digest)]
+    lost = sorted(access.known_digests & access.applied_digests & {*digests}) if digests else []
     try:
         authorize_code_upload(platform.settings, who, None)
     except Forbidden:
-        return {"digests": digests, "mayUpload": False}
-    return {"digests": digests, "mayUpload": True}
+        return {"digests": digests, "lost": lost, "mayUpload": False}
+    return {"digests": digests, "lost": lost, "mayUpload": True}
 
 
 @routes.add("POST", "/code", Role.DEVELOPER, Scope.CHOSEN)

@@ -67,6 +67,14 @@ def unpack_bundle(listing: BundleListing, open_file: FileOpener, folder: Path) -
         new_folder.rename(folder)
 
 
+def remove_unpacked(digest: str) -> None:
+    """Removes this machine's copy of a bundle, even if it is in use."""
+    root = _writable_root(cache_folder("code").absolute())
+    with file_lock(root / f"{digest}.lock"):
+        shutil.rmtree(root / digest, ignore_errors=True)
+        _evict_unused(root)
+
+
 def _writable_root(root: Path) -> Path:
     """Creates the cache. Falls back to the temporary folder, as containers may have no home."""
     with suppress(OSError):

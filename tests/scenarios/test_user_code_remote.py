@@ -59,5 +59,5 @@ def test_a_model_is_served_and_retrained_without_its_project(tmp_path: Path) -> 
         small = wait_until(lambda: predict(4), 180, "a prediction for a small amount")
         large = wait_until(lambda: predict(16), 30, "a prediction for a large amount")
         assert small < 0.1 < 0.9 < large
-        client.train("shop.fraud")  # from the last upload, as a schedule does
+        client.train("shop.fraud")  # from the applied code, as a schedule does
         assert len(client.models("shop.fraud")) == 2

@@ -228,7 +228,7 @@ def erase_and_verify(
     stale_versions = locations.stale_joined_versions(survey, pending_proof.get("staleVersions", ()))
     undecided_locations = survey.undecided
     uploaded_files = list(uploaded_files_with_key(scope))
-    search_summary, leftovers = _search_home(scope, on_progress, uploaded_files)
+    search_summary, leftovers = _search_home(scope, on_progress, [*map(Path, uploaded_files)])
     copies, erased_copies = check_former_homes(scope.platform.home, scope.subject)
     leftovers = [
         *undeleted_rows(scope),
@@ -280,7 +280,7 @@ def erase_and_verify(
     return findings
 
 
-def _files_with_key(scope: ErasureScope, uploaded_files: Sequence[Path]) -> list[str]:
+def _files_with_key(scope: ErasureScope, uploaded_files: Sequence[str]) -> list[str]:
     return [
         *packages_with_key(scope),
         *(
@@ -376,13 +376,14 @@ def _run_cleaning_pass(
     return results, survey
 
 
-def _mask_key(path: Path, subject: Subject) -> Path:
+def _mask_key(path: str, subject: Subject) -> str:
     """Masks the key in path segments such as ``card=c7``, since the proof must not contain it."""
-    texts = {str(part) for key in subject.keys for part in key if str(part) in str(path)}
+    texts = {str(part) for key in subject.keys for part in key if str(part) in path}
     if not texts:
         return path
     values = "|".join(map(re.escape, sorted(texts, key=len, reverse=True)))
-    return Path(*(re.sub(f"(^|=)({values})($|\\.)", r"\1<key>\3", part) for part in path.parts))
+    parts = path.split("/")
+    return "/".join(re.sub(f"(^|=)({values})($|\\.)", r"\1<key>\3", part) for part in parts)
 
 
 def _undecided_message(location: str) -> str:

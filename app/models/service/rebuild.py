@@ -144,14 +144,9 @@ def _restore_train_step(
 def restore_code(platform: Platform, version: ModelVersion) -> Iterator[Path]:
     """Yields the original model file, from the stored code, a commit or an unchanged folder."""
     lineage = version.lineage
-    if digest := version.inputs.get("bundle"):
-        with platform.catalog() as catalog:
-            family = catalog.find("ModelFamily", version.family)
-        # An imported version may name any bundle, also another project's.
-        if family and not lineage.origin and platform.code_store().has(digest):
-            code = {"digest": digest, "commit": lineage.commit, "dirty": lineage.dirty}
-            yield stored_model_file(platform, code, family.resource.project)
-            return
+    if "bundle" in version.inputs and (stored_file := _stored_code(platform, version)):
+        yield stored_file
+        return
     file = model_file(platform, version.family, uploaded_project(platform.home, lineage.run_id))
     project = find_import_roots(file)[1]
     with tempfile.TemporaryDirectory(prefix="tondo-rebuild-") as folder:
@@ -165,13 +160,29 @@ def restore_code(platform: Platform, version: ModelVersion) -> Iterator[Path]:
                 yield path
                 return
         if folder_digest(file.parent) != lineage.code_digest:
+            if stored_file := _stored_code(platform, version):
+                yield stored_file
+                return
             reason = "was not committed" if lineage.dirty else f"is not in commit {lineage.commit}"
             raise _missing_input_error(
                 version,
                 f"{file.parent} has changed, and the original code {reason}",
-                "Commit the model's code before training.",
+                "Apply or commit the model's code before training.",
             )
         yield file
+
+
+def _stored_code(platform: Platform, version: ModelVersion) -> Path | None:
+    """Returns the code that the version's family had when it had the version's definition."""
+    with platform.catalog() as catalog:
+        families = [*catalog.replaced("ModelFamily"), *catalog.resources("ModelFamily")]
+    bundle, described = version.inputs.get("bundle"), version.inputs.get("described")
+    for family in reversed([f for f in families if f.name == version.family and "code" in f.spec]):
+        code = family.spec["code"]
+        is_same = code["digest"] == bundle if bundle else family.spec.get("definition") == described
+        if is_same and platform.code_store().has(code["digest"]):
+            return stored_model_file(platform, code, family.project)
+    return None
 
 
 def _extract_commit(project: Path, commit: str, folder: str) -> bool:

@@ -73,9 +73,11 @@ def assess_version(
     if not version.lineage.origin:
         lineage = version.lineage
         is_clean = bool(lineage.commit) and not lineage.dirty
-        problem = "the training set was deleted" if is_clean else "trained with uncommitted code"
-        is_reproducible = is_clean and is_rebuildable
-        summary = f"commit {lineage.commit[:12]} and the training set are available"
+        has_code = is_clean or "bundle" in version.inputs
+        problem = "the training set was deleted" if has_code else "trained with uncommitted code"
+        is_reproducible = has_code and is_rebuildable
+        code = f"commit {lineage.commit[:12]}" if is_clean else "the applied code"
+        summary = f"{code} and the training set are available"
         yield HealthFinding(
             "origin",
             is_reproducible,

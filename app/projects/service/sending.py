@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import gzip
+import os
 import shutil
 import tarfile
 import zlib
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -20,7 +22,7 @@ from tondo.features.definitions.creations import Creation
 from tondo.features.definitions.user_code import code_digests
 from tondo.features.system.project_folders import DEFINITIONS_FILE, PROJECT_FILES
 from tondo.features.user_code.locations import captured_bundle
-from tondo.training.provenance import Checkout, read_checkout, save_checkout
+from tondo.training.provenance import Checkout, read_checkout, save_checkout, saved_checkout
 
 _MAX_BYTES = 100_000_000
 
@@ -82,6 +84,9 @@ def extract_project(file: Path, folder: Path, project: str) -> None:
     except BaseException:
         shutil.rmtree(folder)
         raise
+    for parent, _, _ in os.walk(folder):  # an upload must not pass for the applied code
+        if checkout := saved_checkout(Path(parent)):
+            save_checkout(Path(parent), replace(checkout, bundle=""))
     if project and not any((folder / name).exists() for name in PROJECT_FILES):
         document = {"apiVersion": "tondo/v1", "kind": "Project", "metadata": {"name": project}}
         (folder / PROJECT_FILES[0]).write_text(yaml.safe_dump(document))

@@ -9,7 +9,9 @@ from typing import Any
 
 from pydantic import BaseModel, ConfigDict
 
+from tondo.app.catalog.model_differences import CODE_FIELD
 from tondo.app.installation.compose import Platform
+from tondo.training.canvas import STEPS
 from tondo.training.compression.distillation import STUDENT_OF_KEY
 from tondo.training.definition.digests import changed_fields, definition_digests, has_custom_steps
 from tondo.training.gallery import ModelVersion
@@ -27,6 +29,7 @@ class ModelFileSummary(BaseModel):
     label: str
     parameters: dict[str, Any]
     definition: dict[str, str] = {}
+    code: dict[str, str] = {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +49,7 @@ class ModelChange:
 
 def summarize_models(project: Path) -> Iterator[ModelFileSummary]:
     """Runs a project's model files, and describes each of them."""
+    from tondo.app.projects.service.loading.model_code import capture_model
     from tondo.app.projects.service.loading.paths import load_model
     from tondo.features.system.project_folders import model_files
 
@@ -59,6 +63,7 @@ def summarize_models(project: Path) -> Iterator[ModelFileSummary]:
                 n: v for n, v in model.settings().items() if isinstance(v, int | float | str)
             },
             definition=definition_digests(model, file),
+            code=capture_model(model, file).definition.get(CODE_FIELD, {}),
         )
 
 
@@ -75,12 +80,20 @@ def find_model_change(
             f"{version.name}. If it imports anything else that has changed, add --train."
         )
     since = f"since {version.name} was trained"
-    if names := changed_fields(recorded, model.definition):
+    names = changed_fields(recorded, model.definition)
+    # The applied code has only some of its project's files, so digests of folders would differ.
+    code = version.inputs.get("described", {}).get(CODE_FIELD)
+    is_same_code = "bundle" in version.inputs and code == model.code
+    if names := [
+        n
+        for n in names
+        if not (is_same_code and n in recorded and n in model.definition and n in STEPS)
+    ]:
         keeps_rows = {"spine", "split"}.isdisjoint(names)
         return ModelChange(f"The model has changed {since}: {', '.join(names)}", keeps_rows)
     if not has_custom_steps(recorded):
         return ModelChange()
-    if model.digest != version.lineage.code_digest:
+    if not is_same_code and model.digest != version.lineage.code_digest:
         return ModelChange(f"The model's files have changed {since}")
     return ModelChange(
         caveat="Data files that the model's steps read from outside its folder were not compared. "

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -124,6 +125,14 @@ def project_upload_dir(home: Home, run_id: str) -> Path:
     return home.training / run_id / "project"
 
 
+def copy_to_run(home: Home, file: Path, run_id: str) -> Path:
+    """Copies a model file's project into a run's folder, and returns the file there."""
+    project, folder = find_import_roots(file)[1], project_upload_dir(home, run_id)
+    if project != folder:
+        shutil.copytree(project, folder, copy_function=shutil.copyfile, dirs_exist_ok=True)
+    return folder / file.relative_to(project)
+
+
 def _find_model_file(platform: Platform, family: str, folders: Sequence[Path]) -> Path:
     """Finds a family's model file, also trying the name without its project prefix."""
     with locate_user_errors(*folders):
@@ -180,7 +189,9 @@ def _with_stored_names(
     names = platform.names(TABLE, "FeatureService", "ModelFamily")
     folder = find_project_dir(file)
     project = detect_project(folder) or _applied_project(platform, folder, model.family)
-    spine = resolve_spine_sources(platform, model, project, is_stored=is_stored_code(file))
+    if is_stored := is_stored_code(file):
+        model = _with_applied_metadata(platform, model, project)
+    spine = resolve_spine_sources(platform, model, project, is_stored=is_stored)
     if spine is not model.spine:
         model = replace(model, spine=spine)
     if isinstance(spine.table, str):
@@ -202,6 +213,16 @@ def _with_stored_names(
         baselines=tuple(baselines),
         spine=spine,
     )
+
+
+def _with_applied_metadata(platform: Platform, model: CanvasModel, project: str) -> CanvasModel:
+    """A new owner or description is applied without new code."""
+    name = platform.names("ModelFamily").get_or_allocate(project, "ModelFamily", model.family)
+    with platform.catalog() as catalog:
+        family = catalog.find("ModelFamily", name)
+    if family is None:
+        return model
+    return replace(model, owner=family.resource.owner, description=family.resource.description)
 
 
 def _applied_project(platform: Platform, folder: Path, family: str) -> str:

@@ -40,6 +40,7 @@ from tondo.app.runs.service.checking.run import CheckRun
 from tondo.app.runs.service.drafts import load_drafts
 from tondo.app.runs.service.model_files import (
     applied_model_file,
+    copy_to_run,
     find_project_dir,
     latest_uploaded_project,
     load_model_and_code,
@@ -65,6 +66,7 @@ from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.project_folders import model_files
 from tondo.training.canvas import CanvasModel, Resources
 from tondo.training.gallery import ModelVersion
+from tondo.training.provenance import read_checkout
 
 _MAX_LOCAL_ROWS = 1_000_000
 _TRIALS_FILE, _RESULT_FILE = "search/trials.jsonl", "result.json"
@@ -178,8 +180,9 @@ def local_training_reason(platform: Platform, request: RunRequest) -> str:
 
     Returns "" to use a job: for large data, or if the model requests workers or other resources.
     """
-    if _uploaded_project(platform, request) is not None:
-        return ""
+    if (upload := _uploaded_project(platform, request)) is not None:
+        is_applied = read_checkout(upload).bundle
+        return "the platform is down" if is_applied and platform.cluster() is None else ""
     file = model_file(platform, request.family, request.project)
     if platform.cluster() is None:
         return "the platform is down"
@@ -269,6 +272,8 @@ def run_in_process(
             f"this job is not running on the cluster that belongs to {platform.home.root}",
             "Set TONDO_HOME in the job's runtime environment.",
         )
+    if code.bundle and cluster and not cluster.is_managed and not platform.exchange():
+        file = copy_to_run(platform.home, file, request.run_id)  # the workers share only the home
     who = f"tondo train {request.family}"
     with (
         nullcontext() if outer else training_slot(platform, model.family, request.run_id),

@@ -24,10 +24,10 @@ from tondo.app.user_code.service.access import CodeAccess
 from tondo.app.user_code.service.references import resource_code
 from tondo.app.user_code.service.storing import store_bundles
 from tondo.features.system.project_folders import PROJECT_FILE
-from tondo.features.user_code.bundles import CODE, DIGEST_PATTERN, FILES, MANIFEST
+from tondo.features.user_code.bundles import CODE, FILES, MANIFEST
 from tondo.features.user_code.locations import bundle_folder, register_store
 from tondo.serving.errors import Forbidden
-from tondo.training.provenance import Checkout, save_checkout
+from tondo.training.provenance import Checkout, save_checkout, saved_checkout
 
 
 def resolve_model_code(
@@ -110,11 +110,8 @@ def stored_model_file(platform: Platform, code: Mapping[str, Any], project: str)
 
 
 def is_stored_code(file: Path) -> bool:
-    """Whether a path was returned by ``stored_model_file``."""
-    return any(
-        folder.name.startswith("project-") and DIGEST_PATTERN.fullmatch(folder.parent.name)
-        for folder in file.parents
-    )
+    """Whether a model file is in a project that ``stored_model_file`` made, or in a copy of it."""
+    return any((checkout := saved_checkout(each)) and checkout.bundle for each in file.parents)
 
 
 def _link(source: str, target: str) -> None:

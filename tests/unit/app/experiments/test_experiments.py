@@ -323,6 +323,7 @@ def test_a_shadow_is_compared_on_the_same_requests(
     apply(tondo, shop, SHADOW)
     start_experiment(platform)
     (shop / "models" / "fraud" / "model.py").write_text(MODEL)
+    assert tondo("apply", shop / "models" / "fraud" / "model.py", "--yes").code == 0
     random, count = np.random.default_rng(1), 600
     lost = random.random(count) < 0.5
     said = np.clip(np.where(lost, 0.6, 0.4) + random.normal(0, 0.15, count), 0.05, 0.95)
@@ -374,6 +375,7 @@ def test_a_better_ranker_is_better_on_the_rows_that_both_ranked(
     apply(tondo, shop, SHADOW.replace("within: 1d}}", "within: 1d}}, {{name: latency_ms}}"))
     start_experiment(platform)
     (shop / "models" / "fraud" / "model.py").write_text(RANKING)
+    assert tondo("apply", shop / "models" / "fraud" / "model.py", "--yes").code == 0
     random, sizes = np.random.default_rng(3), np.array([40] * 120 + [4] * 110)
     asked, row = np.repeat(np.arange(230), sizes), np.concatenate([np.arange(n) for n in sizes])
     useful = (row == 2) | (row == 35)

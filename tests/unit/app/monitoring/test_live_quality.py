@@ -10,6 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pytest
 
+import tondo as python_api
 from tests.support.app.live_labels import start_rollout
 from tests.support.training.learnable_flights import START
 from tests.support.training.made_packages import store
@@ -87,6 +88,12 @@ def platform(tondo: Any, shop: Path) -> Platform:
     return made
 
 
+def apply_model(shop: Path, text: str) -> None:
+    """Monitors use the model that was applied."""
+    (shop / "models" / "fraud" / "model.py").write_text(text)
+    python_api.open().apply(shop / "models" / "fraud" / "model.py")
+
+
 def expected(platform: Platform, version: int) -> float | None:
     """The AUC by plain loops."""
     log = platform.lake().scan("lake.predictions_shop_fraud").to_pylist()
@@ -102,7 +109,7 @@ def test_each_version_is_measured_on_its_own_predictions(
     platform: Platform, shop: Path, served: str
 ) -> None:
     """By request id or by entity and time: the same outcomes, and rows without one are counted."""
-    (shop / "models" / "fraud" / "model.py").write_text(MODEL.format(served=served))
+    apply_model(shop, MODEL.format(served=served))
     found = live_quality(platform, FAMILY, EvaluationPeriod(), HOUR, lambda *_: None)["versions"]
     assert [row["version"] for row in found] == [1, 2]
     assert [row["predictions"] for row in found] == [200, 200]
@@ -116,7 +123,7 @@ def test_a_large_log_is_sampled_but_counted_exactly(
     platform: Platform, shop: Path, tondo: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Both output formats show the size of the sample."""
-    (shop / "models" / "fraud" / "model.py").write_text(MODEL.format(served='served="request"'))
+    apply_model(shop, MODEL.format(served='served="request"'))
     assert "SAMPLED" not in tondo("monitor", "quality", FAMILY).out
     monkeypatch.setattr(quality_sample, "MAX_PREDICTIONS", 200)
     assert "SAMPLED" in tondo("monitor", "quality", FAMILY).out
@@ -131,7 +138,7 @@ def test_a_label_in_words_is_measured_like_the_same_in_numbers(
 ) -> None:
     """Labels such as yes and no count as outcomes in the same way as in training."""
     words = MODEL.replace('col("loss") > 10.0', '"lost"').format(served="")
-    (shop / "models" / "fraud" / "model.py").write_text(words)
+    apply_model(shop, words)
     for row in live_quality(platform, FAMILY, EvaluationPeriod(), HOUR, lambda *_: None)[
         "versions"
     ]:
@@ -160,7 +167,7 @@ def test_answers_of_another_kind_are_measured_apart(
 
     text = MODEL.format(served='served="request"').replace('col("loss") > 10.0', '"lost"')
     text = text.replace("    spine=", '    answer="classes",\n    metric="",\n    spine=')
-    (shop / "models" / "fraud" / "model.py").write_text(text)
+    apply_model(shop, text)
     ran = tondo("monitor", "quality", FAMILY, "-o", "json").data["versions"]
     assert [(row["version"], row["predictions"]) for row in ran] == [(1, 200), (2, 200), (3, ROWS)]
     assert [bool(row["metrics"]) for row in ran] == [False, False, True]
@@ -172,7 +179,7 @@ def test_answers_of_another_kind_are_measured_apart(
 
 def test_a_period_is_split_and_bounded(platform: Platform, shop: Path, tondo: Any) -> None:
     """The command shows a line for each step and version; a period without any is not found."""
-    (shop / "models" / "fraud" / "model.py").write_text(MODEL.format(served=""))
+    apply_model(shop, MODEL.format(served=""))
     until = "2013-01-03T00:00:00Z"
     ran = tondo("monitor", "quality", FAMILY, "--until", until, "--every", "1d", "-o", "json")
     assert [(r["version"], r["from"][:10], r["predictions"]) for r in ran.data["versions"]] == [
@@ -188,7 +195,7 @@ def test_a_calibrated_version_promises_its_quality(
     platform: Platform, shop: Path, tondo: Any
 ) -> None:
     """Before there are outcomes, by its scores alone; a badly calibrated one promises nothing."""
-    (shop / "models" / "fraud" / "model.py").write_text(MODEL.format(served=""))
+    apply_model(shop, MODEL.format(served=""))
     with platform.gallery_writer("test") as gallery:
         for digest, error in (("a", 0.2), ("b", 0.01)):
             metrics = (Metric("calibration_error", error),)
@@ -209,7 +216,7 @@ def test_a_version_whose_answers_turn_out_worse_is_taken_back(
     platform: Platform, shop: Path, tondo: Any, served: int, new: int, phase: str
 ) -> None:
     """The first version is worse than the second; a better one stays."""
-    (shop / "models" / "fraud" / "model.py").write_text(MODEL.format(served=""))
+    apply_model(shop, MODEL.format(served=""))
     start_rollout(platform, served, new)
     found = tondo("rollout", "check", "fraud", "-o", "json").data
     assert (found["new"], found["current"]) == (200, 200), "the next outcome of a card counts"
@@ -226,8 +233,8 @@ def test_a_rollout_without_outcomes_goes_on(platform: Platform, shop: Path, tond
     """It says what is missing; without a stage there is nothing to compare."""
     assert tondo("rollout", "check", "fraud").code == 1
     start_rollout(platform, 2, 1)
-    (shop / "models" / "fraud" / "model.py").unlink()
-    assert "no longer exists" in tondo("rollout", "check", "fraud").out
+    (shop / "models" / "fraud" / "model.py").unlink()  # the check runs the applied code
+    assert "'lake.flights' not found" in tondo("rollout", "check", "fraud").out
     assert tondo("rollout", "status", "fraud", "-o", "json").data["phase"] == CANARY
 
 

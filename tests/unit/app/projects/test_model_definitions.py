@@ -28,7 +28,9 @@ from tondo.app.runs.service.model_files import applied_model_file, load_model_an
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.training import run_in_process
 from tondo.features import Conflict, TondoError
-from tondo.features.durations import MINUTE
+from tondo.features.durations import MINUTE, days
+from tondo.training import CanvasModel, RollingSplit, Spine
+from tondo.training.definition.description import ModelDescriber
 
 pytestmark = pytest.mark.usefixtures("no_plots")
 
@@ -100,6 +102,21 @@ EDITS = [
     ("README.md", "shop", "store", None),
 ]
 """A file, its old and new text, and the line that a plan must have for it."""
+DEFAULTS = {
+    "spine": {"table": "lake.t", "time": "at", "label": "y"},
+    "split": {"train": "1d", "validate": "1d", "test": "1d"},
+    "rounds": 300,
+    "early_stopping": 20,
+    "report_every": 25,
+    "seed": 0,
+    "metric": "auc",
+    "gates": {"max_loss": 0.0, "max_logloss_rise": 0.2},
+    "resources": {"workers": 1, "cpus": 1, "gpus": 0, "memory": 0},
+    "framework": "xgboost",
+    "quantiles": [0.1, 0.5, 0.9],
+    "refit": False,
+    "map_keys": 0,
+}
 HELD = "the next version cannot be compared with the champion, and will be held"
 
 
@@ -346,6 +363,7 @@ def test_a_model_object_is_stored_by_apply_and_not_by_a_draft(
     assert family_change(store.plan(model))["action"] == "unchanged"
     store.train(model.with_settings({"max_depth": 4}), local=True)
     assert run_schedule(platform).lineage.parameters["max_depth"] == 2
+    assert store.train(FAMILY)["parameters"]["max_depth"] == 2
 
 
 @pytest.mark.parametrize(("name", "is_dirty"), [("README.md", False), ("helpers/fit.py", True)])
@@ -362,3 +380,47 @@ def test_an_upload_has_its_commit(
     for each in (folder, tmp_path / "upload"):
         code = load_model_and_code(platform, each / MODEL_FILE)[1]
         assert (code.commit, code.dirty) == (head, is_dirty)
+
+
+def test_an_erasure_names_a_stored_data_file(
+    platform: Platform, tondo: Tondo, project: Path
+) -> None:
+    """Also one that only an earlier generation has. The copy in the cache is removed."""
+    view = 'card = Entity("card", key="card")\nseen = FeatureView("seen", entity=card, '
+    view += 'source=asked, features={"n": count()})'
+    edit(project, "definitions.py", "UNUSED = 1", view)
+    edit(project, "definitions.py", "lake.asked", "lake.cards")
+    edit(project, "definitions.py", "schema = {", 'schema = {"card": str, ')
+    edit(project, "definitions.py", "Source, col", "Entity, FeatureView, Source, col, count")
+    edit(project, "helpers/fit.py", "limit.txt", "cards.csv")
+    (project / "data" / "cards.csv").write_text("card\nc7\nc8\n")
+    assert tondo("apply", project, "--yes").code == 0
+    copy = applied_model_file(platform, FAMILY).parents[2] / "data" / "cards.csv"
+    assert copy.exists()
+    (project / "data" / "cards.csv").write_text("card\nc8\n")
+    assert tondo("apply", project, "--yes").code == 0
+    erase = ("features", "erase", "card", "--key", "card=c7", "--yes", "-o", "json")
+    (line,) = tondo(*erase).data["left"]
+    stored_file = Path(line.partition(" was uploaded")[0])
+    assert stored_file.read_text() == "card\nc7\nc8\n"
+    assert not copy.exists()
+    stored_file.unlink()
+    assert tondo(*erase).code == 0
+
+
+def test_a_lost_bundle_is_restored(platform: Platform, connect: Any, project: Path) -> None:
+    """By applying the same files again, here or from elsewhere."""
+    owner = connect("owner")
+    owner.apply(project)
+    shutil.rmtree(platform.home.code)
+    owner.apply(project)
+    assert len(platform.code_store().digests()) == len([*platform.home.code.glob("staged/*")]) == 1
+    shutil.rmtree(platform.home.code)
+    python_api.open().apply(project)
+    assert len(platform.code_store().digests()) == 1
+
+
+def test_a_new_field_of_models_is_empty_by_default(project: Path) -> None:
+    """Otherwise every applied model would differ from its own code after an upgrade."""
+    spine, split = Spine("lake.t", time="at", label="y"), RollingSplit(*[days(1)] * 3)
+    assert ModelDescriber(project).describe(CanvasModel("a.b", "s", spine, split)) == DEFAULTS

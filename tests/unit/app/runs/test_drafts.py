@@ -144,7 +144,7 @@ def test_the_written_project_trains_to_the_same_predictions(store, tmp_path):
 @pytest.mark.thorough
 def test_training_by_name_uses_the_promoted_draft_and_not_a_later_one(store):
     store.ingest(PURCHASES, ROWS)
-    store.apply(model := churn([habits()]))
+    store.apply(*(model := churn([habits()])).services)
     store.train(model)
     with pytest.raises(NotFound, match="pass the model object"):
         store.train(FAMILY)

@@ -173,6 +173,8 @@ def test_a_backfill_makes_each_version_once(platform: Platform, tondo: Any) -> N
     assert "Use a RollingSplit" in tondo(*backfill).err
 
     model.write_text(fixed + ROLLING)
+    assert "Use a RollingSplit" in tondo(*backfill).err, "it trains what was applied"
+    assert tondo("apply", model, "--yes").code == 0
     (made,) = tondo(*backfill).data
     assert (made["until"], made["version"]) == ("2026-12-01T00:00:00Z", 3)
     (again,) = tondo(*backfill).data
