@@ -168,7 +168,7 @@ def test_a_backfill_makes_each_version_once(platform: Platform, tondo: Any) -> N
     (model,) = project.glob("models/*/model.py")
     fixed = model.read_text()
     (project / "monthly.yaml").write_text(MONTHLY)
-    assert tondo("apply", project / "monthly.yaml", "--yes").code == 0
+    assert tondo("apply", project / "monthly.yaml", model, "--yes").code == 0
     backfill = ("runs", "backfill", "monthly", "2026-11-15Z/2026-12-15Z", "--yes", "-o", "json")
     assert "Use a RollingSplit" in tondo(*backfill).err
 
