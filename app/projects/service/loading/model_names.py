@@ -23,22 +23,37 @@ if TYPE_CHECKING:
     from tondo.training.canvas import CanvasModel, Spine
 
 
-def check_model_names(models: Sequence[CanvasModel], resources: Sequence[Resource]) -> None:
-    """Raises DefinitionError if a model's label or columns read a name that is not declared."""
+def check_model_names(
+    models: Sequence[CanvasModel], resources: Sequence[Resource]
+) -> list[Finding]:
+    """Raises DefinitionError if a model's label or columns read a name that is not declared.
+
+    Returns warnings for other unknown names. Skips models whose features cannot be resolved.
+    """
+    plans, warnings = dict[str, ServicePlan](), list[Finding]()
     try:
-        library = build_library(resources if models else ())
+        library = build_library(resources) if models else Library()
     except TondoError:  # definitions may depend on tables or on other projects
-        return
+        return []
+    for service in {model.service for model in models}:
+        with suppress(TondoError):
+            plans[service] = resolve(library, service)
+    services = [resource.name for resource in resources if resource.kind == "FeatureService"]
     for model in models:
-        for finding in _unknown_inputs(model, library):
+        warnings += _baseline_warnings(model, services)
+        if (plan := plans.get(model.service)) is None:
+            continue
+        for finding in _unknown_inputs(model, plan, library):
             raise DefinitionError(f"ModelFamily/{model.family}: {finding.message}", finding.hint)
+        monitors = [
+            r for r in resources if r.kind == "Monitor" and r.spec["family"] == model.family
+        ]
+        with suppress(TondoError):
+            warnings.extend(_column_warnings(model, plan, monitors, library))
+    return warnings
 
 
-def _unknown_inputs(model: CanvasModel, library: Library) -> Iterator[Finding]:
-    try:
-        plan = resolve(library, model.service)
-    except TondoError:
-        return
+def _unknown_inputs(model: CanvasModel, plan: ServicePlan, library: Library) -> Iterator[Finding]:
     if columns := _spine_columns(model, library, plan):
         names = [name for label in model.spine.column_labels().values() for name in label.names()]
         unknown_names = [name for name in names if name not in (ARRIVAL_COLUMN, *columns)]
@@ -51,25 +66,6 @@ def _unknown_inputs(model: CanvasModel, library: Library) -> Iterator[Finding]:
             refs = [each.name for each in walk(expr) if isinstance(each, Col | Ref)]
             unknown_refs = [each for each in refs if each.replace(":", "__") not in outputs]
             yield from _unmatched_warnings(f"column {name!r}", unknown_refs, outputs)
-
-
-def model_name_warnings(
-    models: Sequence[CanvasModel], resources: Sequence[Resource]
-) -> Iterator[Finding]:
-    """Yields warnings for unknown names, skipping models whose features cannot be resolved."""
-    if not models:
-        return
-    monitors = [resource for resource in resources if resource.kind == "Monitor"]
-    with suppress(TondoError):  # definitions may depend on tables or on other projects
-        library = build_library(resources)
-        services = [resource.name for resource in resources if resource.kind == "FeatureService"]
-        for model in models:
-            yield from _baseline_warnings(model, services)
-            model_monitors = [
-                resource for resource in monitors if resource.spec["family"] == model.family
-            ]
-            with suppress(TondoError):
-                yield from _column_warnings(model, model_monitors, library)
 
 
 def _baseline_warnings(model: CanvasModel, services: Sequence[str]) -> Iterator[Finding]:
@@ -86,9 +82,9 @@ def _baseline_warnings(model: CanvasModel, services: Sequence[str]) -> Iterator[
 
 
 def _column_warnings(
-    model: CanvasModel, monitors: Sequence[Resource], library: Library
+    model: CanvasModel, plan: ServicePlan, monitors: Sequence[Resource], library: Library
 ) -> Iterator[Finding]:
-    plan, address = resolve(library, model.service), f"ModelFamily/{model.family}"
+    address = f"ModelFamily/{model.family}"
     outputs = [output.column for output in plan.outputs]
     yield from _unmatched_warnings(
         f"{address}: without", model.without, [*(model.columns or outputs)]

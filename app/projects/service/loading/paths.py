@@ -22,7 +22,7 @@ from tondo.app.projects.service.loading.execution import locate_errors, run_file
 from tondo.app.projects.service.loading.field_warnings import field_warnings
 from tondo.app.projects.service.loading.label_sources import label_source_columns
 from tondo.app.projects.service.loading.lost_units import lost_unit_warnings
-from tondo.app.projects.service.loading.model_names import check_model_names, model_name_warnings
+from tondo.app.projects.service.loading.model_names import check_model_names
 from tondo.app.projects.service.loading.source_lines import (
     YAML_SUFFIXES,
     locate_definition_errors,
@@ -114,10 +114,9 @@ def load_paths(
         )
     warnings += [line for loaded_path in loaded_paths for line in loaded_path.warnings]
     models = [model for loaded_path in loaded_paths for model in loaded_path.models]
-    check_model_names(models, resources)
     warnings += field_warnings(resources)
     warnings += model_checks.model_warnings(models, resources)
-    warnings += model_name_warnings(models, resources)
+    warnings += check_model_names(models, resources)
     for schedule in (r for r in resources if r.kind == "Schedule" and r.spec["settings"]):
         warnings += model_checks.check_schedule(schedule, _scheduled_model(schedule, models))
     return resources, [each.project for each in loaded_paths if each.whole], warnings
@@ -211,7 +210,10 @@ def _load_directory(directory: Path, previous_views: Sequence[FeatureView]) -> L
         resources += _definition_resources(main_file, modules[main_file], previous_views)
     checkout = cache(read_checkout)
     for file in model_files(directory):
-        modules[file] = run_file(file, creations)
+        # Each model runs the modules that it imports again, which creates nothing new.
+        known_files, new_creations = {each.file for each in creations}, list[Creation]()
+        modules[file] = run_file(file, new_creations)
+        creations += [each for each in new_creations if each.file not in known_files]
         resources.append(_family_resource(file, modules[file], checkout))
     if not resources:
         raise NotFound(

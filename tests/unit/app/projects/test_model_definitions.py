@@ -424,3 +424,21 @@ def test_a_new_field_of_models_is_empty_by_default(project: Path) -> None:
     """Otherwise every applied model would differ from its own code after an upgrade."""
     spine, split = Spine("lake.t", time="at", label="y"), RollingSplit(*[days(1)] * 3)
     assert ModelDescriber(project).describe(CanvasModel("a.b", "s", spine, split)) == DEFAULTS
+
+
+def test_a_metric_and_its_function_are_part_of_the_definition(project: Path) -> None:
+    """As are row weights."""
+    metric = "def cost(label, prediction):\n    return abs(label - prediction) * 2\n\nMODEL = "
+    edit(project, MODEL_FILE, "MODEL = ", f"from tondo.training import Metric\n{metric}")
+    edit(
+        project,
+        MODEL_FILE,
+        "rounds=3,",
+        'rounds=3, metric=Metric("cost", per_row=cost, better="lower"),',
+    )
+    store = python_api.open()
+    store.apply(project)
+    edit(project, MODEL_FILE, "* 2\n", "* 3\n")
+    edit(project, MODEL_FILE, 'label="fraud"', 'label="fraud", weight="price"')
+    changes = family_change(store.plan(project))["consequences"]
+    assert changes == ["spine.weight: (not set) -> price", f"{MODEL_FILE} changed"]
