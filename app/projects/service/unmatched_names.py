@@ -121,6 +121,17 @@ class _NameChecker:
         return {*self.trained, *self._names_of_kind("ModelFamily")}
 
     @cached_property
+    def custom_metrics(self) -> set[str]:
+        """The names of the metrics that the models define themselves."""
+        families = (each for each in self.resources if each.kind == "ModelFamily")
+        return {
+            metric["name"]
+            for definition in (each.spec.get("definition") or {} for each in families)
+            for metric in (definition.get("metric"), *definition.get("metrics", ()))
+            if isinstance(metric, dict)
+        }
+
+    @cached_property
     def fields(self) -> dict[str, dict[str, str]]:
         """The entity key and request field types per deployed model, where resolvable."""
         fields = {}
@@ -239,7 +250,7 @@ class _NameChecker:
         for name in (
             ()
             if self.has_versions
-            else sorted(referenced_metrics(condition) - {*_STANDARD_METRICS})
+            else sorted(referenced_metrics(condition) - {*_STANDARD_METRICS, *self.custom_metrics})
         ):
             if matches := difflib.get_close_matches(
                 name.lower(), _STANDARD_METRICS, n=1, cutoff=0.65

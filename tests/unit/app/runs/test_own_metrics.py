@@ -9,6 +9,9 @@ import pandas as pd
 import pytest
 
 from tests.support.app.backtest_shop import DELAYED, FAMILY, BacktestShop, sale_rows
+from tondo.app.catalog.version_checks import applied_criteria
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.app.runs.service.run_search import sort_runs
 
 pytestmark = pytest.mark.thorough
@@ -72,6 +75,36 @@ def test_a_plan_shows_an_edit_of_the_function_or_the_weight(shop):
     assert "model.py changed" in str(changes())
     shop.define(WEIGHTED.replace("+ 1", "+ 2"), "metric=SAVED", code=CODE.format(gain=2))
     assert "visit + 2" in str(changes())
+
+
+def test_an_edit_of_a_limited_metric_changes_what_versions_must_pass(shop):
+    def criteria(gates, gain):
+        shop.define(DELAYED, f"metrics=[SAVED], {gates}", code=CODE.format(gain=gain))
+        shop.client.apply(shop.project)
+        with Platform(load_settings(environ={"TONDO_HOME": str(shop.home)})).catalog() as catalog:
+            return applied_criteria(catalog, FAMILY)
+
+    gates = 'gates=Gates(limits={"saved": -10})'
+    assert criteria(gates, 2) != criteria(gates, 3)
+
+
+def test_a_rule_may_name_a_metric_that_resembles_a_built_in_one(shop):
+    def warnings(name):
+        (shop.project / "rules.yaml").write_text(
+            "apiVersion: tondo/v1\nkind: Rule\nmetadata: {name: good}\n"
+            f"spec: {{given: {FAMILY}, when: version, only_if: metrics.{name} > 0, then: promote}}"
+        )
+        return str(shop.client.plan(shop.project)["warnings"])
+
+    shop.define(DELAYED, "metrics=[SAVED]", code=CODE.format(gain=2).replace('"saved"', '"mase"'))
+    assert "Did you mean" not in warnings("mase")
+    assert "Did you mean mae" in warnings("mael")
+
+
+def test_steps_in_their_own_process_compute_the_metric(shop):
+    define(shop, 'step_resources={"train": Resources(), "evaluate": Resources()}')
+    run = shop.client.train(FAMILY, local=True)
+    assert run["value"] == pytest.approx(saved(shop.client.test_predictions(run), "prediction"))
 
 
 def test_a_backtest_weights_rows_and_periods(shop, tmp_path):
