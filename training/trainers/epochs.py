@@ -36,7 +36,7 @@ _BEST_PREFIX, _CURRENT_PREFIX, _OPTIMIZER_PREFIX = "best.", "now.", "optimizer."
 """Prefixes of the tensor names in a checkpoint."""
 Tensors = dict[str, torch.Tensor]
 LossFunction = Callable[[torch.Tensor, torch.Tensor], torch.Tensor]
-"""Takes raw outputs and labels, and returns the loss of each row, or of each row and output."""
+"""Takes raw outputs and labels, and returns the mean loss or that of each row and output."""
 
 
 class Diverged(TrainingError):
@@ -146,9 +146,9 @@ class TrainingLoop:
         label = tensors.label[shard].to(self.device)
         if self.job.answer.kind == "ranking":
             return _listnet_loss(outputs.float(), label, group)
-        losses = _loss_function(self.job.answer)(outputs.float(), label)
-        if tensors.weight is None:
-            return losses.mean()
+        if tensors.weight is None:  # PyTorch's own mean rounds differently from one taken here
+            return _loss_function(self.job.answer, "mean")(outputs.float(), label)
+        losses = _loss_function(self.job.answer, "none")(outputs.float(), label)
         # The weights of all rows average 1. Dividing by those of a batch would bias the gradient.
         return (losses.reshape(len(shard), -1).T * tensors.weight[shard].to(self.device)).mean()
 
@@ -352,26 +352,27 @@ def _sum_gradients(network: Network) -> None:
             distributed.all_reduce(parameter.grad)
 
 
-def _loss_function(output_spec: Answer) -> LossFunction:
+def _loss_function(output_spec: Answer, reduction: str) -> LossFunction:
     """Returns the loss function for an output kind. Numeric labels must be standardized."""
     if output_spec.kind == "probability":
-        return partial(functional.binary_cross_entropy_with_logits, reduction="none")
+        return partial(functional.binary_cross_entropy_with_logits, reduction=reduction)
     if output_spec.kind == "classes":
         return lambda logits, label: functional.cross_entropy(
-            logits, label.long(), reduction="none"
+            logits, label.long(), reduction=reduction
         )
     if output_spec.kind == "quantiles":
-        return _pinball_loss(output_spec)
-    return partial(functional.mse_loss, reduction="none")
+        return _pinball_loss(output_spec, reduction)
+    return partial(functional.mse_loss, reduction=reduction)
 
 
-def _pinball_loss(output_spec: Answer) -> LossFunction:
+def _pinball_loss(output_spec: Answer, reduction: str) -> LossFunction:
     quantiles = torch.from_numpy(quantile_levels(output_spec)).float()
 
     def loss(outputs: torch.Tensor, label: torch.Tensor) -> torch.Tensor:
         residual = label.unsqueeze(1) - outputs.reshape(len(label), -1)
         level = quantiles.to(residual.device)
-        return torch.maximum(level * residual, (level - 1) * residual)
+        losses = torch.maximum(level * residual, (level - 1) * residual)
+        return losses.mean() if reduction == "mean" else losses
 
     return loss
 
