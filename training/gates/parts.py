@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
@@ -112,6 +111,15 @@ def _output_parts(
         yield _Part(f"for {output_label(answer, index)}", metric, tolerance, new, old, rows)
 
 
+def _degrees_of_freedom(part: _Part, groups: Ints) -> int:
+    """Satterthwaite's approximation, which is low if a few groups have most of the weight."""
+    weight = part.candidate.outcomes.weight
+    if weight is None:
+        return len(np.unique(groups)) - 1
+    variances = np.bincount(groups, (weight / weight.max()) ** 2)
+    return round(float(variances.sum() ** 2 / (variances**2).sum())) - 1
+
+
 def _check_part(model: CanvasModel, table: pa.Table, part: _Part, level: float) -> str:
     metric, pair = part.metric, (part.candidate, part.champion)
     value, champion_value = (each.metric(metric) for each in pair)
@@ -124,8 +132,9 @@ def _check_part(model: CanvasModel, table: pa.Table, part: _Part, level: float) 
     # A segment may lie within a few groups of the whole table, as a day does within time spans.
     groups = jackknife_groups(model, table.take(part.rows))
     new, old = (jackknife(each, metric, groups) for each in pair)
-    replicates = (new - old).replicates[new.has_rows] if new and old else np.empty(0)
-    if not excess > (margin_of_error(replicates, level) if len(replicates) > 1 else math.inf):
+    if new is None or old is None or not (degrees := _degrees_of_freedom(part, groups)):
+        return ""
+    if not excess > margin_of_error((new - old).replicates[new.has_rows], level, degrees):
         return ""
     return (
         f"{metric} {format_score(value)} {part.description} is worse than the champion's "

@@ -54,15 +54,16 @@ class Jackknife:
         return Jackknife(self.value - other.value, replicates, self.has_rows | other.has_rows)
 
 
-def margin_of_error(replicates: Floats, level: float = 0.025) -> float:
+def margin_of_error(replicates: Floats, level: float = 0.025, degrees: int | None = None) -> float:
     """Returns the deviation that chance exceeds with probability ``level``, on one side.
 
-    It is infinite if the statistic is undefined without one of the groups.
+    It is infinite if the statistic is undefined without one of the groups. ``degrees`` of freedom
+    default to those of equally large groups.
     """
     if not np.isfinite(replicates).all():
         return math.inf
-    degrees = len(replicates) - 1
-    return t_quantile(1 - level, degrees) * math.sqrt(degrees * float(np.var(replicates)))
+    count = len(replicates) - 1
+    return t_quantile(1 - level, degrees or count) * math.sqrt(count * float(np.var(replicates)))
 
 
 def t_quantile(probability: float, degrees: int) -> float:

@@ -63,6 +63,13 @@ def test_equally_good_versions_are_rarely_held_in_any_of_many_segments(
     assert sum(bool(segment_verdict(metric, seed, 0, "", weighted)) for seed in range(100)) <= 4
 
 
+@pytest.mark.thorough
+def test_a_few_heavy_rows_do_not_make_a_difference_significant() -> None:
+    """Counting the groups instead of their weights held 12 of these."""
+    assert sum(bool(segment_verdict("mae", seed, 0, "", True)) for seed in range(1_000, 1_300)) <= 6
+    assert segment_verdict("mae", 0, 0.02, "city=c19", weighted=True)
+
+
 @pytest.mark.parametrize("metric", ["rmse", "auc"])
 def test_a_loss_in_one_segment_is_held_unless_it_is_tolerated(metric: str) -> None:
     assert "in the segment 'city=c19' is worse" in segment_verdict(metric, 0, 0.02, "city=c19")
