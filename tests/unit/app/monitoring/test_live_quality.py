@@ -260,7 +260,7 @@ from tondo.training import Metric
 
 MODEL = replace(MODEL, metric=Metric("gap", per_row=lambda y, p: abs(y - p), better="lower"))
 """
-    (shop / "models" / "fraud" / "model.py").write_text(text)
+    apply_model(shop, text)
     result = live_quality(platform, FAMILY, EvaluationPeriod(), HOUR, lambda *_: None)
     losses = {r["request"]: r["loss"] for r in platform.lake().scan("lake.outcomes").to_pylist()}
     log = platform.lake().scan("lake.predictions_shop_fraud").to_pylist()
