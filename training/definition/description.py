@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Callable, Mapping, Set
 from dataclasses import fields, is_dataclass
 from datetime import UTC, date, datetime, timedelta
@@ -78,14 +79,16 @@ class ModelDescriber:
             case date():
                 return value.isoformat()
             case Expr() | Aggregation():
-                return format_feature(value)
+                return self._without_times(format_feature(value))
             case Spine():
                 windows = {n or "label": each for n, each in value.window_labels().items()}
-                data = self._fields(value, {"label"}) | {"label": value.label_text()}
+                data = self._fields(value, {"label"}) | {
+                    "label": self._without_times(value.label_text())
+                }
                 return data | ({"windows": self._data(windows)} if windows else {})
             case Mapping() if value and all(isinstance(each, Expr) for each in value.values()):
                 # A list, because the order of a model's columns matters.
-                return [f"{name} = {format_feature(expr)}" for name, expr in value.items()]
+                return [f"{name} = {self._data(expr)}" for name, expr in value.items()]
             case Mapping():
                 return {str(name): self._data(each) for name, each in value.items()}
             case list() | tuple():
@@ -93,6 +96,13 @@ class ModelDescriber:
             case Set():
                 return sorted(map(self._data, value), key=repr)
         return self._object(value)
+
+    def _without_times(self, text: str) -> str:
+        if not self._hides_times:
+            return text
+        return re.sub(
+            r"\d+", lambda match: _FROM_CLOCK if _is_time(int(match[0])) else match[0], text
+        )
 
     def _object(self, value: Any) -> Any:
         if isinstance(value, Definition):  # it is a resource of its own

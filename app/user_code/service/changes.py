@@ -51,7 +51,8 @@ def applying_code(platform: Platform, resources: Sequence[Resource]) -> Iterator
     store_bundles(platform, bundle_digests([*new_code, *nested_code]))
     yield
     for (kind, name), changes in changes_by_resource.items():
-        if code := [each.new for each in changes if not each.old or each.old.key != each.new.key]:
+        code = [each.new for each in changes if not each.old or each.old.key != each.new.key]
+        if code and kind != "ModelFamily":  # for a family, the change itself is that of its code
             try_record_change(platform, kind, name, "apply code", summarize_code(code))
 
 

@@ -314,6 +314,13 @@ def test_a_value_from_the_environment_is_not_trained_unseen(
 def test_times_from_the_clock_are_applied_as_code(project: Path) -> None:
     """They differ in every plan, but the code that computes them does not."""
     edit(project, MODEL_FILE, "test=hours(3)", "test=hours(3), until=datetime.now(UTC) - LAG")
+    edit(
+        project,
+        MODEL_FILE,
+        'label="fraud"',
+        'label="fraud", where=col("asked_at") < datetime.now(UTC)',
+    )
+    edit(project, MODEL_FILE, "import hours", "import col, hours")
     imports = "from datetime import UTC, datetime, timedelta\nLAG = timedelta(1)\nfrom definitions"
     edit(project, MODEL_FILE, "from definitions", imports)
     store = python_api.open()
