@@ -28,7 +28,6 @@ from tondo.features.erasures.rules import ErasureRule, KeyColumns, source_addres
 from tondo.features.offline.events import EventTable, LakeEvents
 from tondo.features.offline.lake import with_table_schema
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.outside.erased_rows import with_key_columns
 from tondo.features.outside.table import open_external
 from tondo.features.system.file_locks import file_lock
 
@@ -57,6 +56,17 @@ def key_columns(lineage: KeyLineage, since: int = 0) -> list[KeyColumns]:
                     types = tuple(source.columns[name] for name in names if source.schema)
                     found += (KeyColumns(a, names, types, since) for a in source_addresses(source))
     return sorted(set(found))
+
+
+def _possible_key_columns(lineage: KeyLineage, since: int) -> set[KeyColumns]:
+    """Returns the columns that would hold the key if a source's files, table or topic had them."""
+    return {
+        KeyColumns(address, names, since=since)
+        for table, versions in lineage.sources.items()
+        for source in (each.item for each in versions if each.item.derived is None)
+        for address in source_addresses(source)
+        for names in lineage.table(table).erased
+    }
 
 
 def rule_lineage(inventory: Inventory, rule: ErasureRule, *, include: bool = False) -> KeyLineage:
@@ -187,10 +197,11 @@ def _follow(platform: Platform, ledger: ErasureLedger, inventory: Inventory) -> 
             continue
         lineage = rule_lineage(inventory, rule)
         earlier = {each: each.since for each in rule.current_columns}
-        columns = sorted({*key_columns(lineage, now)}.difference(rule.erased_columns))
-        new_columns += [each for each in columns if each not in earlier]
+        declared = {*key_columns(lineage, now)}.difference(rule.erased_columns)
+        new_columns += sorted(declared.difference(earlier))
+        possible = _possible_key_columns(lineage, now).difference(declared, rule.erased_columns)
         rule.current_columns = sorted(
-            [replace(each, since=earlier.get(each, now)) for each in columns]
+            [replace(each, since=earlier.get(each, now)) for each in (*declared, *possible)]
             + [each for each in earlier if each.address not in addresses]
         )
         name, names = lineage.entity.name, {*rule.entity_names, *lineage.entity_names}
@@ -213,7 +224,7 @@ def _known_columns(platform: Platform, source: Source) -> Collection[str] | None
         return None
     if source.has_lake_table:
         return source.columns
-    return with_key_columns(open_external(source, platform.lake())).source.columns
+    return {*source.columns, *open_external(source, platform.lake()).erased.undeclared_keys}
 
 
 def _declared_key(platform: Platform, source: Source, rule: ErasureRule) -> KeyColumns | None:

@@ -186,7 +186,7 @@ def _copy_with_pyarrow(file: Path) -> None:
 def _read_and_validate(file: Path) -> None:
     (data,), validator = (
         list_data_files([file]),
-        RowValidator.for_lake(MemoryLake(), _SOURCE, SystemClock().now()),
+        RowValidator.for_lake(MemoryLake(), _SOURCE, (), SystemClock().now()),
     )
     for rows in TypedRows.from_file(data, _SOURCE.columns, _SOURCE.format).tables():
         validator.accept(rows, file.name)

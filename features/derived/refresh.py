@@ -24,7 +24,6 @@ from tondo.features.derived.stages import Stages
 from tondo.features.derived.state import DerivedState, read_state, require_derived
 from tondo.features.derived.workspace import Workspace
 from tondo.features.durations import DAY
-from tondo.features.erasures.erased_keys import ErasedKeys
 from tondo.features.errors import BadInput, Conflict
 from tondo.features.findings import Finding
 from tondo.features.lineage.columns import signature
@@ -32,6 +31,7 @@ from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.iceberg.files import translate_storage_errors
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.tables.added_rows import snapshot_rows
+from tondo.features.outside.table import last_erasure
 from tondo.features.system.clock import Clock, SystemClock
 from tondo.features.system.progress import ProgressCallback, ignore_progress
 from tondo.features.values.dtypes import DType
@@ -303,7 +303,7 @@ class _Refresh:
             if version.source.at is None:
                 is_erased = snapshot_rows(self._lake, table, snapshot) != rows
             else:
-                erased_at = ErasedKeys(version.source, self._lake).erased_at
+                erased_at = last_erasure(version.source, self._lake)
                 is_erased = erased_at != version.state.erased_at
             if is_erased:
                 raise Conflict(

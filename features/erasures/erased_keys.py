@@ -7,7 +7,8 @@ readmitted.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import replace
 from functools import cached_property
 from time import monotonic
 from typing import Any
@@ -22,9 +23,11 @@ from tondo.features.erasures.ledger import ErasureLedger
 from tondo.features.erasures.rules import KeyColumns
 from tondo.features.errors import Unavailable
 from tondo.features.offline.lake import Lake
+from tondo.features.reading.table import TypedRows
 from tondo.features.values.dtypes import DType
 
 Mask = npt.NDArray[np.bool_]
+ColumnFinder = Callable[[Collection[str]], Collection[str]]
 _END_OF_TIME = np.iinfo(np.int64).max
 _RETRY_S = 10.0
 
@@ -34,12 +37,29 @@ class ErasedKeys:
 
     They are loaded on first use, which fails without ``lake``. A pickled copy has them, and needs
     no access to the lake. Only erasures before ``before`` count (UTC µs).
+
+    The input may have key columns that the source does not declare. ``find_columns`` returns those
+    of the given names that it has.
     """
 
     def __init__(
-        self, source: Source, lake: Lake | ErasureLedger | None = None, before: int | None = None
+        self,
+        source: Source,
+        lake: Lake | ErasureLedger | None = None,
+        before: int | None = None,
+        find_columns: ColumnFinder = lambda names: (),
     ) -> None:
         self._source, self._lake, self._before = source, lake, before
+        self._find_columns = find_columns
+
+    @classmethod
+    def for_files(cls, source: Source, lake: Lake, files: Sequence[TypedRows]) -> ErasedKeys:
+        """Returns the erased keys that these files can have, in any of their columns."""
+
+        def find_columns(names: Collection[str]) -> set[str]:
+            return {name for file in files for name in file.find_undeclared(names)}
+
+        return cls(source, lake, find_columns=find_columns)
 
     def __getstate__(self) -> dict[str, Any]:
         return {"_source": self._source, "erased_at": self.erased_at, "_hashes": self._hashes}
@@ -62,12 +82,13 @@ class ErasedKeys:
         return max((hashes.horizon for _, hashes in self._hashes), default=NO_TIME)
 
     @property
-    def key_types(self) -> dict[str, DType]:
-        """The columns that hold erased keys, also those that the source no longer declares."""
+    def undeclared_keys(self) -> dict[str, DType]:
+        """The input's key columns that the source does not declare. ``mask`` needs them too."""
         return {
             name: dtype
             for columns, _ in self._hashes
             for name, dtype in zip(columns.names, columns.types, strict=False)
+            if name not in self._source.columns
         }
 
     @property
@@ -98,6 +119,10 @@ class ErasedKeys:
         """Returns the rows that may enter."""
         return rows.filter(~mask) if (mask := self.mask(rows)).any() else rows
 
+    def without_undeclared(self, rows: pa.Table) -> pa.Table:
+        """Removes the columns that were read only for ``mask``."""
+        return rows.drop_columns([n for n in self.undeclared_keys if n in rows.column_names])
+
     def _times(self, rows: pa.Table) -> tuple[Times, Times]:
         """Returns the time that decides about each row, and its event time."""
         source = self._source
@@ -117,8 +142,17 @@ class ErasedKeys:
 
     @cached_property
     def _columns(self) -> list[tuple[str, KeyColumns]]:
-        rules = self._ledger.rules.items()
-        return [(name, each) for name, rule in rules for each in rule.columns_of(self._source)]
+        columns = [
+            (name, replace(each, types=each.types or rule.key_types))
+            for name, rule in self._ledger.rules.items()
+            for each in rule.columns_of(self._source)
+        ]
+        if self._source.schema is None:
+            return columns
+        known = set(self._source.schema)
+        if undeclared := {name for _, each in columns for name in each.names} - known:
+            known.update(self._find_columns(sorted(undeclared)))
+        return [(name, each) for name, each in columns if known.issuperset(each.names)]
 
     @cached_property
     def _hashes(self) -> Sequence[tuple[KeyColumns, KeyHashes]]:
@@ -132,8 +166,8 @@ class ErasedKeys:
 class ErasureWatcher:
     """Gives a process that keeps running the erased keys as they are now."""
 
-    def __init__(self, lake: Lake) -> None:
-        self._lake, self._retry_at = lake, 0.0
+    def __init__(self, lake: Lake, find_columns: ColumnFinder = lambda names: ()) -> None:
+        self._lake, self._find_columns, self._retry_at = lake, find_columns, 0.0
         self._ledger: ErasureLedger | None = None
         self._by_source: dict[str, tuple[Source, ErasureLedger, ErasedKeys]] = {}
 
@@ -152,7 +186,8 @@ class ErasureWatcher:
         assert ledger is not None, "the first call reads it or raises"
         known = self._by_source.get(source.name)
         if known is None or known[0] is not source or known[1] is not ledger:
-            known = self._by_source[source.name] = source, ledger, ErasedKeys(source, ledger)
+            erased = ErasedKeys(source, ledger, find_columns=self._find_columns)
+            known = self._by_source[source.name] = source, ledger, erased
         return known[2]
 
 

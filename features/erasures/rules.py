@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
+from tondo.features.definitions.serial import from_data
 from tondo.features.definitions.sources import Source
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import declared_table
@@ -41,7 +42,7 @@ class ErasureRule:
         changed_at: The time of the last change of the keys (UTC µs).
         revision: Changes whenever the keys do.
         erased_columns: Where rows were erased. The rule holds there for good.
-        current_columns: Where else the key is, according to the definitions.
+        current_columns: Where else the key is or may be, according to the definitions.
     """
 
     secret_id: str
@@ -64,6 +65,11 @@ class ErasureRule:
             for name in ("erased_columns", "current_columns")
         }
         return cls(**data | columns)
+
+    @property
+    def key_types(self) -> tuple[DType, ...]:
+        """The types of the parts of the entity's key, if the entity is known."""
+        return () if self.entity is None else tuple(from_data(self.entity).types)
 
     def columns_of(self, source: Source) -> list[KeyColumns]:
         """Returns the key columns at a source's addresses, also those that it does not declare."""

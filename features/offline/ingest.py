@@ -156,7 +156,7 @@ def ingest(
         return noop_report(lake, plan)
     source = plan.source
     now = (clock or SystemClock()).now()
-    validator = RowValidator.for_lake(lake, source, now, future_tolerance, plan.is_first)
+    validator = RowValidator.for_lake(lake, source, plan.todo, now, future_tolerance, plan.is_first)
     (validator.duplicates,) = find_duplicates(
         lake, validator, [shard_from_files(plan.todo)], again=again
     )
@@ -422,12 +422,18 @@ class RowValidator:
         cls,
         lake: Lake,
         source: Source,
+        files: Sequence[TypedRows],
         now: int,
         tolerance: int = FUTURE_TOLERANCE,
         first: bool = False,
     ) -> RowValidator:
         """Returns the validator for a load into a lake, with the erasures that it knows."""
-        return cls(source, ErasedKeys(source, lake), now + tolerance, tolerance, first)
+        erased = ErasedKeys.for_files(source, lake, files)
+        return cls(source, erased, now + tolerance, tolerance, first)
+
+    def read(self, file: TypedRows, groups: Sequence[int] | None = None) -> Iterator[pa.Table]:
+        """Yields a file's rows for ``accept``, with the undeclared columns that hold keys."""
+        return file.tables(groups, self.erased.undeclared_keys)
 
     def accept(
         self, rows: pa.Table, file: str, stored_rows: DuplicateChecker | None = None
@@ -445,6 +451,7 @@ class RowValidator:
         if (is_erased := self.erased.mask(rows)).any():  # not even as dead letters
             self.counts["erased"] += int(is_erased.sum())
             rows, is_duplicate = rows.filter(~is_erased), is_duplicate[~is_erased]
+        rows = self.erased.without_undeclared(rows)
         event_times = rows.column(self.source.event_time)
         available_times = rows.column(self.source.available_at).cast(pa.int64())
         lacks_event_time = event_times.is_null().to_numpy()
@@ -548,7 +555,7 @@ def find_duplicates(
         for index, shard in enumerate(shards):
             shard_offsets[index] = position
             for file, row_groups in shard:
-                for rows in replace(file, remarks=ConversionWarnings()).tables(row_groups):
+                for rows in validator.read(replace(file, remarks=ConversionWarnings()), row_groups):
                     positions = pa.array(np.arange(position, position + rows.num_rows))
                     position += rows.num_rows
                     scratch_validator = RowValidator(
@@ -619,7 +626,7 @@ def iter_valid_batches(
     task, rows_read = f"ingest {plan.source.name}", 0
     total_rows = sum(rows.reader.rows for rows in plan.todo)
     for rows in plan.todo:
-        for table in rows.tables():
+        for table in validator.read(rows):
             yield validator.accept(table, rows.file.name, stored_rows)
             rows_read += table.num_rows
             if progress is not None:
@@ -673,7 +680,7 @@ def replace_range(
     plan = plan_ingest(lake, source, files, replacing=True, format=format, needed=needed)
     source = plan.source
     now = (clock or SystemClock()).now()
-    validator = RowValidator.for_lake(lake, source, now, future_tolerance, first=True)
+    validator = RowValidator.for_lake(lake, source, plan.todo, now, future_tolerance, first=True)
     (validator.duplicates,) = find_duplicates(
         lake, validator, [shard_from_files(plan.todo)], span=span
     )

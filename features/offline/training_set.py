@@ -25,7 +25,6 @@ from tondo.features.definitions.joined import sources_by_table
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import from_data, to_canonical_json, to_data
 from tondo.features.definitions.subject import Subject
-from tondo.features.erasures.erased_keys import ErasedKeys
 from tondo.features.errors import Conflict, DamagedData, NotFound
 from tondo.features.language.zones import TZDATA_VERSION, uses_zones
 from tondo.features.offline.join import (
@@ -46,6 +45,7 @@ from tondo.features.offline.joining.splits import (
 )
 from tondo.features.offline.lake import EraseResult, Lake
 from tondo.features.offline.outputs import write_tables
+from tondo.features.outside.table import last_erasure
 from tondo.features.reading.files import file_digest
 from tondo.features.system.boundary import boundary
 from tondo.features.system.clock import Clock, SystemClock
@@ -155,9 +155,7 @@ def build_training_set(
             record["tzdata"] = TZDATA_VERSION
         # An erasure changes the rows of an external table, but not its snapshot.
         sources = sources_by_table(columns_by_source(plan)).values()
-        erased_at = max(
-            (ErasedKeys(each, lake).erased_at for each in sources if each.at), default=0
-        )
+        erased_at = max((last_erasure(each, lake) for each in sources if each.at), default=0)
         identity = [record, erased_at] if erased_at else record
         training_set_id = hashlib.sha256(to_canonical_json(identity)).hexdigest()[:16]
         destination = Path(folder).absolute() / training_set_id

@@ -99,7 +99,9 @@ def ingest_on_ray(
     if not ingest_plan.todo:
         return noop_report(lake, ingest_plan)
     now = (clock or SystemClock()).now()
-    validator = RowValidator.for_lake(lake, source, now, future_tolerance, ingest_plan.is_first)
+    validator = RowValidator.for_lake(
+        lake, source, ingest_plan.todo, now, future_tolerance, ingest_plan.is_first
+    )
     stage_task = partial(stage_chunk, lake.place, validator, again)
     dead_letters = dead_letter_spec(source).name
     job = f"ingest:{source.name}"
@@ -172,7 +174,7 @@ def stage_chunk(
     ):
         new_rows = (
             validator.accept(t, file.file.name, existing_rows)
-            for t in file.tables(chunk.row_groups)
+            for t in validator.read(file, chunk.row_groups)
         )
         rows = lake.stage(source.table, new_rows, chunk.rows_id)
     dead_letters = None

@@ -34,6 +34,7 @@ from tondo.features.outside.table import (
     ExternalSchema,
     ExternalTable,
     short_digest,
+    split_types,
     wrap_driver_errors,
 )
 from tondo.features.reading.arrow_files import ParquetRows
@@ -98,12 +99,13 @@ class ParquetEvents(ExternalTable):
     ) -> Iterator[pa.Table]:
         """Yields a snapshot's rows, pruning files by partition and row groups by statistics."""
         files = [*map(self._check_unchanged, self._files)] or self._files_with(snapshot, types)
+        types, keys = split_types(self.source, types)
         for file in map(self._file, files):
             if self._partition_matches(file, where):
                 with wrap_driver_errors(self.address, _CONNECTION_HINT, pa.ArrowInvalid):
                     rows = TypedRows.from_file(file, types, self.source.format)
                     rows = replace(rows, remarks=self._remarks)
-                    yield from rows.tables(self._matching_row_groups(rows, where))
+                    yield from rows.tables(self._matching_row_groups(rows, where), keys)
 
     def split(
         self, snapshot: int, where: Sequence[Condition], max_rows: int

@@ -6,7 +6,7 @@ import hashlib
 import sys
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -29,7 +29,6 @@ from tondo.features.offline.lake import (
 )
 from tondo.features.offline.tables.null_counts import NullCounts
 from tondo.features.outside.changes import Changes, UnknownChanges, chain_readers, ranges_between
-from tondo.features.outside.erased_rows import visible_rows
 from tondo.features.outside.places import Delta, Iceberg, Orc, Parquet, Query
 from tondo.features.reading.casts import arrow_type_kind
 from tondo.features.reading.column import ConversionWarnings
@@ -42,7 +41,7 @@ from tondo.features.reading.names import (
 )
 from tondo.features.reading.piece import FileBatch
 from tondo.features.reading.preview import PreviewColumn, suggested_schema
-from tondo.features.reading.table import cast_batch
+from tondo.features.reading.table import cast_batch, with_keys
 from tondo.features.reading.type_inference import is_naive_time_type, to_logical_type
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.features.values.naming import did_you_mean
@@ -68,6 +67,8 @@ class ExternalSchema:
 
     def required_columns(self, columns: Iterable[str]) -> list[str]:
         """Returns the top-level columns to read. Raises Conflict if a column is missing."""
+        columns = list(columns)
+        undeclared = self.match_undeclared(columns)
         columns = [name for name in columns if name in self.source.columns]
         for name in columns:
             if name not in self.names:
@@ -77,7 +78,16 @@ class ExternalSchema:
                     f"{did_you_mean(name, flatten_schema(self.schema)[2].names, 'columns')} "
                     "Correct the source's schema, or restore the column's original name.",
                 )
-        return top_level_columns(self.schema, [self.names[name] for name in columns])
+        return top_level_columns(
+            self.schema, [*map(self.names.__getitem__, columns), *undeclared.values()]
+        )
+
+    def match_undeclared(self, columns: Iterable[str]) -> dict[str, str]:
+        """Maps columns that the source does not declare to the table's, where it has them."""
+        if not (names := [n for n in columns if _is_undeclared(self.source, n)]):
+            return {}
+        unused = [n for n in flatten_schema(self.schema)[2].names if n not in self.names.values()]
+        return match_columns(self.source.table, names, unused)
 
     def bounds(self, where: Sequence[Condition], *, has_collation: bool = False) -> list[Condition]:
         """Returns conditions to push down, which select a superset of the matching rows.
@@ -125,14 +135,12 @@ class ExternalSchema:
         """
         names = {name: table_column for name, table_column in self.names.items() if name in types}
         batch = FileBatch({n: nested_column(rows, n) for n in names.values()}, rows.num_rows)
-        return cast_batch(
-            self.source.table,
-            batch,
-            types,
-            self.source.format,
-            names,
-            remarks or ConversionWarnings(),
+        format, (declared, keys) = self.source.format, split_types(self.source, types)
+        table = cast_batch(
+            self.source.table, batch, declared, format, names, remarks or ConversionWarnings()
         )
+        values = {n: nested_column(rows, each) for n, each in self.match_undeclared(keys).items()}
+        return with_keys(table, values, keys, format)
 
     def preserves_nulls(self, columns: Iterable[str]) -> bool:
         """Checks whether the table's null statistics are accurate for these columns.
@@ -238,6 +246,16 @@ _LAKE_ONLY_COLUMNS = {PARTITION_COLUMN: "int", OFFSET_COLUMN: "int"}
 """Columns that exist only in lake tables. They are null in external tables."""
 
 
+def split_types(source: Source, types: ColumnTypes) -> tuple[ColumnTypes, ColumnTypes]:
+    """Separates a source's own columns from the undeclared ones that hold erased keys."""
+    keys = {name: dtype for name, dtype in types.items() if _is_undeclared(source, name)}
+    return {name: dtype for name, dtype in types.items() if name not in keys}, keys
+
+
+def _is_undeclared(source: Source, name: str) -> bool:
+    return name not in source.columns and name not in _LAKE_ONLY_COLUMNS
+
+
 class ExternalTable(ABC):
     """A source's events, read from an external system; see ``EventTable``.
 
@@ -253,6 +271,10 @@ class ExternalTable(ABC):
     def names(self) -> Sequence[str]:
         """Returns the source's declared column names."""
         return list(self.source.columns)
+
+    def find_undeclared(self, names: Collection[str]) -> Mapping[str, str]:
+        """Maps those of the names that the table has, but its source does not, to its columns."""
+        return ExternalSchema.from_source(self.source, self.schema()).match_undeclared(names)
 
     def check(self) -> None:
         """Raises Conflict or BadInput if the table does not match the source's schema.
@@ -304,8 +326,8 @@ class ExternalTable(ABC):
     ) -> Iterator[pa.Table]:
         """Yields a snapshot's rows in the given types, in batches that fit in memory.
 
-        The result may include rows that don't match ``where``. Raises NotFound if the snapshot no
-        longer exists.
+        The result may include rows that don't match ``where``, and lacks undeclared columns that
+        the snapshot does not have. Raises NotFound if the snapshot no longer exists.
         """
 
     def bookmark(self, snapshot: int) -> str:
@@ -456,7 +478,10 @@ class ExternalTable(ABC):
                 raise NotFound(f"source {source.name!r} has no column {name!r}", hint)
             read_types[name] = types[name]
         yield pa.schema([(name, to_arrow(types[name])) for name in columns]).empty_table()
-        for rows in visible_rows(self, snapshot, read_types, where):
+        if erased := self.erased:  # Tondo cannot delete these rows, so every read skips them
+            read_types |= {name: types[name] for name in erased.needed_columns}
+            read_types |= erased.undeclared_keys
+        for rows in map(erased.drop, self.rows(snapshot, read_types, where)):
             yield filter_rows(rows.filter(well_formed_mask(rows, source)), where).select(columns)
 
 
@@ -480,8 +505,16 @@ def open_external(source: Source, lake: Lake | None = None) -> ExternalTable:
     ModuleNotFoundError for a missing extra.
     """
     table = _open_driver(source)
-    table.erased = ErasedKeys(source, lake)
+    # With a reader of its own, because the keys may be loaded while the table is being pickled.
+    table.erased = ErasedKeys(
+        source, lake, find_columns=lambda names: _open_driver(source).find_undeclared(names)
+    )
     return table
+
+
+def last_erasure(source: Source, lake: Lake) -> int:
+    """Returns when erasures last changed which rows of an external table are hidden, or 0."""
+    return open_external(source.external_part, lake).erased.erased_at
 
 
 def _open_driver(source: Source) -> ExternalTable:

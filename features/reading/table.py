@@ -25,6 +25,7 @@ from tondo.features.reading.type_inference import (
     INFERRED_TYPES,
     TypeInference,
     cast_to_inferred_type,
+    to_logical_type,
 )
 from tondo.features.reading.typed_totals import total_row_warnings
 from tondo.features.reading.workbook import SheetRows
@@ -106,16 +107,58 @@ class TypedRows:
             name for name in self.reader.names if not (name in used_names or is_pandas_index(name))
         ]
 
-    def tables(self, groups: Sequence[int] | None = None) -> Iterator[pa.Table]:
-        """Yields the rows in batches. Raises BadColumn for a value that cannot be converted."""
+    def find_undeclared(self, names: Collection[str]) -> Collection[str]:
+        """Returns those of the names that an undeclared column or a partition folder may have."""
+        headers = [*self.undeclared_columns, *self.file.folders]
+        is_json = self.file.kind == "json"
+        return names if is_json else match_columns(self.file.name, names, [*{*headers}]).keys()
+
+    def tables(
+        self, groups: Sequence[int] | None = None, keys: Mapping[str, DType] = FrozenMap()
+    ) -> Iterator[pa.Table]:
+        """Yields the rows in batches. Raises BadColumn for a value that cannot be converted.
+
+        ``keys`` are undeclared columns to add, if the file has them; see ``with_keys``.
+        """
         names = dict(self.names)
+        headers = match_columns(self.file.name, keys, self.undeclared_columns)
         if self.file.kind == "json":  # a field may first appear after the rows that gave the names
             absent_columns = (
                 n for n in self.schema if n not in names and n not in self.file.folders
             )
             names |= {name: name for name in absent_columns if not name.startswith("__")}
-        for batch in read_file_batches(self.reader, list(names.values()), groups):
-            yield cast_batch(self.file, batch, self.schema, self.format, names, self.remarks)
+            headers = {
+                n: n for n in keys if n not in {*self.file.folders, *names.values()}
+            } | headers
+        folders = match_columns(self.file.name, keys, list(self.file.folders))
+        for batch in read_file_batches(self.reader, [*names.values(), *headers.values()], groups):
+            rows = cast_batch(self.file, batch, self.schema, self.format, names, self.remarks)
+            values = {
+                **{n: [self.file.folders[folder]] * batch.rows for n, folder in folders.items()},
+                **{name: batch.columns[header] for name, header in headers.items()},
+            }
+            yield with_keys(rows, values, keys, self.format)
+
+
+def with_keys(
+    rows: pa.Table, values: Mapping[str, Any], types: Mapping[str, DType], format: Format
+) -> pa.Table:
+    """Adds key columns that the source does not declare, to compare them with erased keys.
+
+    Nobody asked for these columns, so values that don't fit the key's type are never an error.
+    """
+    for name, column in values.items():
+        try:
+            column = cast_column(ColumnContext("", name, format=format), column, types[name])
+        except BadInput:
+            if isinstance(column, list):
+                column = pa.array(
+                    [str(v) if isinstance(v, str | int) else None for v in column], pa.string()
+                )
+            elif to_logical_type(column.type)[0] not in ("str", "int", "float"):
+                continue
+        rows = rows.append_column(name, column)
+    return rows
 
 
 def cast_batch(

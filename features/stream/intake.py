@@ -103,9 +103,10 @@ def append_files(
             if again or last_attempt.state != "done"
         }
         total_rows = erased_count = 0
-        for table in (table for rows, _ in pending_files.values() for table in rows.tables()):
-            total_rows += table.num_rows
-            erased_count += int(erased.mask(table).sum())
+        for rows, _ in pending_files.values():
+            for table in rows.tables(keys=erased.undeclared_keys):
+                total_rows += table.num_rows
+                erased_count += int(erased.mask(table).sum())
         warnings = sum(
             (rows.remarks for rows, _ in pending_files.values()), ConversionWarnings()
         ).messages()
@@ -192,9 +193,10 @@ def _append_missing_rows(
         _count_appended(log, partition, attempt) for partition in range(log.partitions)
     ]
     row_counts = [0] * log.partitions
-    for rows in _iter_batches(file):
+    for rows in _iter_batches(file, erased):
         # Erased rows are numbered too, or an erasure would shift the numbers of a resumed file.
-        marked = rows.append_column(_ERASED_FIELD, pa.array(erased.mask(rows)))
+        is_erased = pa.array(erased.mask(rows))
+        marked = erased.without_undeclared(rows).append_column(_ERASED_FIELD, is_erased)
         for partition, partition_rows in partition_log_rows(source, marked, log.partitions).items():
             tagged_rows = [
                 row | {ORIGIN_FIELD: f"{attempt.origin}{row_number}"}
@@ -206,8 +208,8 @@ def _append_missing_rows(
         yield rows.num_rows
 
 
-def _iter_batches(file: TypedRows) -> Iterator[pa.Table]:
-    for rows in file.tables():
+def _iter_batches(file: TypedRows, erased: ErasedKeys) -> Iterator[pa.Table]:
+    for rows in file.tables(keys=erased.undeclared_keys):
         for start in range(0, rows.num_rows, _ROWS):
             yield rows.slice(start, _ROWS)
 

@@ -201,7 +201,7 @@ def _prepare_sync(
         lake, source, files, options["format"], options["needed"]
     )
     lake.create(source_table_spec(typed_source))
-    validator = RowValidator.for_lake(lake, typed_source, clock.now(), tolerance)
+    validator = RowValidator.for_lake(lake, typed_source, typed_files, clock.now(), tolerance)
     plan = plan_sync(
         lake, validator, typed_files, command, has_keys=bool(_source_views(library, source))
     )

@@ -83,7 +83,7 @@ def ingest_stream(
             source,
             typed_files,
             folder,
-            erased=ErasedKeys(source, lake),
+            erased=ErasedKeys.for_files(source, lake, typed_files),
             again=again,
             progress=on_progress,
             admit=check_quota,

@@ -68,7 +68,9 @@ def plan_sync(
     def read_batches(are_loaded: bool) -> Iterator[pa.Table]:
         for digest, file in dict(zip(digests, files, strict=True)).items():
             if (digest in loaded_digests) == are_loaded:
-                yield from (validator.accept(batch, file.file.name) for batch in file.tables())
+                yield from (
+                    validator.accept(batch, file.file.name) for batch in validator.read(file)
+                )
 
     difference = compare_with_table(lake, source, read_batches(True), read_batches(False))
     warnings = (_retained_rows_warning(source, difference, command),) if difference.missing else ()

@@ -7,14 +7,17 @@ from contextlib import suppress
 from typing import Any
 
 from tondo.app.catalog.inventory import INVENTORY_KINDS, BatchTable, Inventory, OwnedVersion
+from tondo.app.catalog.key_lineage import KeyLineage
 from tondo.app.data.service.kept_tables import kept_tables
 from tondo.app.data.service.origins import origins_from_summary
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import TABLE_PROJECT_KEY
 from tondo.app.runs.service.drafts import all_drafts
+from tondo.features.definitions.sources import Source
 from tondo.features.definitions.subject import is_compound
 from tondo.features.derived.side_tables import in_side_table
+from tondo.features.outside.table import open_external
 from tondo.features.values.dtypes import DType, from_arrow
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 
@@ -30,6 +33,34 @@ def read_inventory(platform: Platform) -> Inventory:
     inventory.batches.update(_batch_tables(platform))
     _add_side_tables(platform, inventory)
     return inventory
+
+
+def with_undeclared_keys(source: Source, lineage: KeyLineage) -> Source:
+    """Adds to a source the entity's key columns that only its external table has."""
+    names = {name for columns in lineage.table(source.table).erased for name in columns}
+    if source.at is None or source.schema is None or names <= source.schema.keys():
+        return source
+    table = open_external(source.external_part)
+    try:
+        headers, types = table.find_undeclared(names), table.infer_columns()
+    except TondoError:  # it may have no key at all, and every later read skips the erased ones
+        return source
+    keys = {name: types[header] for name, header in headers.items() if header in types}
+    return source.with_schema({**source.schema, **keys}) if keys else source
+
+
+def add_undeclared_keys(lineage: KeyLineage) -> bool:
+    """Adds to the inventory the key columns of external tables. Returns whether it found any."""
+    has_found = False
+    for versions in lineage.inventory.sources.values():
+        latest = versions[-1]
+        if (
+            latest.is_current
+            and (source := with_undeclared_keys(latest.item, lineage)) != latest.item
+        ):
+            versions.insert(0, OwnedVersion(source, latest.project, is_current=False))
+            has_found = True
+    return has_found
 
 
 def _add_side_tables(platform: Platform, inventory: Inventory) -> None:

@@ -19,7 +19,7 @@ from tondo.app.erasure.service.audit import record_attempt
 from tondo.app.erasure.service.copies import CopiedData, CopyTracer
 from tondo.app.erasure.service.feature_values import KeyBearingColumns
 from tondo.app.erasure.service.found_rows import FoundRows
-from tondo.app.erasure.service.inventory import read_inventory
+from tondo.app.erasure.service.inventory import add_undeclared_keys, read_inventory
 from tondo.app.erasure.service.runtime import ErasureRuntime
 from tondo.app.errors import BadInput, Conflict, DamagedData
 from tondo.app.installation.audit_log.entries import REFUSED
@@ -409,7 +409,9 @@ def compute_scope(
         library, current_versions[-1].project if current_versions else inventory.only_project or ""
     )
     is_exact = subject.is_exact_as_float
-    scope = ErasureScope(platform, subject, KeyLineage(inventory, subject.entity, {}, is_exact))
+    if add_undeclared_keys(lineage := KeyLineage(inventory, subject.entity, {}, is_exact)):
+        lineage = KeyLineage(inventory, subject.entity, {}, is_exact)
+    scope = ErasureScope(platform, subject, lineage)
     if not (include or exclude):
         return scope
     if conflicts := sorted({*include} & {*exclude}):

@@ -20,6 +20,7 @@ from tondo.app.catalog.inventory import KeyColumns
 from tondo.app.erasure.policy.pattern_search import PatternSet
 from tondo.app.erasure.service.feature_values import cell_key_columns
 from tondo.app.erasure.service.found_rows import SubjectEvents
+from tondo.app.erasure.service.inventory import with_undeclared_keys
 from tondo.app.erasure.service.raw_messages import is_in_logged_message
 from tondo.app.erasure.service.scope import ErasureScope, entity_views
 from tondo.app.erasure.service.stored_keys import stored_composite_keys
@@ -226,9 +227,10 @@ def _lake_rows(scope: ErasureScope, undecided_tables: set[str]) -> Iterator[tupl
 
 
 def external_sources(scope: ErasureScope) -> list[Source]:
-    """Returns the current sources that have an external table."""
+    """Returns the current sources that have an external table, with all its key columns."""
     latest = (versions[-1] for versions in scope.inventory.sources.values())
-    return [each.item for each in latest if each.is_current and each.item.at is not None]
+    sources = (each.item for each in latest if each.is_current and each.item.at is not None)
+    return [with_undeclared_keys(source, scope.lineage) for source in sources]
 
 
 def _external_rows(

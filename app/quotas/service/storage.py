@@ -88,10 +88,15 @@ class StorageQuota:
         ingest_plan = plan_ingest(lake, source, files, again=loads_all_rows, **read_options)
         tolerance = self.platform.settings.lake.future_tolerance_s * SECOND
         validator = RowValidator.for_lake(
-            lake, ingest_plan.source, self.platform.clock.now(), tolerance, ingest_plan.is_first
+            lake,
+            ingest_plan.source,
+            ingest_plan.todo,
+            self.platform.clock.now(),
+            tolerance,
+            ingest_plan.is_first,
         )
         with open_duplicate_checker(lake, ingest_plan.source, reingest) as stored_rows:
-            tables = (table for file in ingest_plan.todo for table in file.tables())
+            tables = (table for file in ingest_plan.todo for table in validator.read(file))
             accepted_data = _measure_tables(
                 validator.accept(table, "", None if span else stored_rows) for table in tables
             )

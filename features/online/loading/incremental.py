@@ -35,7 +35,6 @@ from tondo.features.online.loading.full_load import event_columns
 from tondo.features.online.loading.new_events import NewEvents
 from tondo.features.online.loading.table_progress import (
     TableProgress,
-    last_erasure,
     open_tracked_table,
     progress_after_load,
 )
@@ -43,6 +42,7 @@ from tondo.features.online.loading.tail_cells import tail_cells
 from tondo.features.online.loading.tail_layers import base_changed_error
 from tondo.features.online.store import Cell, OnlineStore, TailSummary, Version, batch_cells
 from tondo.features.outside.changes import Changes, UnknownChanges
+from tondo.features.outside.table import last_erasure
 
 _ALWAYS_INCREMENTAL_ROWS = 100_000
 _MAX_NEW_FRACTION = 0.1

@@ -13,7 +13,7 @@ from tondo.features.offline.events import open_event_table
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.online.store import TailSummary, Version
 from tondo.features.outside.changes import UnknownChanges, has_rows
-from tondo.features.outside.table import ExternalTable, open_external
+from tondo.features.outside.table import ExternalTable
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,11 +43,6 @@ class TableProgress:
     def encode(self) -> str:
         """Returns the suffix for a recipe."""
         return f" {orjson.dumps(self).decode()}"
-
-
-def last_erasure(source: Source, lake: Lake) -> int:
-    """Returns the current value for ``TableProgress.erased_at``."""
-    return open_external(source.external_part, lake).erased.erased_at
 
 
 def open_tracked_table(source: Source, lake: Lake) -> ExternalTable:

@@ -14,7 +14,6 @@ from tondo.features.batch.queries import Mask
 from tondo.features.definitions.plan import ServicePlan, ViewPlan, select_outputs
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
-from tondo.features.erasures.erased_keys import ErasedKeys
 from tondo.features.language.previous import previous_reach
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.hybrid.boundary import read_boundary
@@ -27,6 +26,7 @@ from tondo.features.online.recomputing.served_events import NEVER
 from tondo.features.online.served import NOWHERE
 from tondo.features.online.store import OnlineReads, Version
 from tondo.features.online.view_ids import base_view_id, online_views, view_id
+from tondo.features.outside.table import last_erasure
 
 _Exclusion = tuple[str, Mask, str]
 """A role, the rows for which it cannot be recomputed, and the reason."""
@@ -203,7 +203,7 @@ def _changed(
 def change_marks(source: Source, lake: Lake) -> dict[str, str]:
     """Returns the marks of a source's lake table, with the last erasure from its external one."""
     marks = dict(lake.describe(source.table).summary) if source.table in lake.tables() else {}
-    if source.at is not None and (erased_at := ErasedKeys(source, lake).erased_at):
+    if source.at is not None and (erased_at := last_erasure(source, lake)):
         marks[ERASED_AT_KEY] = str(max(erased_at, int(marks.get(ERASED_AT_KEY, 0))))
     return marks
 

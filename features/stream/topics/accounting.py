@@ -8,6 +8,8 @@ from itertools import compress
 from typing import Any
 
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN
+from tondo.features.reading.json_rows import column_values
+from tondo.features.reading.table import with_keys
 from tondo.features.stream.classifier import ACCEPTED, LATE, OUTCOME_FIELD, PROBLEM_FIELD
 from tondo.features.stream.log import Event
 from tondo.features.stream.message_letters import MESSAGE_FIELD
@@ -201,14 +203,19 @@ class MessageAccounting:
         if not (messages and (erased := self._history.erasures.erased_keys(self._source))):
             return
         history, horizon, candidates = self._history, erased.horizon, list[Event]()
+        keys, records = erased.undeclared_keys, list[Row]()
         for index, (message, rows) in enumerate(zip(messages, rows_by_message, strict=True)):
             sent_at = message.time if message.time > 0 else history.clock.now()
-            for row in rows:
+            for number, row in enumerate(rows):
                 known_at = min(sent_at, history.known_at(row, sent_at))
                 if min(known_at, row.get(self._source.event_time) or horizon) <= horizon:
                     candidates.append(Event(index, known_at, row))
+                    if keys:
+                        records.append(self._conversion.record(message, number))
         if candidates:  # new events skip this conversion
-            for event in compress(candidates, erased.mask(history.screen(candidates).events)):
+            values = {name: column_values(records, name) for name in keys}
+            events = with_keys(history.screen(candidates).events, values, keys, self._source.format)
+            for event in compress(candidates, erased.mask(events)):
                 rows = rows_by_message[event.offset]
                 rows[:] = [row for row in rows if row is not event.row]
 

@@ -86,6 +86,10 @@ class MessageConverter:
             else results
         )
 
+    def record(self, message: KafkaMessage, index: int) -> Row:
+        """Returns all the fields behind one of a message's rows, including undeclared ones."""
+        return self._unpack(message)[0][index]
+
     def _unpack(
         self, message: KafkaMessage
     ) -> tuple[list[Row], Encoding | None, InvalidValue | None]:

@@ -46,7 +46,7 @@ class TopicHistory:
         self.source, self.clock, self._lake = source, clock, lake
         self.screen = EventClassifier(source, partition, tolerance=tolerance, quarantined={})
         self.letters = FeedDeadLetters(source, partition, lake)
-        self.erasures = ErasureWatcher(lake)
+        self.erasures = ErasureWatcher(lake, find_columns=list)  # a message may have any field
         self._progress_key = backfill_progress_key(source, partition)
 
     def load_progress(self) -> FeedProgress:

@@ -18,10 +18,12 @@ import tondo.features as f
 from tests.support.app.erasure_world import held
 from tests.support.app.released_home import unpacked
 from tests.support.features.memory_topic import MemoryReader, Topic
+from tondo.app.erasure.service.proof import read_proofs
 from tondo.app.installation.standing_erasures import follow_definitions
 from tondo.app.streams.service import feeds
 from tondo.app.streams.service.event_intake import EventIntake
 from tondo.app.streams.service.processors import open_local_processors
+from tondo.features.outside.table import last_erasure
 from tondo.features.stream.topics.conversion import KafkaMessage
 
 ANN, BOB = "ann-0123456789", "bob-0123456789"
@@ -131,16 +133,20 @@ def by_request(shop, rows):
 
 def by_topic(shop, rows, is_history=False):
     shop.apply(ORDERS + 'new = counted("new", "buyer", stream="kafka://b/orders")')
+    consume(shop, "new", rows, is_history)
+
+
+def consume(shop, source, rows, is_history=False):
     topic, now = Topic(1, is_appended=is_history), shop.platform.clock.now()
     topic.produce("garbage", len(rows))
     values = [json.dumps(row, default=datetime.isoformat).encode() for row in rows]
     topic.message = lambda _, at: KafkaMessage(0, at, now, is_history, b"", values[at])
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(feeds, "kafka_topic", lambda *_: MemoryReader(topic))
-        with closing(feeds.open_feed(str(shop.folder / "home"), 0, shop.source("new"))) as feed:
+        with closing(feeds.open_feed(str(shop.folder / "home"), 0, shop.source(source))) as feed:
             for _ in rows:
                 feed.step()
-    shop.land("new")
+    shop.land(source)
 
 
 def by_topic_history(shop, rows):
@@ -184,6 +190,110 @@ def test_a_new_source_takes_only_the_events_after_the_erasure(erased, enter):
     kept = [row["buyer"] for row in rows if row["buyer"] == BOB or row["ts"] > erased_at]
     assert len(rows) > len(kept) > kept.count(BOB)
     assert erased.values("new:n") == [kept.count(ANN), kept.count(BOB)]
+
+
+def keyless(entity="article", **options):
+    """Defines a view by article of a source that does not declare the customer."""
+    arguments = "".join(f", {name}={value}" for name, value in options.items())
+    return f'sales = counted("sales", "sku", Entity("{entity}", key="sku"){arguments})\n'
+
+
+def sales(seed, column="cid"):
+    """Returns rows whose articles are named like the customers, and their counts without Ann's."""
+    generator = random.Random(seed)
+    rows = [
+        {column: generator.choice([ANN, BOB, None]), "sku": generator.choice([ANN, BOB]), "ts": ts}
+        for ts in (OLD + timedelta(hours=n) for n in range(40))
+    ]
+    kept = [row["sku"] for row in rows if row[column] != ANN]
+    assert len(kept) < len(rows)
+    return rows, [kept.count(ANN), kept.count(BOB)]
+
+
+def keyless_load(shop, rows):
+    shop.apply(ORDERS + keyless())
+    shop.store.ingest("sales", shop.export("rows", rows))
+
+
+def keyless_csv(shop, rows):
+    shop.apply(ORDERS + keyless())
+    lines = [f"{row['cid'] or ''},{row['sku']},{row['ts'].isoformat()}\n" for row in rows]
+    (path := shop.folder / "rows.csv").write_text("".join(["CID,sku,ts\n", *lines]))
+    shop.store.ingest("sales", str(path), replace="all")
+
+
+def keyless_json(shop, rows):
+    shop.apply(ORDERS + keyless())
+    lines = (json.dumps(row | {"cid": row["cid"] or 7}, default=datetime.isoformat) for row in rows)
+    (path := shop.folder / "rows.jsonl").write_text("\n".join(lines))
+    shop.store.ingest("sales", str(path))
+
+
+def keyless_streamed_file(shop, rows):
+    shop.apply(ORDERS + keyless(stream='"sales"', partitions=2))
+    ran = shop.command("features", "ingest", "sales", shop.export("rows", rows), "--stream")
+    assert ran.code == 0, ran.err
+
+
+def keyless_topic(shop, rows):
+    shop.apply(ORDERS + keyless(stream='"kafka://b/sales"'))
+    consume(shop, "sales", rows)
+
+
+def keyless_parquet(shop, rows):
+    shop.apply(ORDERS + keyless(at=f"Parquet({shop.export('rows', rows)!r})"))
+
+
+def keyless_delta(shop, rows):
+    pytest.importorskip("deltalake").write_deltalake(shop.folder / "d", pa.Table.from_pylist(rows))
+    shop.apply(ORDERS + keyless(at=f"Delta({str(shop.folder / 'd')!r})"))
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize(
+    "enter",
+    [
+        *(keyless_load, keyless_csv, keyless_json, keyless_streamed_file, keyless_topic),
+        *(keyless_parquet, keyless_delta),
+    ],
+)
+def test_erased_rows_stay_out_of_a_source_that_does_not_declare_their_key(erased, enter):
+    rows, counts = sales(enter.__name__)
+    enter(erased, rows)
+    assert erased.values("sales:n", "sku") == counts
+
+
+@pytest.mark.thorough
+def test_an_erasure_rebuilds_and_reports_only_external_tables_that_have_the_key(shop):
+    (rows, counts), (other_rows, _) = sales(1), sales(2, "note")
+    other = f"Parquet({shop.export('other', other_rows)!r})"
+    shop.apply(
+        ORDERS
+        + keyless(at=f"Parquet({shop.export('rows', rows)!r})")
+        + keyless(at=other).replace("sales", "stock")
+    )
+    for view in ("sales", "stock"):
+        shop.store.materialize(view)
+    assert shop.erase().code == 1
+    (proof,) = read_proofs(shop.platform.home.erasures)
+    (leftover,) = (line for line in proof["left"] if "matching rows" in line)
+    assert f"rows.parquet has {len(rows) - sum(counts)} matching rows" in leftover
+    assert proof["rebuiltViews"] == ["sales"]
+    assert shop.values("sales:n", "sku") == counts
+    assert last_erasure(shop.source("stock"), shop.platform.lake()) == 0
+
+
+@pytest.mark.thorough
+def test_an_undeclared_column_of_another_project_is_not_the_entitys(erased):
+    (project := erased.folder / "q").mkdir()
+    (project / "project.yaml").write_text(
+        "{apiVersion: tondo/v1, kind: Project, metadata: {name: q}}"
+    )
+    header = HEADER.replace('customer = Entity("customer", key="cid")', "customer = None")
+    (project / "definitions.py").write_text(header + keyless())
+    erased.store.apply(project)
+    rows, _ = sales(3)
+    assert erased.store.ingest("sales", erased.export("rows", rows))["rows"] == len(rows)
 
 
 def test_an_old_export_leaves_no_trace_not_even_as_a_dead_letter(erased):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import pickle
 import zlib
 from dataclasses import replace
@@ -27,7 +28,7 @@ from tondo.features.offline.iceberg import IcebergLake, copy_lake
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.tables.lake_location import LakeLocation
-from tondo.features.outside.table import open_external
+from tondo.features.outside.table import last_erasure, open_external
 from tondo.features.system.keyring import Keyring
 from tondo.features.values.dtypes import to_arrow
 
@@ -152,3 +153,32 @@ def test_rows_cannot_be_read_without_the_lake(tmp_path: Path) -> None:
     table = open_external(write(tmp_path, []))
     with pytest.raises(TypeError, match="pass the lake"):
         table.scan(table.latest(), ["n"])
+
+
+@pytest.mark.parametrize(
+    ("values", "kept"),
+    [
+        ([7, 8], [1]),
+        ([7.0, 7.5], [1]),
+        (["7.0", "8.0"], [1]),
+        (["7", "seven"], [1]),
+        ([True, False], [0, 1]),
+        ([[7], [8]], [0, 1]),
+    ],
+)
+def test_an_undeclared_key_is_read_in_any_type_and_only_where_it_exists(
+    tmp_path: Path, values: list[Any], kept: list[int]
+) -> None:
+    times = pa.array([1, 1], to_arrow("time"))
+    rows, schema = pa.table({"n": [0, 1], "ts": times}), {"n": "int", "ts": "time"}
+    source = Source("s", at=Parquet(tmp_path), event_time="ts", schema=schema)
+    with_key = source.with_schema(schema | {"a": "int"})
+    hide_keys(lake := MemoryLake(), with_key, Subject.from_key(CARD, [7]), 5)
+    pq.write_table(rows, tmp_path / "1.parquet")
+    assert (visible(source, lake), last_erasure(source, lake)) == ([0, 1], 0)
+    old_snapshot = open_external(source).latest()
+
+    pq.write_table(rows.append_column("a", pa.array(values)), path := tmp_path / "2.parquet")
+    os.utime(path, (later := path.stat().st_mtime + 1, later))
+    assert (visible(source, lake), last_erasure(source, lake)) == ([0, 1, *kept], 5)
+    assert open_external(source, lake).scan(old_snapshot, ["n"]).num_rows == 2
