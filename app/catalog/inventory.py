@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import chain
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from tondo.app.catalog.resources import DEFINITIONS, Resource, StoredResource
@@ -121,6 +122,10 @@ class Inventory:
             versions = self._definition_versions(definition)
             if not (versions and versions[-1].is_current and versions[-1].item == definition):
                 versions.append(OwnedVersion(definition, project, is_current=True))
+
+    def current_sources(self) -> list[Source]:
+        """Returns the sources that are applied, or were added as unapplied definitions."""
+        return [each.item for each in chain(*self.sources.values()) if each.is_current]
 
     def current_project_name(self, project: str) -> str:
         """Returns a project's current name, following renames."""

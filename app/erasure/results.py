@@ -107,6 +107,7 @@ class ErasureFindings(TypedDict):
 
     ``materializeAgain`` lists the affected views that are not among the ``rebuiltViews``. ``batch``
     lists the erasures that were processed together, and therefore share these findings.
+    ``unresolvedTables`` may have the key in a column that is not yet known as the entity's.
     ``keysWithoutRows`` counts the keys for which this run found no source row or event.
     ``unconfirmedFollowers`` may still have the data, even if the erasure is ``complete``. Each one
     moves to ``confirmedFollowers``, with the time, when it reports that it no longer does.
@@ -123,6 +124,7 @@ class ErasureFindings(TypedDict):
     searched: CompletedKeySearch | SkippedKeySearch
     left: list[str]
     undecided: NotRequired[list[str]]
+    unresolvedTables: NotRequired[list[str]]
     related: NotRequired[list[str]]
     outside: list[str]
     remains: NotRequired[list[str]]

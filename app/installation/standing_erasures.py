@@ -11,24 +11,21 @@ from contextlib import contextmanager
 from dataclasses import replace
 from itertools import chain
 
-import orjson
-
 from tondo.app.catalog.inventory import INVENTORY_KINDS, EntityId, Inventory
 from tondo.app.catalog.key_lineage import KeyLineage
 from tondo.app.catalog.resources import Resource, StoredResource
-from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
-from tondo.features.definitions.derivations import upstream_sources
+from tondo.app.installation.erasure_checks import (
+    check_keeps_key,
+    check_no_erased_rows,
+    reported_tables,
+    sources_with_keys,
+)
 from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import Definition, FeatureView
-from tondo.features.erasures.erased_keys import ErasedKeys
 from tondo.features.erasures.ledger import ErasureLedger
 from tondo.features.erasures.rules import ErasureRule, KeyColumns, source_addresses
-from tondo.features.offline.events import EventTable, LakeEvents
-from tondo.features.offline.lake import with_table_schema
-from tondo.features.offline.memory import MemoryLake
-from tondo.features.outside.table import open_external
 from tondo.features.system.file_locks import file_lock
 
 
@@ -115,15 +112,15 @@ def keeping_erasures(
             )
             if any(rule.entity is None for rule in ledger.rules.values()):
                 _follow(platform, ledger, applied)
-            had_keys = _sources_with_keys(platform, ledger, applied, changed)
+            had_keys = sources_with_keys(ledger, applied, changed)
             new_columns = _follow(platform, ledger, planned)
             for source, name, columns in had_keys:
-                _check_keeps_key(platform, ledger, source, ledger.rules[name], columns)
+                check_keeps_key(platform, source, ledger.rules[name], columns)
             # To finish an erasure that reported such rows, their column must get its view first.
-            reported = _reported_tables(platform, planned) if new_columns else set()
-            for source in _current_sources(planned):
+            reported = reported_tables(platform, planned) if new_columns else set()
+            for source in planned.current_sources():
                 if source.has_lake_table and source.table not in reported:
-                    _check_no_erased_rows(platform, ledger, source, new_columns)
+                    check_no_erased_rows(platform, ledger, source, new_columns)
     try:
         yield
     finally:  # the change may have failed, or overlapped with an erasure
@@ -150,7 +147,7 @@ def follow_drafts(platform: Platform, definitions: Iterable[Definition], project
         new_columns = _follow(platform, ledger, inventory)
         for source in (each for each in drafts if isinstance(each, Source)):
             if source.table not in external:
-                _check_no_erased_rows(platform, ledger, source, new_columns)
+                check_no_erased_rows(platform, ledger, source, new_columns)
         for name, rule in ledger.rules.items():
             kept = (each for each in before[name] if each.address not in external & viewed)
             added = (each for each in rule.current_columns if each.address in external)
@@ -169,18 +166,6 @@ def _read_inventory(
     current = [each for each in stored if each.resource.address not in replaced]
     current += [StoredResource(each, 0, 0, 0, platform.clock.now()) for each in changed]
     return Inventory(current, former)
-
-
-def _current_sources(inventory: Inventory) -> list[Source]:
-    return [each.item for each in chain(*inventory.sources.values()) if each.is_current]
-
-
-def _reported_tables(platform: Platform, inventory: Inventory) -> set[str]:
-    """Returns the tables in which incomplete erasures say that data is left, with their inputs."""
-    proofs = (orjson.loads(path.read_bytes()) for path in platform.home.erasures.glob("*.json"))
-    words = {word for proof in proofs for line in proof.get("left", ()) for word in line.split()}
-    named = (source for source in _current_sources(inventory) if source.table in words)
-    return {each.table for source in named for each in (source, *upstream_sources(source))}
 
 
 def _all_addresses(inventory: Inventory) -> set[str]:
@@ -216,78 +201,3 @@ def _identify_entity(inventory: Inventory, rule: ErasureRule) -> None:
         if lineage is not None and not {*key_columns(lineage)}.isdisjoint(rule.erased_columns):
             rule.entity, rule.project = to_data(version.item), version.project
             return
-
-
-def _known_columns(platform: Platform, source: Source) -> Collection[str] | None:
-    """Returns the columns in which a source's rows can be checked, or None if any may come."""
-    if source.schema is None:
-        return None
-    if source.has_lake_table:
-        return source.columns
-    return {*source.columns, *open_external(source, platform.lake()).erased.undeclared_keys}
-
-
-def _declared_key(platform: Platform, source: Source, rule: ErasureRule) -> KeyColumns | None:
-    if not (candidates := rule.columns_of(source)):
-        return None
-    known = _known_columns(platform, source)
-    return next((c for c in candidates if known is None or set(c.names) <= set(known)), None)
-
-
-def _sources_with_keys(
-    platform: Platform, ledger: ErasureLedger, applied: Inventory, changed: Sequence[Resource]
-) -> list[tuple[Source, str, KeyColumns]]:
-    """Returns the changed sources that had an erased key so far, with its rule and columns."""
-    current = {each.name: each for each in _current_sources(applied)}
-    return [
-        (source, name, columns)
-        for source in (each.definition for each in changed)
-        if isinstance(source, Source) and source.derived is None
-        for name, rule in ledger.rules.items()
-        for former in [current.get(source.name, source)]
-        for columns in rule.columns_of(former)
-        if columns.types and (former is source or {*columns.names} <= {*(former.schema or ())})
-    ]
-
-
-def _check_keeps_key(
-    platform: Platform, ledger: ErasureLedger, source: Source, rule: ErasureRule, former: KeyColumns
-) -> None:
-    if _declared_key(platform, source, rule) is None and rule.entity_names:
-        entity, names = rule.entity_names[0], ", ".join(former.names)
-        raise Conflict(
-            f"without column {names}, source {source.name!r} would let erased rows in",
-            f"Declare {names} in its schema. If the column has a new name, add a view of entity "
-            f"{entity} whose key= names it. If the rows no longer identify anybody, give the "
-            "source a new name and table.",
-        )
-
-
-def _check_no_erased_rows(
-    platform: Platform, ledger: ErasureLedger, source: Source, new_columns: Sequence[KeyColumns]
-) -> None:
-    """Raises Conflict if rows of erased keys got in before their column was known as a key."""
-    key_names = {
-        name for each in new_columns if each.address == source.table for name in each.names
-    }
-    if not key_names or (source.has_lake_table and source.table not in platform.tables()):
-        return
-    lake = platform.lake()
-    table: EventTable
-    if source.has_lake_table:
-        source, table = with_table_schema(source, lake), LakeEvents(lake, source.table)
-        hint = (
-            "Give the source a new table=, and load its rows again, which leaves those out. Or "
-            "first erase those keys again, with --project and the folder of these definitions."
-        )
-    else:
-        table = open_external(source, MemoryLake())
-        hint = "Apply the definition that reads the column as the key, which hides those rows."
-    names = {*key_names, source.event_time, source.available_at}.intersection(table.names())
-    erased = ErasedKeys(source, ledger)
-    if any(erased.mask(rows).any() for rows in table.pieces(table.latest(), sorted(names))):
-        raise Conflict(
-            f"{source.table} has rows from before an erasure, with an erased key in "
-            f"{', '.join(sorted(key_names))}",
-            hint,
-        )

@@ -27,7 +27,7 @@ from tondo.features.offline.ingest import compute_load_digest
 from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.table import TypedRows
-from tondo.features.stream.log import EventLog
+from tondo.features.stream.log import EventLog, read_events
 from tondo.features.stream.rows import to_log_rows
 from tondo.features.system.file_locks import open_locked
 from tondo.features.system.files import storage, write_file
@@ -216,13 +216,11 @@ def _iter_batches(file: TypedRows, erased: ErasedKeys) -> Iterator[pa.Table]:
 
 def _count_appended(log: EventLog, partition: int, attempt: _FileAttempt) -> int:
     """Counts the file's rows that are already in a partition."""
-    count, offset = 0, attempt.starts[partition]
-    while events := log.read(partition, offset, _ROWS):
-        for event in events:
-            origin = event.row.get(ORIGIN_FIELD)
-            if isinstance(origin, str) and origin.startswith(attempt.origin):
-                count = int(origin.removeprefix(attempt.origin)) + 1
-        offset = events[-1].offset + 1
+    count = 0
+    for event in read_events(log, partition, attempt.starts[partition]):
+        origin = event.row.get(ORIGIN_FIELD)
+        if isinstance(origin, str) and origin.startswith(attempt.origin):
+            count = int(origin.removeprefix(attempt.origin)) + 1
     return count
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from types import MappingProxyType
@@ -14,6 +14,7 @@ MIN_TIMESTAMP = -(1 << 63)
 """A sentinel timestamp that sorts before every real ``appended_at``."""
 ERASED_ROW: Mapping[str, Any] = MappingProxyType({})
 """The placeholder row for an erased event. It cannot be appended."""
+_READ_BATCH_SIZE = 10_000
 AppendHold = Callable[[], AbstractContextManager[object]]
 """Closes a log's writers, and keeps them from reopening it until the context exits."""
 
@@ -99,6 +100,14 @@ class EventLog(Protocol):
 def first_retained_offset(log: EventLog, partition: int) -> int:
     """Returns the oldest retained offset, or the end offset if the partition is empty."""
     return log.offset_at(partition, MIN_TIMESTAMP)
+
+
+def read_events(log: EventLog, partition: int, start: int | None = None) -> Iterator[Event]:
+    """Yields a partition's events from ``start`` or the oldest one, until it has no more."""
+    offset = first_retained_offset(log, partition) if start is None else start
+    while events := log.read(partition, offset, _READ_BATCH_SIZE):
+        yield from events
+        offset = events[-1].offset + 1
 
 
 def check_partition_count(partition_count: int) -> None:

@@ -98,17 +98,23 @@ class DerivedTableEraser:
                 shutil.rmtree(folder, ignore_errors=True)
         return results
 
-    def leftovers(self) -> Iterator[str]:
-        """Describes the tables that may still have the entity's data."""
+    def leftovers(self) -> Iterator[tuple[str, str]]:
+        """Yields each table that may still have the entity's data, with a message."""
         for table in self._stale_tables():
             problem = self._problems.get(table, "an input still had the entity's rows")
-            yield f"derived table {table} may still have erased data: {problem}, then erase again"
+            yield (
+                table,
+                f"derived table {table} may still have erased data: {problem}, then erase again",
+            )
         for table, horizon in self._horizons():
             if self._has_unknown_key_column(table, horizon):
                 yield (
-                    f"derived table {table} has the key in rows before {format_time(horizon)}, "
-                    "whose inputs have expired: add a view whose key= names that column, or drop "
-                    "those days with keep=, then erase again"
+                    table,
+                    (
+                        f"derived table {table} has the key in rows before {format_time(horizon)}, "
+                        "whose inputs have expired: add a view whose key= names that column, or "
+                        "drop those days with keep=, then erase again"
+                    ),
                 )
 
     def remains(self) -> Iterator[str]:

@@ -226,7 +226,7 @@ def erase_and_verify(
             locations.mark_erased(scope.platform, table)
     first_pass += rebuild_indexes(scope, views, on_progress)
     stale_versions = locations.stale_joined_versions(survey, pending_proof.get("staleVersions", ()))
-    undecided_locations = survey.undecided
+    undecided_locations, derived_leftovers = survey.undecided, list(derived.leftovers())
     uploaded_files = list(uploaded_files_with_key(scope))
     search_summary, leftovers = _search_home(scope, on_progress, [*map(Path, uploaded_files)])
     copies, erased_copies = check_former_homes(scope.platform.home, scope.subject)
@@ -235,7 +235,7 @@ def erase_and_verify(
         *(f"{p.kind} {p.name}: data remained after the first pass" for p in second_pass if p.rows),
         *map(_undecided_message, sorted(undecided_locations)),
         *dict.fromkeys((*first_unread, *survey.unread)),
-        *derived.leftovers(),
+        *(message for _, message in derived_leftovers),
         *rows_with_computed_key(scope),
         *(
             f"run {run} may have read the entity's rows: erase again when it has finished"
@@ -274,6 +274,9 @@ def erase_and_verify(
         "materializeAgain": sorted(views.skipped | views.failed),
         "rebuiltViews": sorted(views.rebuilt),
     }
+    undecided_tables = undecided_locations.intersection(scope.lineage.tables)
+    if tables := undecided_tables.union(table for table, _ in derived_leftovers):
+        findings["unresolvedTables"] = sorted(tables)
     if followers := notify_followers(scope, proof_ids, is_finished=True):
         findings["unconfirmedFollowers"], findings["confirmedFollowers"] = followers, {}
         findings["followerLeases"] = lease_ends(scope.platform, proof_ids)

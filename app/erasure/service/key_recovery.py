@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from contextlib import closing, suppress
+from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, cast
@@ -17,7 +18,7 @@ from tondo.app.catalog.inventory import KeyColumns
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.erasure.service.scope import ErasureScope, entity_views
 from tondo.app.erasure.service.stored_keys import scan_keys
-from tondo.app.erasure.service.survey import covering_snapshots, to_log_rows
+from tondo.app.erasure.service.survey import covering_snapshots, logged_rows, to_log_rows
 from tondo.app.errors import BadInput
 from tondo.features.definitions.sources import Entity
 from tondo.features.definitions.subject import Key, Subject
@@ -26,14 +27,13 @@ from tondo.features.erasures.key_text import subject_texts
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.scanning import ScannableStore
-from tondo.features.stream.log import first_retained_offset
 from tondo.features.values.keys import decode_key
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.serving.prediction_logs.spool import SpoolCommitter
 
 Rows = Iterable[Mapping[str, Any]]
 _REQUEST_COLUMNS = ("entities", "request")
-_READ_BATCH_SIZE = 10_000
+_BATCH_ROWS = 10_000
 _CONVERTERS: dict[str, Callable[[Any], Any]] = {"str": str, "int": int, "time": int, "bool": bool}
 
 
@@ -104,13 +104,9 @@ def _tables(scope: ErasureScope, roles: Collection[KeyColumns]) -> Iterator[pa.T
 def _logged_events(scope: ErasureScope) -> Iterator[Rows]:
     for source, verdict in scope.streams() if scope.owns_log else ():
         if verdict.erased:
-            log: Any = scope.platform.event_log(str(source.stream), source.partitions)
-            with closing(log):
-                for partition in range(source.partitions):
-                    offset = first_retained_offset(log, partition)
-                    while events := log.read(partition, offset, _READ_BATCH_SIZE):
-                        yield (event.row for event in events)
-                        offset = events[-1].offset + 1
+            rows = logged_rows(scope.platform, source)
+            while batch := list(islice(rows, _BATCH_ROWS)):
+                yield batch
 
 
 def _online_rows(scope: ErasureScope) -> Iterator[Rows]:

@@ -81,6 +81,7 @@ def redact_proof(proof: ErasureRecord, can_view: Callable[[str], bool]) -> Erasu
         proof["unconfirmedFollowers"] = [f"{count} in all; ask an operator for their names"]
     proof.pop("keysWithoutRows", None)
     proof.pop("rebuiltViews", None)
+    proof.pop("unresolvedTables", None)
     return {
         **proof,
         "places": locations,

@@ -6,21 +6,17 @@ Such an event may be a duplicate until the erasure, and count afterward.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing
 from itertools import chain
 from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.erasure.service.survey import Survey, external_sources, to_log_rows
+from tondo.app.erasure.service.survey import Survey, external_sources, logged_rows, to_log_rows
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.subject import Subject
 from tondo.features.offline.events import LakeEvents
 from tondo.features.outside.table import open_external
-from tondo.features.stream.log import first_retained_offset
-
-_READ_BATCH_SIZE = 10_000
 
 
 def tables_with_shared_ids(survey: Survey) -> set[str]:
@@ -46,7 +42,7 @@ def _has_shared_ids(survey: Survey, source: Source) -> bool:
     own_ids = {_row_id(row, names) for row in own_rows} - {None}
     candidates = chain(
         _stored_candidates(survey, source, subject, own_rows),
-        *(_log_rows(survey, events.source) for events in streams),
+        *(logged_rows(survey.platform, events.source) for events in streams),
     )
     return any(_row_id(row, names) in own_ids and not subject.is_in(row) for row in candidates)
 
@@ -84,13 +80,3 @@ def _stored_batches(survey: Survey, source: Source, subject: Subject) -> Iterato
         if set(source.id_columns) <= set(table.schema.names):
             names = dict.fromkeys([*source.id_columns, *subject.required_columns(table.schema)])
             yield from LakeEvents(lake, source.table).pieces(table.snapshot or 0, list(names))
-
-
-def _log_rows(survey: Survey, source: Source) -> Iterator[Mapping[str, Any]]:
-    log: Any = survey.platform.event_log(str(source.stream), source.partitions)
-    with closing(log):
-        for partition in range(source.partitions):
-            offset, end = first_retained_offset(log, partition), log.end(partition)
-            while offset < end and (events := log.read(partition, offset, _READ_BATCH_SIZE)):
-                yield from (event.row for event in events)
-                offset = events[-1].offset + 1

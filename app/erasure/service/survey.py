@@ -40,14 +40,13 @@ from tondo.features.offline.lake import Condition, Snapshot
 from tondo.features.outside.table import ExternalTable, open_external
 from tondo.features.stream.ids import id_digests
 from tondo.features.stream.intake import check_no_partial_appends
-from tondo.features.stream.log import first_retained_offset
+from tondo.features.stream.log import first_retained_offset, read_events
 from tondo.features.stream.message_letters import MESSAGE_FIELD
 from tondo.features.user_code.failures import FunctionFailed, FunctionUnavailable
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.features.values.keys import key_bytes
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 
-_READ_BATCH_SIZE = 10_000
 _UNLISTED_VIEW = "online view {} has keys that are too long to search: delete this copy of the home"
 
 
@@ -414,6 +413,18 @@ def _find_events(
             yield events
 
 
+def logged_rows(platform: Platform, source: Source) -> Iterator[Mapping[str, Any]]:
+    """Yields the rows that are in a source's log now."""
+    log: Any = platform.event_log(str(source.stream), source.partitions)
+    with closing(log):
+        for partition in range(source.partitions):
+            end = log.end(partition)
+            for event in read_events(log, partition):
+                if event.offset >= end:
+                    break
+                yield event.row
+
+
 def _scan_log(
     log: Any, source: Source, subject: Subject, other_keys: Callable[[], frozenset[str]]
 ) -> SubjectEvents:
@@ -421,19 +432,16 @@ def _scan_log(
     first_offsets: dict[int, int] = {}
     rows: list[Mapping[str, Any]] = []
     for partition in range(source.partitions):
-        offset = first_offsets[partition] = first_retained_offset(log, partition)
-        events = []
-        while batch := log.read(partition, offset, _READ_BATCH_SIZE):
-            events += [
-                event
-                for event in batch
-                if subject.is_in(event.row)
-                or (
-                    MESSAGE_FIELD in event.row
-                    and is_in_logged_message(subject, event.row, other_keys())
-                )
-            ]
-            offset = batch[-1].offset + 1
+        first_offsets[partition] = first_retained_offset(log, partition)
+        events = [
+            event
+            for event in read_events(log, partition, first_offsets[partition])
+            if subject.is_in(event.row)
+            or (
+                MESSAGE_FIELD in event.row
+                and is_in_logged_message(subject, event.row, other_keys())
+            )
+        ]
         offsets[partition] = frozenset(event.offset for event in events)
         rows += [event.row for event in events]
     return SubjectEvents(
