@@ -156,11 +156,11 @@ def _affects_others(view: FeatureView, survey: Survey) -> bool:
     ) and not key_expressions(view.key)
     if not has_stored_key and survey.rows.get(view.source.table):
         return True  # the surveyed rows may lack the columns that the key is computed from
-    subject = survey.scope.subject.with_key_columns(survey.scope.lineage.view_key_columns(view))
     *joined_sources, _ = with_joined_sources([view.source])
-    return any(survey.rows.get(source.table) for source in joined_sources) or not all(
-        map(subject.is_in, survey.rows.get(view.source.table, ()))
-    )
+    if any(survey.rows.get(source.table) for source in joined_sources):
+        return True
+    columns = survey.scope.lineage.view_key_columns(view)
+    return not survey.is_always_keyed_by(view.source.table, columns)
 
 
 def _joins_gaps(view: FeatureView, survey: Survey) -> bool:

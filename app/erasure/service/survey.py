@@ -72,6 +72,8 @@ class Survey:
     external_rows: Sequence[tuple[Source, pa.Table]] = ()
     is_first_pass: bool = True
     _keys: dict[str, frozenset[bytes]] = field(default_factory=dict)
+    _keys_by_shape: dict[object, frozenset[bytes]] = field(default_factory=dict)
+    _is_keyed_by: dict[tuple[str, tuple[KeyColumns, ...]], bool] = field(default_factory=dict)
     _views_with_broken_keys: set[FeatureView] = field(default_factory=set)
 
     @property
@@ -90,6 +92,13 @@ class Survey:
             for key in subject.keys_in(row, names)
         }
         return len(subject.keys - found)
+
+    def is_always_keyed_by(self, table: str, columns: tuple[KeyColumns, ...]) -> bool:
+        """Whether each of the subject's rows in a table has its key in some of these columns."""
+        if (table, columns) not in self._is_keyed_by:
+            subject = self.scope.subject.with_key_columns(columns)
+            self._is_keyed_by[table, columns] = all(map(subject.is_in, self.rows.get(table, ())))
+        return self._is_keyed_by[table, columns]
 
     def keys(self, view_id: str) -> frozenset[bytes]:
         """Returns the keys to erase from a view, or all candidate keys for an unknown view."""
@@ -122,8 +131,16 @@ class Survey:
             if subject.is_in(row) or not columns.issubset(row):  # list columns were dropped
                 yield self._row_key(view, row)
 
-    def _matching_keys(self, view: FeatureView, columns: Sequence[str]) -> Iterator[bytes]:
-        """Yields the encoded keys in a view whose ``columns`` match the subject's key."""
+    def _matching_keys(self, view: FeatureView, columns: KeyColumns) -> frozenset[bytes]:
+        """Returns the encoded keys in a view whose ``columns`` match the subject's key."""
+        # Most views of an entity have the same keys, and a batch has up to 100,000.
+        is_computed = bool(key_expressions(view.key))
+        shape = columns, view if is_computed else (view.event_key_columns, view.entity.types)
+        if shape not in self._keys_by_shape:
+            self._keys_by_shape[shape] = frozenset(self._encode_keys(view, columns))
+        return self._keys_by_shape[shape]
+
+    def _encode_keys(self, view: FeatureView, columns: KeyColumns) -> Iterator[bytes]:
         types = dict(zip(view.event_key_columns, view.entity.types, strict=True))
         subject, arrow_types = self.scope.subject, [to_arrow(types[name]) for name in columns]
         rows: Iterable[Mapping[str, Any]]
