@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from copy import copy
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, lru_cache
 
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.chains import prediction_log_projects
@@ -53,9 +53,7 @@ def project_identity(project: str, name: str = "") -> Identity:
 class DataRights:
     """The data that ``identity`` may read: that of its projects, and what others share.
 
-    ``former`` has deleted and replaced resources, oldest first. ``tables`` lists the lake's tables,
-    and ``outside`` has the external locations that everyone may read. These two matter only for the
-    views of a plan whose sources were never applied.
+    ``former`` has deleted and replaced resources, oldest first.
     """
 
     def __init__(
@@ -63,14 +61,14 @@ class DataRights:
         identity: Identity,
         resources: Collection[Resource],
         former: Collection[Resource] = (),
-        tables: Callable[[], Collection[str]] = tuple,
-        outside: Collection[str] = (),
     ) -> None:
         self._identity = identity
         self._resources, self._former = resources, former
-        self._tables, self._outside = tables, outside
+        self._tables: Callable[[], Collection[str]] = tuple
+        self._outside: Collection[str] = ()
         self._visibility = Visibility(None, resources)
         self._by_address = _index_by_address(resources, former)
+        self._sources_by_table = _index_by_table(resources, former)
 
     @classmethod
     def load(
@@ -80,11 +78,21 @@ class DataRights:
         tables: Callable[[], Collection[str]] = tuple,
         outside: Collection[str] = (),
     ) -> DataRights:
-        """Reads an identity's rights from the catalog."""
+        """Reads an identity's rights from the catalog.
+
+        ``tables`` lists the lake's tables, and ``outside`` has the external locations that everyone
+        may read. They matter only for the views of a plan whose sources were never applied.
+        """
         if identity.may(Role.VIEWER, ALL_PROJECTS):
             return cls(identity, ())
-        former = [each for kind in _FORMER_KINDS for each in catalog.replaced(kind)]
-        return cls(identity, catalog.resources(*READ_KINDS), former, tables, outside)
+        # Nearly every request of a member comes here, and the catalog rarely changes in between.
+        cache = _cache_slot(catalog.revision())
+        if not cache:
+            former = [each for kind in _FORMER_KINDS for each in catalog.replaced(kind)]
+            cache.append(cls(identity, catalog.resources(*READ_KINDS), former))
+        rights = copy(cache[0])
+        rights._identity, rights._tables, rights._outside = identity, tables, outside
+        return rights
 
     @property
     def is_unlimited(self) -> bool:
@@ -223,16 +231,6 @@ class DataRights:
         return self._visibility.is_shared(resource.project, resource.name)
 
     @cached_property
-    def _sources_by_table(self) -> Mapping[str, list[Resource]]:
-        def with_tables(resources: Iterable[Resource]) -> Iterator[tuple[str, Resource]]:
-            return ((r.spec["definition"]["table"], r) for r in resources if r.kind == "Source")
-
-        applied = defaultdict[str, list[Resource]](list)
-        for table, source in with_tables(self._resources):
-            applied[table].append(source)
-        return {table: [source] for table, source in with_tables(self._former)} | applied
-
-    @cached_property
     def _project_by_log(self) -> Mapping[str, str]:
         projects = prediction_log_projects(self._resources)
         return {table_name(name): project for name, project in projects.items()}
@@ -249,6 +247,21 @@ def readable_subjects(resources: Collection[Resource]) -> dict[str, str]:
         if service.project and not rights.of_project(service.project).can_read(service.address):
             projects.pop(f"features/{service.name}", None)
     return projects
+
+
+@lru_cache(maxsize=2)
+def _cache_slot(revision: str) -> list[DataRights]:
+    """Returns a list that holds the indexed resources of a catalog's revision, once loaded."""
+    return []
+
+
+def _index_by_table(
+    resources: Iterable[Resource], former: Iterable[Resource]
+) -> Mapping[str, list[Resource]]:
+    applied = defaultdict[str, list[Resource]](list)
+    for source in (each for each in resources if each.kind == "Source"):
+        applied[source.spec["definition"]["table"]].append(source)
+    return {r.spec["definition"]["table"]: [r] for r in former if r.kind == "Source"} | applied
 
 
 def _index_by_address(

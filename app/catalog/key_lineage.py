@@ -295,9 +295,11 @@ class KeyLineage:
         """Maps the components of a composite key to the entities they identify."""
         parts: dict[KeyColumns, set[EntityId]] = {}
         for uses in uses_by_reader:
-            for columns in filter(None, map(self._declared_keys, uses)):
-                for use in (use for use in uses if set() < set(use.columns) < set(columns)):
-                    parts.setdefault(use.columns, set()).add(use.entity)
+            lookups = {(use.columns, use.entity) for use in uses}
+            for columns in set(filter(None, map(self._declared_keys, uses))):
+                for part, entity in lookups:
+                    if set() < set(part) < set(columns):
+                        parts.setdefault(part, set()).add(entity)
         return parts
 
     def _classify_tables(self) -> None:

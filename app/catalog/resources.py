@@ -186,7 +186,7 @@ class _DefinitionData:
     data: Any = field(compare=False)
 
 
-@lru_cache(maxsize=1_024)
+@lru_cache(maxsize=8_192)
 def _parse_definition(key: _DefinitionData) -> Definition:
     """Parses a definition. Cached because validation is slow and planning repeats it often."""
     definition: Definition = from_data(key.data)

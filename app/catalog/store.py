@@ -169,8 +169,13 @@ class Catalog:
         return {f"{kind}/{name}": created_at for kind, name, created_at in rows}
 
     def revision(self) -> str:
-        """Returns a token that changes whenever a resource changes, ignoring status updates."""
-        query = "SELECT position, at FROM events WHERE action != $1 ORDER BY position DESC LIMIT 1"
+        """Returns a token that changes whenever a resource changes, ignoring status updates.
+
+        It has the hash of the history, so catalogs with the same token have the same resources.
+        """
+        query = (
+            "SELECT position, hash FROM events WHERE action != $1 ORDER BY position DESC LIMIT 1"
+        )
         with self._lock():
             latest_event = self._db.execute(query, (PHASE_ACTION,)).fetchone()
             return "{}.{}".format(*latest_event) if latest_event else ""

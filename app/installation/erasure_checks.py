@@ -22,10 +22,12 @@ from tondo.features.outside.table import open_external
 
 
 def sources_with_keys(
-    ledger: ErasureLedger, applied: Inventory, changed: Sequence[Resource]
+    platform: Platform, ledger: ErasureLedger, changed: Sequence[Resource]
 ) -> list[tuple[Source, str, KeyColumns]]:
     """Returns the changed sources that had an erased key so far, with its rule and columns."""
-    current = {each.name: each for each in applied.current_sources()}
+    with platform.catalog() as catalog:
+        applied = (each.definition for each in catalog.resources("Source"))
+    current = {each.name: each for each in applied if isinstance(each, Source)}
     return [
         (source, name, columns)
         for source in (each.definition for each in changed)

@@ -76,10 +76,8 @@ def rule_lineage(inventory: Inventory, rule: ErasureRule, *, include: bool = Fal
     entity = from_data(rule.entity)
     if inventory.is_deleted(EntityId(entity.name, project)):
         for version in chain(*inventory.entities.values()):
-            is_comparable = version.project == project and len(version.item.keys) == len(
-                entity.keys
-            )
-            if version.is_current and is_comparable:
+            has_same_size = len(version.item.keys) == len(entity.keys)
+            if version.is_current and version.project == project and has_same_size:
                 lineage = KeyLineage(inventory, version.item, choices, project=project)
                 if not lineage.entity_names.isdisjoint(rule.entity_names):
                     return lineage
@@ -106,13 +104,9 @@ def keeping_erasures(
         return
     if has_erasures(platform):
         with edit_ledger(platform) as ledger:
-            applied, planned = (
-                _read_inventory(platform),
-                _read_inventory(platform, changed, deleted),
-            )
-            if any(rule.entity is None for rule in ledger.rules.values()):
-                _follow(platform, ledger, applied)
-            had_keys = sources_with_keys(ledger, applied, changed)
+            _identify_entities(platform, ledger)
+            had_keys = sources_with_keys(platform, ledger, changed)
+            planned = _read_inventory(platform, changed, deleted)
             new_columns = _follow(platform, ledger, planned)
             for source, name, columns in had_keys:
                 check_keeps_key(platform, source, ledger.rules[name], columns)
@@ -133,19 +127,21 @@ def follow_drafts(platform: Platform, definitions: Iterable[Definition], project
     A draft must not decide which rows an applied source has. Raises Conflict if it would read
     erased rows there.
     """
-    if not (has_erasures(platform) and (drafts := list(definitions))):
+    if not has_erasures(platform):
+        return
+    drafts = list(definitions)
+    if not (sources := [each for each in drafts if isinstance(each, Source)]):
         return
     with edit_ledger(platform) as ledger:
+        _identify_entities(platform, ledger)
         inventory = _read_inventory(platform)
-        if any(rule.entity is None for rule in ledger.rules.values()):
-            _follow(platform, ledger, inventory)
         applied = _all_addresses(inventory)
         inventory.add_definitions(drafts, project or inventory.only_project or "")
         viewed = {each.source.table for each in drafts if isinstance(each, FeatureView)}
-        external = {each.table for each in drafts if isinstance(each, Source) and each.at} - applied
+        external = {each.table for each in sources if each.at} - applied
         before = {name: rule.current_columns for name, rule in ledger.rules.items()}
         new_columns = _follow(platform, ledger, inventory)
-        for source in (each for each in drafts if isinstance(each, Source)):
+        for source in sources:
             if source.table not in external:
                 check_no_erased_rows(platform, ledger, source, new_columns)
         for name, rule in ledger.rules.items():
@@ -192,6 +188,12 @@ def _follow(platform: Platform, ledger: ErasureLedger, inventory: Inventory) -> 
         name, names = lineage.entity.name, {*rule.entity_names, *lineage.entity_names}
         rule.entity_names = [name, *sorted(names - {name})]
     return new_columns
+
+
+def _identify_entities(platform: Platform, ledger: ErasureLedger) -> None:
+    """Finds the entities of rules from format 1, before unapplied definitions can mislead that."""
+    if any(rule.entity is None for rule in ledger.rules.values()):
+        _follow(platform, ledger, _read_inventory(platform))
 
 
 def _identify_entity(inventory: Inventory, rule: ErasureRule) -> None:

@@ -45,7 +45,6 @@ class ServedState:
         self.platform = platform
         self.package = lru_cache(_MAX_PACKAGES)(self._read_package)
         self._probes: dict[str, tuple[int, EntityCells]] = {}
-        self._rights: dict[tuple[str, ...], tuple[int, DataRights]] = {}
 
     @cached_property
     def online(self) -> PlacedStore:
@@ -74,11 +73,7 @@ class ServedState:
     def rights(self, projects: tuple[str, ...]) -> DataRights:
         """Returns what a viewer of these projects may read now."""
         with self.platform.catalog() as catalog:
-            position, cached = catalog.position(), self._rights.get(projects)
-            if cached is None or cached[0] != position:
-                viewer = Identity("", dict.fromkeys(projects, Role.VIEWER))
-                cached = self._rights[projects] = position, DataRights.load(catalog, viewer)
-        return cached[1]
+            return DataRights.load(catalog, Identity("", dict.fromkeys(projects, Role.VIEWER)))
 
     def epochs(self) -> Epochs:
         """Returns the epochs of the platform's online views."""
