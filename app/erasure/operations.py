@@ -73,7 +73,7 @@ class EntityKeys(EntityToErase):
 
 
 class KeysToErase(EntityKeys):
-    """Each key has one value per key column, in the column's type. Times are in UTC µs."""
+    """Keys, and where to erase them. Each key has one typed value per column; times are UTC µs."""
 
     include: list[str] = Field([])
     exclude: list[str] = Field([])

@@ -11,8 +11,8 @@ class ListedApiKey(TypedDict):
     """An active API key, without its secret.
 
     ``project`` is the project whose owners manage the key. ``only`` lists the resource patterns
-    that the key is restricted to. ``projects`` limits its role and patterns, and ``reach`` says all
-    that in words.
+    that the key is restricted to. ``projects`` limits its role and patterns, and ``reach``
+    describes the resulting scope.
     """
 
     name: str

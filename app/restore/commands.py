@@ -48,7 +48,7 @@ def restore(
     )
     from tondo.app.backup.service.restored_audit import preserve_audit_log
     from tondo.app.backup.service.restoring import audit_failed_restore, backup_locations
-    from tondo.app.backup.service.restoring import restore as bring_back
+    from tondo.app.backup.service.restoring import restore as restore_backup
     from tondo.app.installation.audit_log.record import PLATFORM_KIND, record_change
     from tondo.app.restore.service.erasures import LaterErasures, knows_later_erasures
 
@@ -77,7 +77,9 @@ def restore(
             locations = backup_locations(platform())
         with progress("restore", in_logs=True) as on_progress:
             erasures = LaterErasures(platform(), confirm, on_progress)
-            result = bring_back(platform(), folder, on_progress, preserve_audit_log, erasures.apply)
+            result = restore_backup(
+                platform(), folder, on_progress, preserve_audit_log, erasures.apply
+            )
     record_change(platform(), PLATFORM_KIND, "backup", "restore", absolute_location(place))
     # The restored audit log does not list later backups, which erasures must still find.
     for location in sorted({*locations} - {*backup_locations(platform())}):

@@ -122,7 +122,7 @@ class ErasureLedger:
 
 @lru_cache(maxsize=32)
 def _cache_slot(name: str, revision: str, secret: str) -> dict[str, KeyHashes]:
-    """Lets every batch of a stream read the index, and the far larger keys only after a change."""
+    """Caches a revision's hashes, so that a stream's batches reread only the small index."""
     return {}
 
 

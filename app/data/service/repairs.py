@@ -117,7 +117,7 @@ def _damage(platform: Platform, view: FeatureView, version: Version) -> str:
         return error.what
     # Earlier releases did not hide erased rows in external tables, so a load would restore them.
     is_clean = not pending.stale_tables and not any(
-        s.at and not ErasedKeys(s, platform.lake(), find_columns=list).erased_at
+        s.at and not ErasedKeys(s, platform.lake(), find_columns=list).erased_at  # in any column
         for s in with_joined_sources([view.source])
     )
     is_stale = any(

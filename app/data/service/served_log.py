@@ -228,7 +228,7 @@ def _checkable_mask(rows: pa.Table, index: int) -> Any:
 
 
 VersionFilter = Callable[[str, int], bool]
-"""A predicate for whether a model family is visible to the caller."""
+"""A predicate for whether the caller may see the log of a model family's version."""
 
 
 def find_logged_row(

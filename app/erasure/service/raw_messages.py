@@ -47,7 +47,7 @@ def match_dead_letters(
 
 
 def texts_with_key(subject: Subject, texts: Iterable[str]) -> pa.Array:
-    """Returns a mask of the texts that mention a key, except for a number, which may be chance."""
+    """Marks the texts that mention a key. Numeric keys are ignored, as they match by chance."""
     finders = _create_finders(subject.keys, frozenset())
     values = ((finder.find([text.encode()]) for finder in finders) for text in texts)
     keys = (subject.keys.intersection(product(*each)) for each in values)
@@ -65,8 +65,8 @@ def _contains_key(
         if dead_letter.get(name)
         for form in _unescape_layers(dead_letter[name])
     ]
-    # If its own key was read, we know whose it is. It then goes only for a field that equals the
-    # key, and not for a number, which could be any amount.
+    # A dead letter with a readable key has a known owner, so only a whole field counts as a match.
+    # A numeric key does not, because it could equal any amount.
     has_key = all(dead_letter.get(name) is not None for names in subject.columns for name in names)
     finders = _create_finders(subject.keys, other_keys)
     values = (finder.find(parts, whole_fields=has_key) for finder in finders)

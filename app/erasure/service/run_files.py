@@ -66,7 +66,7 @@ def _mask_quoted_keys(path: Path, subject: Subject) -> None:
 
 
 def _answers_with_key(path: Path, subject: Subject, *, is_label: bool) -> Iterator[pa.Table]:
-    """Yields the texts that name the entity, which those about anyone else may do."""
+    """Yields the texts that mention the entity, even in the rows of other entities."""
     table = pq.read_table(path)
     for name in (field.name for field in table.schema if pa.types.is_string(field.type)):
         texts = table.select([name]).drop_null()

@@ -28,7 +28,7 @@ class Heartbeat(BaseModel):
     problems: Annotated[list[_Text], Field(max_length=20)] = []
     confirmed: Annotated[list[_Text], Field(description="Tokens of completed erasures.")] = []
     lease_left: Annotated[
-        _Count | None, Field(description="The rest of its lease. Without it, it obeys none.")
+        _Count | None, Field(description="The rest of its lease, if its release has leases.")
     ] = None
 
 
