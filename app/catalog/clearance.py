@@ -116,7 +116,8 @@ class Gatekeeper:
             return Clearance("passed", "it was forced")
         run = None if version.lineage.origin else self.catalog.find("Run", version.lineage.run_id)
         if own is None and run is not None and run.status.phase in ACTIVE_PHASES:
-            return Clearance("running", "its training has not finished", run.resource.name)
+            why = f"the training run for {version.name} has not finished"
+            return Clearance("running", why, run.resource.name)
         own = own or VersionCheck.of(run)
         if own is None and (reason := gate_failure_reason(self.catalog, version)):
             return Clearance("held", reason)
@@ -127,13 +128,16 @@ class Gatekeeper:
                 return Clearance("held", problem)
         if reason := self.objection(version, predecessor, own):
             return Clearance("held", reason)
-        family = self.catalog.find("ModelFamily", version.family)
-        if run or (family and (family.resource.origin or family.resource.spec.get("definition"))):
+        if run or (version.lineage.origin and self._has_model(version.family)):
             return self._measured(version, predecessor, own, since)
-        why = f"{version.family} has no applied model that says which rows to use"
+        why = "no run or applied model says which rows to use"
         return self._conclude(
             version, predecessor, "", VersionCheck(None, "", why=why, has_rows=False)
         )
+
+    def _has_model(self, family: str) -> bool:
+        stored = self.catalog.find("ModelFamily", family)
+        return bool(stored and (stored.resource.origin or stored.resource.spec.get("definition")))
 
     def _measured(
         self,
@@ -146,7 +150,7 @@ class Gatekeeper:
         if (run := latest_check_run(self.catalog, version, predecessor)) is None:
             return unchecked
         if run.status.phase in ACTIVE_PHASES:
-            return Clearance("running", "it is being checked", run.resource.name)
+            return Clearance("running", f"{version.name} is being checked", run.resource.name)
         is_earlier = since is not None and run.created_at < since
         if (check := VersionCheck.of(run)) is None:
             if is_earlier or self.clock.now() > run.status.detail["at"] + _RETRY_AFTER:

@@ -55,7 +55,7 @@ class BackgroundChecks:
         except TondoError as error:
             catalog.set_status("Run", name, final_status(run, FAILED, error.what, now))
             return self.keeper.ask(version, predecessor, targets)
-        return Clearance("running", "it is being checked", name)
+        return Clearance("running", f"{version.name} is being checked", name)
 
     def for_resource(
         self, resource: Resource, number: int, serving: VersionCandidate | AdapterVersion | None

@@ -58,7 +58,7 @@ def require_passed(version: ModelVersion, clearance: Clearance, hint: str) -> No
     if clearance.state == "held":
         raise Conflict(f"{version.name} was held by its gates: {clearance.why}", hint)
     if clearance.state != "passed":
-        message = f"the gates of {version.name} are still pending: {clearance.why}"
+        message = f"{clearance.why}, so its gates are still pending"
         raise Conflict(message, f"Wait for the run to finish. {hint}")
 
 

@@ -419,10 +419,8 @@ def _module_definitions(module: ModuleType) -> list[Any]:
     for value in vars(module).values():
         items = value.values() if isinstance(value, dict) else value
         items = items if isinstance(value, dict | list | tuple) else (value,)
-        definitions += [
-            v for v in items if isinstance(v, _DEFINITION_TYPES) and v not in definitions
-        ]
-    return definitions
+        definitions += [each for each in items if isinstance(each, _DEFINITION_TYPES)]
+    return [*dict.fromkeys(definitions)]
 
 
 def _family_resource(

@@ -46,7 +46,6 @@ def test_an_agent_finds_features_and_promotes_a_version(url: str, mode: str) -> 
     """It sees what would happen first, and another change needs another confirmation."""
     owner = key("owner")
     wanted = {"family": "shop.fraud", "alias": "champion", "version": 2, "reason": "better"}
-    wanted["force"] = True  # it has no package to check
     features, plan, changed = asked(
         over_http(url, owner, mode),
         ("features_search_features", {"text": "mean"}),

@@ -166,6 +166,8 @@ def test_the_documented_checks_are_made(with_view: Stored, tmp_path: Path) -> No
         Answer("probability").check(np.array([0.5, 2.0]))
     assert held(good, good) == "passes"
     assert judged(flights_library()) == ""
+    limited = decide(good, None, Gates(limits={"logloss": 0.4}), "auc", metrics=["logloss"])
+    in_part = decide(good, good, Gates(), "auc", worse_part="a segment or an output is worse")
     refit_decision = spoiled_refit(tmp_path / "refit").decision
     assert documented == {
         "answers": "is not registered",
@@ -180,6 +182,9 @@ def test_the_documented_checks_are_made(with_view: Stored, tmp_path: Path) -> No
         "test": held({}, None),
         "champion": held(good, None, "a column is gone"),
         "refit": "is held" if isinstance(refit_decision, Hold) else "passes",
+        "limits": "is held" if isinstance(limited, Hold) else "passes",
+        "each_segment": "is held" if isinstance(in_part, Hold) else "passes",
+        "each_output": "is held" if isinstance(in_part, Hold) else "passes",
         "callers": objected([Finding("request-change", "It needs a field")]),
         "leak": objected([Finding("label-leak", "It reads the label")]),
         "errors": objected([], {"findings": {"error": ["old-data"]}}),

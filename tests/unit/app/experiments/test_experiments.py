@@ -194,8 +194,7 @@ def test_a_decision_deploys_the_version_of_an_arm(
     )
 
     assert "Did you mean deeper?" in tondo(*decide, "deper").err
-    assert "it could not be checked" in tondo(*decide, "deeper").err
-    ran = tondo(*decide, "deeper", "--force", "-o", "json")
+    ran = tondo(*decide, "deeper", "-o", "json")
     assert (ran.data["deployment"], ran.data["version"]) == ("fraud", 2)
     with platform.gallery() as gallery, platform.catalog() as catalog:
         wanted = catalog.get("Deployment", "fraud").resource.spec["version"]
@@ -230,9 +229,6 @@ def test_a_decision_overwrites_nobodys_change(
     (shop / "deployment.yaml").write_text(DEPLOYMENT.replace("@champion", "1"))
     assert tondo("apply", shop, "--yes").code == 0
     start_experiment(platform)
-    with platform.gallery_writer("test") as gallery:
-        for number in (1, 2, 3):
-            gallery.create(ModelVersion("shop.fraud", f"{number}" * 64, "fraud"))
 
     def overtaken(*given: Any) -> Any:
         found = deployment_of(*given)
@@ -242,7 +238,7 @@ def test_a_decision_overwrites_nobodys_change(
 
     monkeypatch.setattr("tondo.app.experiments.service.deciding.deployment_of", overtaken)
     decide = ("experiment", "decide", "deeper-trees", "--arm", "deeper", "--reason", "faster")
-    assert "modified after the plan was created" in tondo(*decide, "--force").err
+    assert "modified after the plan was created" in tondo(*decide).err
     with platform.catalog() as catalog:
         assert catalog.get("Deployment", "fraud").resource.spec["version"] == "3"
         assert catalog.get("Experiment", "deeper-trees").status.phase == RUNNING

@@ -84,7 +84,7 @@ def test_a_map_is_read_only_on_request():
     declared = {"shops": f.ref("v:visits")}
     old_columns, new_columns = (matrix_columns(PLAN, declared, rows) for rows in (old, new))
     assert client_input_names(old_columns) == ("shops[a]",)
-    assert list(layout_remarks(old_columns, new_columns))
+    assert list(layout_remarks(old_columns, new_columns, "positional"))
     with pytest.raises(f.DefinitionError, match="gather"):
         matrix_columns(PLAN, declared)  # as for an imported model
     with pytest.raises(f.DefinitionError, match="map_keys"):
