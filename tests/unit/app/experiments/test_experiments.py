@@ -229,6 +229,9 @@ def test_a_decision_overwrites_nobodys_change(
     (shop / "deployment.yaml").write_text(DEPLOYMENT.replace("@champion", "1"))
     assert tondo("apply", shop, "--yes").code == 0
     start_experiment(platform)
+    with platform.gallery_writer("test") as gallery:
+        for number in (1, 2, 3):
+            gallery.create(ModelVersion("shop.fraud", f"{number}" * 64, "fraud"))
 
     def overtaken(*given: Any) -> Any:
         found = deployment_of(*given)

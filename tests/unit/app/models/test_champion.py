@@ -80,11 +80,11 @@ def test_a_changed_unit_does_not_beat_the_champion(tondo: Any, shop: Path) -> No
 
 def test_a_test_period_of_one_outcome_is_refused(tondo: Any, shop: Path) -> None:
     """Nothing is trained or registered, and the run says why it failed."""
-    text = MODEL.format(served="").replace('col("amount") > 10.0', '"returned"')
+    text = MODEL.format(served="").replace('col("amount") > 10.0', '"label"')
     (shop / "models" / "fraud" / "model.py").write_text(text)
     assert tondo("apply", shop, "--yes").code == 0
     returned = pa.array([number < 1_600 and number % 2 == 1 for number in range(2_000)])
-    rows = payments().append_column("returned", returned)
+    rows = payments().append_column("label", returned)
     create_table(open_platform().lake(), "lake.payments", rows)
     ran = tondo("train", "shop.fraud", "--local")
     why = "shop.fraud: all 400 test rows have the label 0"
