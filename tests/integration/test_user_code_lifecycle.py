@@ -79,10 +79,10 @@ def test_a_model_keeps_its_code(
     other = open_platform(home=tmp_path / "other")
     with pytest.raises(Forbidden, match="function convert"):
         import_version(other, "shop.fraud", file, [key], Identity("bo", {"shop": Role.DEVELOPER}))
-    assert len(other.code_store().digests()) == 1
+    assert len(other.code_store().digests()) == 2, "the edited function, and the model's files"
     import_version(other, "shop.fraud", file, [key], Identity("ann", {"shop": Role.OWNER}))
-    assert other.code_store().digests() == platform.code_store().digests()
-    assert verify_bundles(other) == (2, [])
+    assert len({*other.code_store().digests()} & {*platform.code_store().digests()}) == 2
+    assert verify_bundles(other) == (3, [])
     assert predictions(other_client) == expected
 
 

@@ -26,7 +26,7 @@ from tondo.app.runs.service.run_folder import SERVED_FEATURES_FILE
 from tondo.app.runs.service.trainers import create_trainer
 from tondo.app.runs.service.training_quota import training_slot
 from tondo.app.runs.service.user_errors import locate_user_errors
-from tondo.app.user_code.service.models import stored_model_file
+from tondo.app.user_code.service.models import is_stored_code, stored_model_file
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import from_data
@@ -235,13 +235,17 @@ def _restore_plan(platform: Platform, version: ModelVersion, file: Path) -> Serv
         path = platform.artifacts().path(version.digest)
         return load_package(path, version.digest).manifest.full_plan
     except (NotFound, DamagedData):
-        # The project may no longer have a function's code or files, but the store does.
+        # The project may no longer have a function's code or files, but the store does. And a
+        # model's stored code is not where its features are defined.
+        is_stored = is_stored_code(file)
         with suppress(NotFound):
             folder = platform.home.training_sets / version.lineage.training_set
             plan: ServicePlan = from_data(load_training_set(folder).plan)
-            if plan.name == version.service and code_digests(plan) and "item" not in version.inputs:
+            is_complete = plan.name == version.service and "item" not in version.inputs
+            if is_complete and (is_stored or code_digests(plan)):
                 return plan
-        library = load_library(find_import_roots(file)[1], platform.all_view_versions())
+        project, views = find_import_roots(file)[1], platform.all_view_versions()
+        library = platform.library() if is_stored else load_library(project, views)
         plan = resolve(platform.with_table_schemas(library), version.service)
     fingerprints = {view_plan.role: view_plan.view.fingerprint for view_plan in plan.views}
     changed_views = [

@@ -50,6 +50,7 @@ def test_each_finding_has_its_evidence() -> None:
     assert lacks() == set()
     assert lacks(metrics=()) == {"evaluation"}
     assert lacks(lineage=Lineage(commit="1", dirty=True)) == {"origin"}
+    assert lacks(lineage=Lineage(), inputs={"bundle": "1" * 64}) == set(), "its code is stored"
     assert lacks(expires_at=NOW) == {"expiry"}
     assert lacks(lineage=Lineage(origin={"installation": "x"})) == set()
     found = list(assess_version(GOOD, "", "worse than version 3", False, NOW))

@@ -246,7 +246,9 @@ def test_a_schedule_trains_what_was_applied_from_elsewhere(
     shutil.rmtree(project)
     owner.undo("ModelFamily", FAMILY)
     assert run_schedule(platform).lineage.parameters["max_depth"] == 2
-    assert store.rebuild(version.name)["digest"] == version.digest
+    shutil.rmtree(platform.home.artifacts)
+    rebuilt = store.rebuild(version.name)
+    assert (rebuilt["digest"], rebuilt["restored"]) == (version.digest, True)
 
 
 @pytest.mark.thorough
