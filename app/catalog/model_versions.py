@@ -45,7 +45,7 @@ def find_version_to_use(catalog: Catalog, gallery: Gallery, text: str) -> ModelV
         return version
     raise Conflict(
         f"{family} has no champion, and {problem}",
-        f"Promote a version, or name one, such as {version.name}.",
+        f"Promote a version, or name one as {family}:NUMBER. List them: tondo models list {family}",
     )
 
 

@@ -17,6 +17,7 @@ from typing import Any
 import pyarrow.parquet as pq
 
 import tondo
+from tondo.features import TondoError
 from tondo.training import load_training_set
 
 
@@ -36,11 +37,29 @@ def train_project(out: Path) -> None:
         "message": run["message"],
         "metrics": run["metrics"],
         "promotable": run["result"]["promotable"],
+        "retraining_held": _retraining_problem(store, family, run["result"]),
         "time_column": training_set.time_column,
         "spine_columns": pq.read_schema(training_set.spine).names,
         "plan": training_set.plan,
     }
     (out / "run.json").write_text(json.dumps(result, indent=1))
+
+
+def _retraining_problem(store: Any, family: str, result: Any) -> str:
+    """Returns why a version may not replace one from older rows or another seed, or ""."""
+    used, earlier = result["parameters"], {"seed": 1}
+    if "test_until" in used:
+        earlier = {"test_until": (used["validate_until"] + used["test_until"]) // 2}
+    try:
+        champion = store.train(family, local=True, promote=True, **earlier)
+    except TondoError:  # there were too few rows then
+        return ""
+    try:
+        if result["promotable"] and champion["promoted"]:
+            store.promote(f"{family}:{result['version']}")
+    except TondoError as error:
+        return error.what
+    return ""
 
 
 if __name__ == "__main__":

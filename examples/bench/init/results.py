@@ -25,6 +25,7 @@ class Score:
     naive: float
     promotable: bool
     test_rows: int
+    retraining_held: str = ""
 
     @property
     def is_wrongly_promotable(self) -> bool:
@@ -73,6 +74,7 @@ def format_row(result: Result) -> str:
         errors += f"{score.error / score.naive:8.2f}"
         notes += ["promotable, but loses to the naive rule"] if score.is_wrongly_promotable else []
         notes += [] if score.promotable else ["held"]
+        notes += [score.retraining_held] if score.retraining_held else []
     return (
         f"{result.name:20}{result.usable:9}{errors:27}{last.lines:6}{last.words:6}"
         f"{last.cpu_s:6.1f}  {'; '.join(notes)}"
@@ -95,6 +97,8 @@ def summarize(results: Sequence[Result], reference_cpu_s: Mapping[str, float]) -
         rows["error ÷ LightGBM's: median; worst"] = f"{median(ratios):.2f}; {max(ratios):.2f}"
         losses = sum(score.is_wrongly_promotable for score in scores)
         rows["promotable models that clearly lose to the naive rule"] = str(losses)
+        held = sum(bool(score.retraining_held) for score in scores)
+        rows["promotable models that are held as a retraining"] = str(held)
     if created := {result.name: result.last for result in results if result.last.created}:
         for unit in ("lines", "words"):
             counts = [getattr(attempt, unit) for attempt in created.values()]

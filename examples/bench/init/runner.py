@@ -104,6 +104,7 @@ def score_attempt(problem: Problem, attempt: Attempt, folder: Path, cache: Path)
         naive=naive_error(examples, problem.naive, problem.task.is_binary),
         promotable=run["promotable"],
         test_rows=len(parts[-1]),
+        retraining_held=run["retraining_held"],
     )
     return replace(attempt, score=score)
 

@@ -32,3 +32,4 @@ def test_a_template_is_loaded_trained_and_materialized_without_warnings(tmp_path
     assert run["promoted"]
     for view in run["toMaterialize"]:
         store.materialize(view)
+    assert store.train(family, local=True, promote=True, seed=1)["promoted"]

@@ -12,6 +12,6 @@ MODEL = CanvasModel(
     framework="xgboost",
     rounds=40,
     metric="auc",
-    gates=Gates(min_primary=0.7),
+    gates=Gates(min_primary=0.7, significance=0.01),
     description="The probability that a customer accepts an offer.",
 )
