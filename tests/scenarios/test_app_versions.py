@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
 
-from tests.scenarios.support import wait_for
-from tests.support.app.installation import Installation
-from tests.support.app.shop import DEPLOYMENT, FAMILY, Body
+from tests.scenarios.support import apply, wait_for
+from tests.support.app.installation import Installation, wait_until
+from tests.support.app.shop import DEPLOYMENT, FAMILY, FEATURES, Body
 from tests.support.app.traffic import Traffic
 
 pytestmark = pytest.mark.timeout(600)
@@ -29,6 +30,35 @@ def test_alias_flips_fail_no_request(
     assert traffic.versions == {served, second}
     moves = platform.api.aliases(FAMILY)
     assert [move["to"] for move in moves][-2:] == [second, served]
+
+
+@pytest.mark.thorough
+def test_jobs_compare_versions_that_no_training_has_compared(
+    platform: Installation, second: int, third: int
+) -> None:
+    """One is started by the control loop for a pin, and one by the API for an alias."""
+
+    def serves(version: int) -> bool:
+        status = platform.api.rollout("side")
+        return (status["phase"], status["current"]) == ("Steady", version)
+
+    platform.api.promote(f"{FAMILY}:{third}", "side")
+    try:
+        for reference, version in ((second, second), ("side", third)):
+            apply(
+                platform, "Deployment", "side", dict(family=FAMILY, model="side", version=reference)
+            )
+            wait_until(partial(serves, version), 180, f"version {version} is served")
+        assert platform.api.promote(f"{FAMILY}:{second}", "side")["why"]
+        wait_until(partial(serves, second), 60, "the alias is followed")
+        tensor = {"name": "features", "datatype": "FP32", "shape": [1, FEATURES]}
+        with platform.client() as client:
+            body = {"inputs": [{**tensor, "data": [0] * FEATURES}]}
+            assert client.post("/v2/models/side/infer", json=body).status_code == 200
+        family = f"ModelFamily/{FAMILY}"
+        wait_until(lambda: "positional" in platform.tondo("why", family), 60, "the client is noted")
+    finally:
+        platform.tondo("delete", "Deployment/side", "--yes")
 
 
 @contextmanager

@@ -59,7 +59,7 @@ def test_a_new_version_is_promoted_paused_and_taken_back(
     expect(page.get_by_role("main")).to_contain_text(f"Version {fresh} takes over from version 1")
     assert not barriers(page)
     for order, follows in (("Pause", "Paused"), ("Resume", "Canary"), ("Abort", "RolledBack")):
-        page.get_by_label("Reason").fill("a test")
+        page.get_by_label("Reason", exact=True).fill("a test")
         page.get_by_role("button", name=order).click()
         expect(phase).to_contain_text(follows, timeout=60_000)
 

@@ -141,7 +141,7 @@ def _cancel_or_detach(run_id: str) -> None:
 
 def format_training_result(done: TrainingResult | FinishedRun) -> str:
     """Formats a run's result: the version, metric and gate decision."""
-    if done.get("nothingToDo") or "backtest" in done:
+    if "promotable" not in done:  # a backtest, a check, or a run with nothing to do
         return done["why"]
     lines = [*format_outcome(done), *_format_ranking_metrics(done), *done.get("notes", ())]
     lines += [f"cached steps: {', '.join(done['cached'])}"] if done["cached"] else []

@@ -25,6 +25,7 @@ def main(folder: Path) -> int:
     """Runs the training request saved in ``folder`` and returns the exit code."""
     request = load_run_request(folder)
     verb = "backtest" if request.backtest else "tune" if request.search else "train"
+    verb = "check" if request.check else verb
     title = f"{verb} {request.family}"
     try:
         with progress(title, in_logs=True) as on_progress:

@@ -37,7 +37,7 @@ for source in ("orders", "returns"):
     store.ingest(source, f"data/{{source}}.csv")
 for depth in (2, 3, 4):
     store.train("{FAMILY}", local=True, rounds=12, max_depth=depth, baselines="none")
-store.promote("{FAMILY}:1")
+    store.promote("{FAMILY}:1")
 for view in ("buying", "returning"):
     store.materialize(view)
 """

@@ -1,7 +1,7 @@
 """Predicts the probability that a prompt is malicious from its text alone."""
 
 from tondo.features import col
-from tondo.training import CanvasModel, RandomSplit, Spine
+from tondo.training import CanvasModel, Gates, RandomSplit, Spine
 
 MODEL = CanvasModel(
     family="prompts.risk",
@@ -12,6 +12,7 @@ MODEL = CanvasModel(
     parameters={"pretrained": "sentence-transformers/all-MiniLM-L6-v2", "max_tokens": 48},
     rounds=15,
     early_stopping=4,
+    gates=Gates(significance=0.01),
     owner="safety",
     description="Probability that a prompt is a prompt injection attempt.",
 )

@@ -1,7 +1,7 @@
 """Two towers, which place each household near the products that it buys."""
 
 from tondo.features import col, days
-from tondo.training import CanvasModel, RollingSplit, Spine
+from tondo.training import CanvasModel, Gates, RollingSplit, Spine
 
 MODEL = CanvasModel(
     family="grocer.taste",
@@ -13,4 +13,5 @@ MODEL = CanvasModel(
     framework="torch",
     parameters={"items": ["product"], "learning_rate": 0.01},
     rounds=8,
+    gates=Gates(significance=0.01),
 )

@@ -3,7 +3,7 @@
 from definitions import purchases
 
 from tondo.features import Label, count, days
-from tondo.training import Candidates, CanvasModel, Nearest, RollingSplit, Spine
+from tondo.training import Candidates, CanvasModel, Gates, Nearest, RollingSplit, Spine
 
 MODEL = CanvasModel(
     family="grocer.top",
@@ -25,4 +25,5 @@ MODEL = CanvasModel(
     without=("household__id", "product__id", "product__category"),  # the towers' inputs
     parameters={"max_depth": 4, "eta": 0.1},
     rounds=100,
+    gates=Gates(significance=0.01),
 )
