@@ -45,9 +45,8 @@ def test_jobs_compare_versions_that_no_training_has_compared(
     platform.api.promote(f"{FAMILY}:{third}", "side")
     try:
         for reference, version in ((second, second), ("side", third)):
-            apply(
-                platform, "Deployment", "side", dict(family=FAMILY, model="side", version=reference)
-            )
+            spec = {"family": FAMILY, "model": "side", "version": reference}
+            apply(platform, "Deployment", "side", spec)
             wait_until(partial(serves, version), 180, f"version {version} is served")
         assert platform.api.promote(f"{FAMILY}:{second}", "side")["why"]
         wait_until(partial(serves, second), 60, "the alias is followed")
