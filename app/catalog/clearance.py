@@ -155,6 +155,9 @@ class Gatekeeper:
         if (check := VersionCheck.of(run)) is None:
             if is_earlier or self.clock.now() > run.status.detail["at"] + _RETRY_AFTER:
                 return unchecked
+            if run.status.detail.get("transient"):
+                why = f"the check of {version.name} will be repeated: {run_message(run)}"
+                return Clearance("running", why, run.resource.name)
             return Clearance("held", f"it could not be checked: {run_message(run)}")
         is_current = applied_criteria(self.catalog, version.family) in ("", check.criteria)
         if not is_current or (is_earlier and not check.has_rows):

@@ -42,7 +42,8 @@ def measure_difference(
     Raises BadInput if too few rows remain, or if the labels or outputs differ. Also
     raises the errors of ``restore_run_inputs``.
     """
-    newer, older = sorted((first, second), key=lambda version: -version.created_at)
+    # The rows of an imported version are in another installation.
+    newer, older = sorted((first, second), key=lambda v: (bool(v.lineage.origin), -v.created_at))
     old_label, new_label = (
         VersionLabel(model_version.target, model_version.lineage.training_set)
         for model_version in (older, newer)

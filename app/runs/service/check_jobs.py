@@ -10,7 +10,7 @@ from tondo.app.catalog.deployment_status import VersionCandidate
 from tondo.app.catalog.language_models import AdapterVersion
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.run_phases import FAILED, PENDING, job_id_for_run
-from tondo.app.catalog.run_status import build_run_status, final_status, save_run
+from tondo.app.catalog.run_status import build_run_status, failure_detail, final_status, save_run
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.runs.service import training
@@ -53,7 +53,8 @@ class BackgroundChecks:
         try:
             self.start(request)
         except TondoError as error:
-            catalog.set_status("Run", name, final_status(run, FAILED, error.what, now))
+            status = final_status(run, FAILED, error.what, now, **failure_detail(error))
+            catalog.set_status("Run", name, status)
             return self.keeper.ask(version, predecessor, targets)
         return Clearance("running", f"{version.name} is being checked", name)
 

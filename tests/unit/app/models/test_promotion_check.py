@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.app.promotion_lab import FAMILY, Lab, deployment, orders, resource
 from tests.support.training.trained import tried_here
-from tondo.app.errors import Conflict, TondoError
+from tondo.app.errors import Conflict, TondoError, Unavailable
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("no_plots")]
 
@@ -174,6 +174,34 @@ def test_a_pinned_deployment_checks_its_version_and_can_be_forced(tmp_path):
         lab.store.promote("p.m:2")
 
 
+def test_an_outage_delays_a_check_but_is_no_verdict(tmp_path):
+    def refuse(request):
+        raise Unavailable("Ray is away")
+
+    lab = Lab(tmp_path, resources=deployment("pin", 1))
+    lab.train(rounds=1), lab.train(rounds=30)
+    lab.settle()
+    lab.apply(resources=deployment("pin", 2))
+    with lab.plane() as plane:
+        replace(plane, start_run=refuse).step()
+    assert "will be repeated: Ray is away" in lab.progress("pin").message
+    lab.minutes += 5
+    lab.settle()
+    assert lab.progress("pin").serving.version == 2
+
+
+def test_versions_of_1_0_are_measured_when_they_are_promoted(lab):
+    """Their runs say only that they passed, and not against which version."""
+    three_versions(lab)
+    with lab.plane() as plane:
+        for run in plane.catalog.list("Run"):
+            detail = {key: value for key, value in run.status.detail.items() if key != "check"}
+            plane.catalog.set_status("Run", run.resource.name, replace(run.status, detail=detail))
+    lab.store.promote("p.m:3")
+    with pytest.raises(Conflict, match="is worse"):
+        lab.store.promote("p.m:2")
+
+
 def test_an_alias_is_checked_once_a_deployment_follows_it(lab):
     lab.train(rounds=30), lab.train(rounds=1)
     for version in (2, 1):
@@ -223,6 +251,8 @@ def test_an_imported_version_is_judged_on_the_receivers_rows(tmp_path, split):
     assert f"worse than the champion's {champion['value']:.4f}" in poor["why"]
     with pytest.raises(Conflict, match="is worse"):
         production.store.promote(poor["version"])
+    if not split:
+        assert production.store.measure_difference("p.m:1", "p.m:2")["first"] == champion["value"]
     assert production.store.import_model(**export(staging, rounds=30), promote=True)["promoted"]
     assert production.train(rounds=60, promote=True)["promoted"]
 
