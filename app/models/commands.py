@@ -353,6 +353,7 @@ def promote(
         return
     old_target = "nothing" if result["previous"] is None else f"version {result['previous']}"
     text = f"{alias} of {result['family']} is now version {result['to']} (was {old_target})"
+    text += f"\n{why}" if (why := result.get("why")) else ""
     show_result(result, output, lambda: text)
 
 

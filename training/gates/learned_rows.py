@@ -34,6 +34,7 @@ from tondo.training.rows.weights import WEIGHT
 Mask = npt.NDArray[np.bool_]
 TRAINING_CUTOFF_KEY: Final = "learned_until"
 """The key for the training cutoff (UTC µs), recorded if it is after the validation period."""
+_NO_TIME = np.iinfo(np.int64).min
 _TIMESTAMP_TYPE = pa.timestamp("us", tz="UTC")
 
 
@@ -104,9 +105,9 @@ def knowledge_cutoff(model: CanvasModel, tables: Sequence[pa.Table]) -> int | No
     for table in tables:
         if time_column not in table.column_names:
             return None
-        ends.append(int(_timestamps(table, time_column).max(initial=0)) + 1)
+        ends.append(int(_timestamps(table, time_column).max(initial=_NO_TIME)) + 1)
         if KNOWN_AT in table.column_names:
-            ends.append(int(_timestamps(table, KNOWN_AT).max(initial=0)))
+            ends.append(int(_timestamps(table, KNOWN_AT).max(initial=_NO_TIME)))
     return max(ends)
 
 
@@ -178,4 +179,4 @@ def row_identity_keys(rows: pa.Table, columns: Sequence[str]) -> Any:
 def _timestamps(rows: pa.Table, column: str) -> npt.NDArray[np.int64]:
     """Returns a column's timestamps in UTC µs, with nulls mapped to the minimum int64."""
     times = rows.column(column).cast(_TIMESTAMP_TYPE, safe=False).cast(pa.int64())
-    return np.asarray(times.fill_null(np.iinfo(np.int64).min), np.int64)
+    return np.asarray(times.fill_null(_NO_TIME), np.int64)

@@ -157,5 +157,5 @@ def _refusal(options: UndoOptions, version: int) -> Conflict:
     choices = ", ".join(map(str, options.earlier[:10])) or "none"
     return Conflict(
         f"{message}: {reason}",
-        f"Promote it instead, so that it is checked. Earlier versions: {choices}.",
+        f"Promote or pin it instead, so that it is checked. Earlier versions: {choices}.",
     )

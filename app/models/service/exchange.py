@@ -10,8 +10,9 @@ from pathlib import Path
 
 from tondo.app.access.roles import ALL_PROJECTS, Identity
 from tondo.app.access.signing import installation_public_key, validate_public_key
+from tondo.app.catalog.clearance import Gatekeeper
 from tondo.app.catalog.model_versions import find_version_to_use
-from tondo.app.catalog.run_status import gate_failure_reason, has_active_run
+from tondo.app.catalog.run_status import has_active_run
 from tondo.app.catalog.specs import CHAMPION
 from tondo.app.control.client import control, controlled_gallery
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
@@ -61,7 +62,9 @@ def export_version(
         if has_active_run(catalog, version):
             message = f"the training run for {version.name} has not finished, so gates are pending"
             raise Conflict(message, "Wait for the run to finish.")
-        failure = gate_failure_reason(catalog, version)
+        keeper = Gatekeeper(catalog, gallery, platform.artifacts(), platform.clock)
+        clearance = keeper.ask(version, keeper.predecessors(version.family, CHAMPION)[0], [])
+        failure = clearance.why if clearance.state == "held" else ""
     check_not_pruned(version)
     if version.framework == "language":
         raise Conflict(

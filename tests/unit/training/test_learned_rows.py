@@ -16,7 +16,7 @@ from tests.support.training.learnable_flights import flights_model
 from tondo.features.offline.joining.splits import is_in_split
 from tondo.features.offline.training_set import TrainingSet
 from tondo.training.canvas import RandomSplit
-from tondo.training.gates.learned_rows import SeenRows
+from tondo.training.gates.learned_rows import SeenRows, knowledge_cutoff
 
 RANDOM = np.random.default_rng(0)
 ROWS = pd.DataFrame(
@@ -54,3 +54,9 @@ def test_a_corrected_row_is_not_new(tmp_path: Path) -> None:
 def test_rows_that_only_look_alike_are_not_certain(tmp_path: Path) -> None:
     """The spines share neither a time nor a key."""
     assert judged(tmp_path, "customer", "order", ["size"]) == (False, False)
+
+
+def test_rows_from_before_1970_have_their_own_cutoff():
+    model = flights_model()
+    rows = pa.table({model.spine.time: pa.array([-9, -5], pa.timestamp("us", tz="UTC"))})
+    assert knowledge_cutoff(model, [rows]) == -4

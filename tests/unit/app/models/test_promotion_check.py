@@ -67,6 +67,8 @@ def test_a_version_held_by_one_champion_may_replace_a_weaker_one(lab):
     lab.store.promote("p.m:1")
     lab.store.promote("p.m:3")
     assert lab.champion == 3
+    key = lab.store.export_model("p.m:3", file := lab.folder / "3.tondo")["key"]
+    assert Lab(lab.folder / "other").store.import_model(FAMILY, file, trust=[key])["promotable"]
 
 
 def test_versions_with_other_split_ends_are_compared_on_rows_new_to_both(lab):
