@@ -188,5 +188,5 @@ def _format_event(event: ResourceEvent) -> str:
     if event["action"] == "phase":
         return f"{event['from'] or 'nothing'} -> {event['to']}"
     reason = f": {event['reason']}" if event.get("reason") else ""
-    summary = event["order"] if event["action"] == "order" else f"generation {event['generation']}"
+    summary = event.get("order") or f"generation {event['generation']}"
     return f"{summary} by {event['actor'] or 'unknown'}{reason}"

@@ -34,9 +34,11 @@ def test_alias_flips_fail_no_request(
 
 @pytest.mark.thorough
 def test_jobs_compare_versions_that_no_training_has_compared(
-    platform: Installation, second: int, third: int
+    platform: Installation, served: int
 ) -> None:
-    """One is started by the control loop for a pin, and one by the API for an alias."""
+    """One is started by the control loop for a deployment, and one by the API for an alias."""
+    train = ("train", FAMILY, "--local", "--set=max_depth=2", "--set=baselines=none")
+    second, third = (platform.data(*train, f"--set=rounds={n}")["version"] for n in (14, 15))
 
     def serves(version: int) -> bool:
         status = platform.api.rollout("side")
@@ -48,7 +50,7 @@ def test_jobs_compare_versions_that_no_training_has_compared(
             spec = {"family": FAMILY, "model": "side", "version": reference}
             apply(platform, "Deployment", "side", spec)
             wait_until(partial(serves, version), 180, f"version {version} is served")
-        assert platform.api.promote(f"{FAMILY}:{second}", "side")["why"]
+        assert "on the same rows" in platform.api.promote(f"{FAMILY}:{second}", "side")["why"]
         wait_until(partial(serves, second), 60, "the alias is followed")
         tensor = {"name": "features", "datatype": "FP32", "shape": [1, FEATURES]}
         with platform.client() as client:
