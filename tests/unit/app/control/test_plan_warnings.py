@@ -124,7 +124,7 @@ def test_a_served_model_reports_old_data_every_time(applied: Path, tondo: Tondo)
         ("when: version, only_if: metrics.auc > 80", "For 80%, use 0.8."),
         ("when: version, only_if: 0 < 92.5 <= champion.metrics.auc", "use 0.925."),
         ("when: version, only_if: metrics.auc * 100 > 80 and metrics.logloss < 80", None),
-        ("when: version, only_if: metrics.rmse < 3", "auc, logloss, not rmse"),
+        ("when: version, only_if: metrics.rmse < 3", "calibration_error, logloss, not rmse"),
         ("when: version, budget: 0", "never acts"),
         ("when: version, only_if: age > 604800", "age is in days"),
         ("when: version, only_if: age > 30 * 86400", "age is in days"),
