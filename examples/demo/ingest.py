@@ -6,11 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from tondo.app.control.client import control
-from tondo.app.control.service import build_apply_arguments
+from tondo.app.client.local import Store
 from tondo.app.data.service.large_work import ingest_files
-from tondo.app.installation.current_user import whoami
-from tondo.app.projects.service.loading.paths import load_path
 from tondo.examples.demo.report import DemoStepResult
 from tondo.examples.demo.stage import PROJECT_DIR, SOURCES, DemoContext
 from tondo.examples.flights.prepare import write_sources
@@ -66,12 +63,9 @@ class IngestStepResult(DemoStepResult):
 
 def apply_definitions(context: DemoContext) -> ApplyStepResult:
     """Applies the project, as ``tondo apply examples/flights`` does."""
-    project = load_path(PROJECT_DIR)
-    arguments = build_apply_arguments(project.resources, [project.project])
-    with control(context.platform, "tondo demo") as control_client:
-        changes = control_client.ask("apply", {**arguments, "actor": whoami()})["changes"]
-    changed_resources = [change for change in changes if change["action"] != "unchanged"]
-    return ApplyStepResult(len(project.resources), len(changed_resources))
+    changes = Store(context.platform).apply(PROJECT_DIR)["changes"]
+    kept = [change for change in changes if change["action"] != "delete"]
+    return ApplyStepResult(len(kept), sum(change["action"] != "unchanged" for change in changes))
 
 
 def ingest_example_data(context: DemoContext) -> IngestStepResult:

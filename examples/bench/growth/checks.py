@@ -9,12 +9,10 @@ import psutil
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.control.client import control
-from tondo.app.control.service import build_apply_arguments
+from tondo.app.client.local import Store
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.monitoring.service.drift import check_drift
-from tondo.app.projects.service.loading.paths import load_path
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.training import run_in_process
 from tondo.examples.bench import report
@@ -96,9 +94,7 @@ def _apply_project(platform: Platform, folder: Path) -> None:
     for name, text in _PROJECT.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(text)
-    project = load_path(folder)
-    with control(platform, "tondo bench") as service:
-        service.ask("apply", build_apply_arguments(project.resources, [project.project]))
+    Store(platform).apply(folder)
 
 
 def _add_orders(platform: Platform, first_id: int, count: int) -> None:

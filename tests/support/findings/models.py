@@ -124,7 +124,8 @@ def held_version(lab):
         max_depth=lab(1, 3),
         eta=lab(0.01, 0.3),
     )
-    for version in (9, 1):
+    train(store, eta=0.3)
+    for version in (2, 1):
         pin = {
             "kind": "Deployment",
             "metadata": {"name": "m"},
