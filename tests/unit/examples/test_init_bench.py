@@ -127,12 +127,13 @@ def test_the_summary_skips_refusals_and_counts_only_clear_promotable_losses() ->
     results = [
         Result("loss", [refusal, loss]),
         Result("held", [replace(loss, score=replace(score, error=1.5, promotable=False))]),
-        Result("tie", [replace(loss, score=replace(score, error=1.04))]),
+        Result("tie", [replace(loss, score=replace(score, error=1.04, retraining_held="why"))]),
         Result("refused", [refusal, refusal]),
     ]
     assert list(summarize(results, {"loss": 6, "refused": 50}).values()) == [
         "3 of 4 (2 at the first try)",
         "1.50; 2.00",
+        "1",
         "1",
         "20; 20",
         "200; 200",
