@@ -136,8 +136,11 @@ def test_predictions_come_whatever_fails(
     assert [served.level(model, NEW) for model in ("plain", "spared")] == [3, 3]
     redis.start()
     wait_for(served.is_well)
-    erase(platform, LIBRARY, parse_subject(LIBRARY, "pair", {"k": SEEN, "b": "1"}), nothing)
-    assert not platform.home.outage.exists(), "a snapshot keeps nobody who was erased"
+    subject = parse_subject(LIBRARY, "pair", {"k": SEEN, "b": "1"})
+    for expected in (1, 0):  # the snapshot loses this key, and only this one
+        places = erase(platform, LIBRARY, subject, nothing)["places"]
+        assert sum(p["rows"] for p in places if p["kind"] == "outage snapshot") == expected
+    assert platform.home.outage.exists()
 
 
 @pytest.mark.cassandra
