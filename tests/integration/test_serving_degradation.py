@@ -137,9 +137,11 @@ def test_predictions_come_whatever_fails(
     redis.start()
     wait_for(served.is_well)
     subject = parse_subject(LIBRARY, "pair", {"k": SEEN, "b": "1"})
-    for expected in (1, 0):  # the snapshot loses this key, and only this one
-        places = erase(platform, LIBRARY, subject, nothing)["places"]
-        assert sum(p["rows"] for p in places if p["kind"] == "outage snapshot") == expected
+    places = erase(platform, LIBRARY, subject, nothing)["places"]
+    assert [each["rows"] for each in places if each["kind"] == "outage snapshot"] == [1]
+    assert erase(platform, LIBRARY, subject, nothing)["nothingToDo"], (
+        "the snapshot has lost the key"
+    )
     assert platform.home.outage.exists()
 
 
