@@ -66,7 +66,7 @@ class Spine:
         complete_until: The time up to which a delayed label column is up to date. For
             ``label_delay``, defaults to the table's last row.
         weight: A column or an expression that says how much each row counts, in training and in
-            every metric. It is no input of the model.
+            every metric. It is not a model input.
     """
 
     table: str | Source

@@ -60,7 +60,7 @@ class Gatekeeper:
     clock: Clock
 
     def predecessors(self, family: str, alias: str) -> list[ModelVersion | None]:
-        """Returns the versions whose callers an alias stands for. None is an empty place."""
+        """Returns the versions whose callers an alias stands for. None means no predecessor."""
         holder = aliases_of(self.gallery.history(family)).get(alias)
         if alias == CHAMPION:
             return [production_version(self.catalog, self.gallery, family) if holder else None]
@@ -105,7 +105,7 @@ class Gatekeeper:
     ) -> Clearance:
         """Says whether a version may replace its predecessor at an alias or a resource.
 
-        ``targets`` name that place, for ``is_forced``. ``own`` is the check of the training that
+        ``targets`` name those, for ``is_forced``. ``own`` is the check of the training that
         asks. An earlier check than ``since`` counts only if it had rows and came to a result.
         """
         if predecessor is not None and predecessor.version == version.version:
@@ -228,7 +228,7 @@ class Gatekeeper:
 
 
 def pointer_targets(resource: Resource) -> list[str]:
-    """Returns the places on which a version can be forced for a deployment or an adapter."""
+    """Returns the targets on which a version can be forced for a deployment or an adapter."""
     reference = parse_version_reference(resource.spec["version"])
     return [resource.address, *([f"@{reference}"] if isinstance(reference, str) else [])]
 

@@ -27,7 +27,7 @@ _CHECK_PREFIX = "check of version "
 
 @dataclass(frozen=True, slots=True)
 class VersionCheck:
-    """What a run has measured about a version. Its texts quote no rows.
+    """The result of checking a version. Its messages may name segments, but quote no rows.
 
     Attributes:
         against: The version that it was compared with, if any.

@@ -35,7 +35,7 @@ def make_private(path: Path) -> None:
     """
     try:
         status = path.stat()
-    except OSError:  # whoever uses the path reports that
+    except OSError:  # reported when the path is used
         return
     if not status.st_mode & (_GROUP | _OTHERS):
         return

@@ -55,7 +55,7 @@ class TrainingRetries:
         runs = [run for run in candidates if run.resource.spec["model"] == family]
         # A later training makes the retry unnecessary, but a draft or a backtest does not.
         runs = [run for run in runs if not is_draft_run(run)] or runs
-        if not (runs := [run for run in runs if not is_check_run(run)]):  # whoever waits repeats it
+        if not (runs := [run for run in runs if not is_check_run(run)]):  # callers retry checks
             return None
         runs = [run for run in runs if run.resource.spec.get("why") != BACKTEST_REASON] or runs
         runs.sort(key=lambda run: run.created_at, reverse=True)

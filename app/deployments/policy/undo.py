@@ -23,7 +23,7 @@ class VersionChange(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class VersionHistory:
-    """What remains of a sequence of changes.
+    """The state of an alias or a pin after a sequence of changes.
 
     Attributes:
         standing: The versions that led to the current one, which is the last.
@@ -54,7 +54,7 @@ def replay_changes(changes: Iterable[VersionChange]) -> VersionHistory:
 
 @dataclass(frozen=True, slots=True)
 class UndoOptions:
-    """What a deployment, an adapter or a prompt can return to.
+    """The rollback targets of a deployment, an adapter or a prompt.
 
     Attributes:
         address: The resource, for messages.

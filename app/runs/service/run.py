@@ -173,7 +173,7 @@ class Run:
     measure: Measure = lambda version, predecessor, run: None
     """Checks the new version again, if it is to be promoted under other conditions."""
     evidence: dict[str, Any] = field(default_factory=dict)
-    """What the final status records for later promotions. All copies of the run share it."""
+    """Status fields that later promotions read. Copies of the run share this dict."""
 
     @property
     def folder(self) -> Path:
