@@ -26,6 +26,10 @@ class DidNotLoad(ServingError, Unavailable):
     """The model should be served, but this replica could not load any version of it."""
 
 
+class UnknownExclusions(ServingError, Unavailable):
+    """A list of items to exclude could not be read, so no model may recommend any."""
+
+
 class Unauthorized(ServingError):
     """The request's API key is missing or invalid."""
 

@@ -548,7 +548,9 @@ class FeatureReader:
             )
         else:
             substitutes = self._no_substitutes.copy()
-        return Served(outputs, states, substitutes, positions, effective_time, tiers)
+        return Served(
+            outputs, states, substitutes, positions, effective_time, tiers, False, overdue_mask > 0
+        )
 
     def _entry_values(
         self, view: ViewReader, entry: CachedEntity | None, origin: str, row: Row, query_time: int

@@ -37,6 +37,7 @@ class Served:
         at: The query time (UTC µs), advanced past the newest head event if necessary.
         tiers: The cache or store that served each role, and the data's age in µs.
         is_plain: True guarantees that no value failed or was substituted. False means unknown.
+        is_overdue: Whether an expired cache entry stood in for a store that did not respond.
     """
 
     values: list[Any]
@@ -46,3 +47,4 @@ class Served:
     at: int = 0
     tiers: Mapping[str, tuple[str, int]] = field(default_factory=dict)
     is_plain: bool = False
+    is_overdue: bool = False

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 from tondo.features.errors import BadInput, DeadlinePassed, Unavailable
 from tondo.features.system.deadline import current_deadline
@@ -14,6 +15,7 @@ from tondo.serving.errors import (
     ForwardTimeout,
     ModelQueueFull,
     ServingError,
+    UnknownExclusions,
     UnknownModel,
 )
 from tondo.serving.inputs.body import Request, Row, read_request
@@ -24,7 +26,7 @@ from tondo.serving.models.desired import NotLoaded
 from tondo.serving.models.model import HealthProbe, LoadedModel, RespondingVersion, ScoreResult
 
 CONSTANT_FALLBACK = "constant"
-NO_FALLBACK_ERRORS = (BadInput, DeadlinePassed, ModelQueueFull, NotLoaded)
+NO_FALLBACK_ERRORS = (BadInput, DeadlinePassed, ModelQueueFull, NotLoaded, UnknownExclusions)
 """Errors that do not trigger a fallback, other than ``_FORWARDING_ERRORS``."""
 _FORWARDING_ERRORS = (ForwardQueueFull, ForwardTimeout)
 _log = logging.getLogger("tondo.serving")
@@ -102,6 +104,9 @@ def _try_fallback_model(
             return None
         shape, score_rows = model.for_request(request.k)
         rows, query_time = shape.read(restrict_request(request, shape), now)
+        if request.k:
+            excluded = _excluded_items(find_model, policy, request, now)
+            score_rows = partial(score_rows, also_exclude=excluded)
         current_deadline().check()
         result = score(policy.fallback, model.check, score_rows, rows, query_time)
     except _FORWARDING_ERRORS:
@@ -119,6 +124,19 @@ def _try_fallback_model(
     return FallbackPrediction(
         model.version, replace(result, degradation=degradation), model, rows, query_time
     )
+
+
+def _excluded_items(
+    find_model: FindModel, policy: ServingPolicy, request: Request, now: int
+) -> list[object]:
+    """Returns the items that the failed model excludes, which its fallback may not know of."""
+    try:
+        recommender = find_model(policy.model).recommender
+    except (UnknownModel, Unavailable):  # without its package, its lists are unknown
+        return []
+    if recommender is None or not recommender.plan.exclude:
+        return []
+    return recommender.excluded_items(*recommender.shape.read(request, now))
 
 
 def _constant_prediction(

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from random import randrange
 from typing import Any
 
@@ -13,6 +14,7 @@ from tondo.features.language.expressions import Col
 from tondo.features.online import Served
 from tondo.features.online.blocks import ServedBlock
 from tondo.features.system.deadline import current_deadline
+from tondo.serving.errors import UnknownExclusions
 from tondo.serving.inputs.degradation import Degradation, compute_degradation
 from tondo.serving.inputs.plan import RequestShape, request_shape
 from tondo.serving.models.fallback import NoFeatures
@@ -65,15 +67,20 @@ class Recommender:
         object.__setattr__(self, "shared_lists", dict.fromkeys(names))
 
     def recommend(
-        self, model: LoadedModel, k: int, rows: Sequence[dict[str, object]], query_time: int
+        self,
+        model: LoadedModel,
+        k: int,
+        rows: Sequence[dict[str, object]],
+        query_time: int,
+        also_exclude: Collection[Any] = (),
     ) -> Recommendation:
         """Returns the best ``k`` items for the request's one row, as of ``query_time`` (UTC µs).
 
-        Raises NoFeatures if a failure leaves no items, and DeadlinePassed.
+        Raises NoFeatures if a failure leaves no items, UnknownExclusions and DeadlinePassed.
         """
         token = REQUEST_CELLS.set({})
         try:
-            items, degradation = self._find_items(self.query_reader.read(rows, [query_time]))
+            items, degradation = self._find_items(rows, query_time, also_exclude)
             current_deadline().check()
             pairs = self._pair_rows(rows[0], items)
             served = self.pair_reader.read(pairs, [query_time] * len(pairs)) if pairs else ()
@@ -100,23 +107,50 @@ class Recommender:
             scores[order].tolist(), features, degradation, item=self.plan.item, pairs=best_pairs
         )
 
-    def _find_items(self, served: Sequence[Served]) -> tuple[dict[Any, float | None], Degradation]:
-        plan, outputs = self.plan, self.shape.outputs
+    def excluded_items(self, rows: Sequence[dict[str, object]], query_time: int) -> list[Any]:
+        """Returns the items that the request's user must not get. Raises UnknownExclusions."""
+        token = REQUEST_CELLS.set({})
+        try:
+            features, _ = self._read_query(rows, query_time)
+        finally:
+            REQUEST_CELLS.reset(token)
+        return [item for name in self.plan.exclude for item in features[name] or ()]
+
+    def _read_query(
+        self, rows: Sequence[dict[str, object]], query_time: int
+    ) -> tuple[dict[str, Any], Degradation]:
+        served, outputs = self.query_reader.read(rows, [query_time]), self.shape.outputs
         values = served.values()[0] if type(served) is ServedBlock else served[0].values
-        features = dict(zip(outputs, values, strict=True))
         degradation = compute_degradation(outputs, served)
+        for name in self.plan.exclude if degradation.level else ():
+            # A list whose source is behind is still the newest that the store has.
+            problem = degradation.features.get(name)
+            if problem and (problem != "stale" or served[0].is_overdue):
+                raise UnknownExclusions(
+                    f"no items can be recommended, because {name}, which lists the items to "
+                    "exclude, could not be read",
+                    "Run tondo status to check the online store. If only this user fails, correct "
+                    "the events that make the list an error.",
+                )
+        return dict(zip(outputs, values, strict=True)), degradation
+
+    def _find_items(
+        self, rows: Sequence[dict[str, object]], query_time: int, also_exclude: Collection[Any]
+    ) -> tuple[dict[Any, float | None], Degradation]:
+        plan, (features, degradation) = self.plan, self._read_query(rows, query_time)
+        gather = partial(gather_candidates, plan, features, also_exclude=also_exclude)
         for name, last_items in self.shared_lists.items():
             if degradation.features.get(name) == "missing":
                 features[name] = last_items
             self.shared_lists[name] = features[name]
         if not (plan.nearest and self.encoder and self.index):
-            return gather_candidates(plan, features), degradation
+            return gather(), degradation
         try:
             index = self.index()
         except Unavailable:
-            return gather_candidates(plan, features), degradation.merge(_NO_INDEX)
+            return gather(), degradation.merge(_NO_INDEX)
         vector = self.encoder.encode_row([features[name] for name in plan.nearest.query])
-        return gather_candidates(plan, features, index, vector), degradation
+        return gather(index, vector), degradation
 
     def _pair_rows(
         self, row: dict[str, object], items: dict[Any, float | None]

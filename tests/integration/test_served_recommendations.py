@@ -7,6 +7,7 @@ import shutil
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -284,7 +285,7 @@ def test_failures_are_reported_and_never_look_like_no_items(
         (server := serve(package)).down |= down
         with pytest.raises(Unavailable, match="no items can be recommended"):
             server.ask(1)
-    for feature in ("till__recent", "reader__vec", "bought__seen"):
+    for feature in ("till__recent", "reader__vec"):
         server.down = {feature.partition("__")[0]}
         response = server.ask(1)
         assert response["items"]
@@ -307,6 +308,37 @@ def test_only_another_recommender_is_a_fallback(
     server.down = {"book"}
     with pytest.raises(Unavailable, match="no items can be recommended"):
         server.ask(1, shelf=[])
+
+
+def test_no_items_are_returned_while_the_exclusions_are_unknown(
+    shop: Bookshop, serve: Serve, tmp_path: Path
+) -> None:
+    """Neither from an expired cache entry, nor by a fallback that excludes nothing."""
+    policy = ServingPolicy("top", fallback="all")
+    fallback = desired("all", variant(shop, tmp_path / "b", exclude=()), 2)
+    server = serve(variant(shop, tmp_path / "a"), fallback, policies=(policy,), cache_us=1)
+    assert server.ask(1, similarity=None)["degradation"]["level"] == 0
+    server.down = {"bought"}
+    later = (AT + timedelta(seconds=1)).isoformat()
+    for user in (1, 2):
+        with pytest.raises(Unavailable, match="bought__seen, which lists the items to exclude"):
+            server.predictor.predict("top", body(user, similarity=None) | {"at": later}, "r")
+
+
+def test_a_fallback_leaves_out_what_the_failed_model_excludes(
+    shop: Bookshop, serve: Serve, tmp_path: Path
+) -> None:
+    package = with_index(shop, variant(shop, tmp_path / "a", "browsing", lists=(), nearest=NEAREST))
+    fallback = desired("all", variant(shop, tmp_path / "b", nearest=NEAREST, exclude=()), 2)
+    server = serve(package, fallback, policies=(ServingPolicy("top", fallback="all"),))
+    server.down = {"reader"}
+    sales = [row for row in ROWS["book_sales"] if row["ts"] < AT]
+    everything = {*server.predictor.predict("all", body(0, 100), "r")["items"]}
+    users = {row["user_id"] for row in sales[-12:] if row["item_id"] in everything}
+    assert users
+    for user in users:
+        seen = [row["item_id"] for row in sales if row["user_id"] == user][-2:]
+        assert {*server.ask(user, shelf=[])["items"]} == everything.difference(seen)
 
 
 def test_an_erasure_removes_its_item_at_once_and_no_other(

@@ -22,7 +22,7 @@ from tondo.features.offline.lake import Lake
 from tondo.features.values.dtypes import to_arrow
 from tondo.training.package.arrays import Ints
 from tondo.training.package.candidates.index import ItemIndex, build_index
-from tondo.training.package.candidates.plan import CandidatePlan
+from tondo.training.package.candidates.plan import EXCLUDE_COUNT, CandidatePlan
 from tondo.training.package.candidates.selection import QUERY, gather_candidates
 from tondo.training.package.candidates.vectors import Encoder
 from tondo.training.package.columns import compute_column, output_types
@@ -57,7 +57,7 @@ class Retriever:
 
         ``index_times`` are the times (UTC µs) of each query's index, by default the query's own.
         """
-        features = self.features(self.plan.query_plan, queries)
+        features = self.features(self.plan.offline_query_plan, queries)
         if self.plan.nearest is None:
             parts = [*self.gather(features, np.arange(len(queries)), None)]
         else:
@@ -113,7 +113,12 @@ class Retriever:
     def gather(
         self, features: pa.Table, numbers: Ints, index: ItemIndex | None
     ) -> Iterator[pa.Table]:
-        """Yields the unfiltered candidates of some rows that have the ``query_plan``'s features."""
+        """Yields the unfiltered candidates of some rows with ``offline_query_plan``'s features.
+
+        A row has none if its items to exclude are unknown.
+        """
+        if self.plan.exclude:
+            numbers = numbers[np.asarray(features[EXCLUDE_COUNT].is_valid())[numbers]]
         for start in range(0, len(numbers), _QUERY_BATCH):
             batch = numbers[start : start + _QUERY_BATCH]
             rows = features.take(batch)

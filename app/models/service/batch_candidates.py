@@ -23,15 +23,15 @@ from tondo.training.candidates.retriever import Retriever
 from tondo.training.package import Package
 from tondo.training.package.arrays import Ints
 from tondo.training.package.candidates.index import ItemIndex
-from tondo.training.package.candidates.plan import CandidatePlan
+from tondo.training.package.candidates.plan import EXCLUDE_COUNT, CandidatePlan
 from tondo.training.package.candidates.selection import QUERY
 from tondo.training.package.columns import output_types
 from tondo.training.package.towers import narrow_plan
 
 
 def user_plan(candidates: CandidatePlan) -> ServicePlan:
-    """Returns ``query_plan``, which here also requires the inputs that only the ranker reads."""
-    return query_inputs(candidates.plan, candidates.filled_columns, candidates.query_plan)
+    """Returns ``offline_query_plan``, and also requires the inputs that only the ranker reads."""
+    return query_inputs(candidates.plan, candidates.filled_columns, candidates.offline_query_plan)
 
 
 def join_candidates(
@@ -69,17 +69,29 @@ def join_candidates(
 
 def missing_user_warnings(users: Path, answered_count: int) -> Iterator[Finding]:
     """Reports the input rows that are not in the output, since they have no candidates."""
-    if (total := pq.read_metadata(users).num_rows) > answered_count:
+    total, unread = pq.read_metadata(users).num_rows, 0
+    if EXCLUDE_COUNT in pq.read_schema(users).names:
+        unread = pq.read_table(users, columns=[EXCLUDE_COUNT])[EXCLUDE_COUNT].null_count
+    if unread:
+        yield Finding(
+            "value-errors",
+            f"{unread:,} of {total:,} input rows get no items, because a list of the items to "
+            "exclude is an error",
+            "Correct the events that the list cannot be computed from.",
+            subject="exclude",
+        )
+    if empty := total - unread - answered_count:
         yield Finding(
             "row-selection",
-            f"No item was found for {total - answered_count:,} of {total:,} input rows",
+            f"No item was found for {empty:,} of {total:,} input rows",
             "Check their keys and times. For new users, add popular items to the candidates.",
         )
 
 
 def _pairs(retriever: Retriever, users: Path, advance: ProgressCallback) -> Iterator[pa.Table]:
     """Yields a few users' pairs at a time. ``QUERY`` is the user's row number in the file."""
-    features, total = [*output_types(retriever.plan.query_plan)], pq.read_metadata(users).num_rows
+    features = [*output_types(retriever.plan.offline_query_plan)]
+    total = pq.read_metadata(users).num_rows
 
     def with_users(rows: pa.Table, pairs: pa.Table, offset: int) -> pa.Table:
         numbers = pairs[QUERY].to_numpy()

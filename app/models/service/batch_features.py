@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
@@ -27,6 +27,7 @@ from tondo.features.offline.join import Join, JoinReport
 from tondo.features.offline.joining.external_events import external_ranges
 from tondo.features.offline.outputs import write_tables
 from tondo.training.gallery import ModelVersion
+from tondo.training.package.candidates.plan import EXCLUDE_COUNT
 
 _OWN_TIME = "__own_time"
 
@@ -47,6 +48,7 @@ class BatchJoin:
         plan = locate_plan(self.platform.lake(), plan)
         join = partial(self.join, snapshots=self.snapshots)
         report = join_for_model(join, plan, rows, out, self.time_column)
+        plan = replace(plan, outputs=tuple(o for o in plan.outputs if o.column != EXCLUDE_COUNT))
         findings = bad_value_remarks(plan, report.bad_values, report.rows)
         if plan.fingerprint not in self._checked_plans:  # items may be joined for many times
             self._checked_plans.add(plan.fingerprint)

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import hashlib
+import operator
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass
-from functools import cached_property
+from dataclasses import asdict, dataclass, replace
+from functools import cached_property, reduce
 from typing import Any
 
-from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.plan import OutputFeature, RequestPlan, ServicePlan
 from tondo.features.definitions.serial import from_data, to_canonical_json, to_data
-from tondo.features.definitions.views import FeatureView
-from tondo.features.language.expressions import Expr
+from tondo.features.definitions.views import FeatureView, RequestView
+from tondo.features.language.expressions import Expr, Ref
 from tondo.features.online.view_ids import index_id
 from tondo.features.values.dtypes import DType
 from tondo.training.package.towers import narrow_plan
+
+EXCLUDE_COUNT = "tondo_exclude__count"
+"""The column of ``offline_query_plan`` that is null if a list in ``exclude`` is an error."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +103,22 @@ class CandidatePlan:
         """What is read once for each request, before any item is known."""
         search = (*self.nearest.query, *self.filter_arguments) if self.nearest else ()
         return narrow_plan(self.plan, {*self.lists, *self.exclude, *search})
+
+    @cached_property
+    def offline_query_plan(self) -> ServicePlan:
+        """Adds ``EXCLUDE_COUNT``, since in a join an error looks like a user without events."""
+        plan = self.query_plan
+        lists = [each for each in plan.outputs if each.column in self.exclude]
+        if not lists:
+            return plan
+        role, _, name = EXCLUDE_COUNT.partition("__")
+        count = reduce(operator.add, (Ref(each.ref).length().fill_null(0) for each in lists))
+        schema = {f"@{each.ref}": each.dtype for each in lists} | {f"@{name}": "int"}
+        request = RequestPlan(
+            RequestView(role, {}, {name: count}), (name,), ((name, count),), schema
+        )
+        output = OutputFeature(EXCLUDE_COUNT, role, name, "int")
+        return replace(plan, requests=(*plan.requests, request), outputs=(*plan.outputs, output))
 
     @cached_property
     def filter_plan(self) -> ServicePlan:

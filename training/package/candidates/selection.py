@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 import numpy as np
@@ -22,13 +22,14 @@ def gather_candidates(
     features: Mapping[str, Any],
     index: ItemIndex | None = None,
     vector: Matrix | None = None,
+    also_exclude: Collection[Any] = (),
 ) -> dict[Any, float | None]:
     """Returns one query's items with their similarities: the nearest, and then each list.
 
-    ``features`` are the values of ``query_plan``. The caller must still check ``condition``.
-    Raises BadInput if there are too many.
+    ``features`` are the values of ``query_plan``. The caller must make sure that the lists in
+    ``exclude`` were read, and still check ``condition``. Raises BadInput if there are too many.
     """
-    exclude = {item for name in plan.exclude for item in features[name] or ()}
+    exclude = {item for name in plan.exclude for item in features[name] or ()}.union(also_exclude)
     items: dict[Any, float | None] = {}
     if plan.nearest and index is not None and vector is not None:
         arguments = [features[name] for name in plan.filter_arguments]

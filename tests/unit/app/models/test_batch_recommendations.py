@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from tests.support.app.bookshop import FAMILY, USERS, Bookshop, day, tables
+from tests.support.app.bookshop import DEFINITIONS, FAMILY, USERS, Bookshop, day, tables
 from tondo.app.cli import run
 from tondo.app.errors import BadInput
 from tondo.features.findings import TondoWarning
@@ -94,6 +94,24 @@ def test_warnings_cover_features_that_only_the_candidates_read(shop: Bookshop) -
     with pytest.warns(TondoWarning) as warnings:
         shop.store.predict_rows(MODEL, pa.table({"user_id": [999], "event_time": [day(50)]}), k=2)
     assert any("reader:vec" in str(each.message) for each in warnings)
+
+
+def test_only_users_whose_exclusions_are_an_error_get_no_items(tmp_path: Path) -> None:
+    """The list of an unknown user is null too, but excludes nothing."""
+    shop = Bookshop.create(tmp_path)
+    overflowing = 'f.last(col("item_id") + (col("item_id") // 1_000) * 2**62, k=2)'
+    definitions = shop.project / "definitions.py"
+    definitions.write_text(DEFINITIONS.replace('f.last(col("item_id"), k=2)', overflowing))
+    shop.store.apply(shop.project)
+    shop.store.train(FAMILY, local=True)
+    shop.store.ingest("book_sales", [{"user_id": 2, "item_id": 5_000, "shelf": [], "ts": day(79)}])
+    users = pa.table({"user_id": [1, 2, 999], "event_time": [day(80)] * 3})
+    with pytest.warns(TondoWarning) as warnings:
+        rows = shop.store.predict_rows(MODEL, users, k=2)
+    assert rows["user_id"].to_pylist() == [1, 1, 999, 999]
+    messages = " ".join(str(each.message) for each in warnings)
+    assert "1 of 3 input rows get no items" in messages
+    assert "tondo_exclude" not in messages
 
 
 def test_users_and_pairs_are_not_confused(shop: Bookshop) -> None:
