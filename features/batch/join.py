@@ -74,9 +74,9 @@ def _create_kernels(
         rows = events[view.view.source.name]
         available_times = to_micros_array(rows.column(view.view.source.available_at))
         if is_reused and has_only_latest_values(view):
-            yield LatestValueIndex(view, rows, available_times).features_as_of
+            yield LatestValueIndex(view, rows, available_times, plan.delay).features_as_of
         else:
-            yield partial(features_as_of, view, rows, known_from=available_times)
+            yield partial(features_as_of, view, rows, delay=plan.delay, known_from=available_times)
 
 
 @shared_calls()

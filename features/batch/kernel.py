@@ -65,18 +65,20 @@ def features_as_of(
     *,
     inclusive: bool = False,
     lag: int = 0,
+    delay: int = 0,
     known_from: Ints | None = None,
 ) -> PointInTimeFeatures:
     """Computes a view's features for each spine row (key columns and ``AS_OF_COLUMN``), in order.
 
     Rows with a null key or timestamp get null features. Values that fail to compute are null and
     flagged in ``errors``. With ``inclusive``, events at exactly the as-of time are included.
-    ``lag`` is the offset in µs from ``AS_OF_COLUMN`` to the row's own timestamp.
+    ``lag`` is the offset in µs from ``AS_OF_COLUMN`` to the row's own timestamp. Events count
+    ``delay`` µs after they arrive.
 
     ``known_from`` gives each event's arrival time in µs. If it is passed, the caller must already
     have removed malformed, late and duplicate events.
     """
-    events, known_from = _prepare_events(plan, events, known_from)
+    events, known_from = _prepare_events(plan, events, known_from, delay)
     spine_keys, times = _keys_and_times(plan, spine)
     has_query = _all_valid([*spine_keys, times])
     spine_codes, event_codes, entity_count = entity_codes(spine_keys, event_keys(plan.view, events))
@@ -129,8 +131,10 @@ class LatestValueIndex:
     """
 
     @shared_calls()
-    def __init__(self, plan: ViewPlan, events: pa.Table, known_from: Ints | None = None) -> None:
-        events, known_from = _prepare_events(plan, events, known_from)
+    def __init__(
+        self, plan: ViewPlan, events: pa.Table, known_from: Ints | None = None, delay: int = 0
+    ) -> None:
+        events, known_from = _prepare_events(plan, events, known_from, delay)
         events = with_previous(plan.view, events, plan.aggregations.values())
         keys = event_keys(plan.view, events)
         codes, _, entity_count = entity_codes(keys, [column[:0] for column in keys])
@@ -211,9 +215,9 @@ def compute_derived_feature(
 
 
 def _prepare_events(
-    plan: ViewPlan, events: pa.Table, known_from: Ints | None
+    plan: ViewPlan, events: pa.Table, known_from: Ints | None, delay: int
 ) -> tuple[pa.Table, Ints]:
-    """Returns the events that count, and their arrival times."""
+    """Returns the events that count, and their arrival times plus ``delay``."""
     source = plan.view.source
     # Columns that several steps read are combined once. Latest values are read one at a time.
     if has_only_latest_values(plan):
@@ -229,7 +233,7 @@ def _prepare_events(
         events = deduplicate_facts(events, plan.view)
     if known_from is None or source.has_facts:
         known_from = to_micros_array(events.column(source.available_at))
-    return match_retractions(plan.view, events, known_from)
+    return match_retractions(plan.view, events, known_from + delay if delay else known_from)
 
 
 def _keys_and_times(plan: ViewPlan, spine: pa.Table) -> tuple[list[pa.Array], pa.Array]:

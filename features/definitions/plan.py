@@ -179,6 +179,10 @@ class ServicePlan(Computed):
     of views that were pruned, because requests still have their fields, and ``unread_fields``
     and ``unread_ids`` the fields of pruned ``including_request()`` features. A model's plan has a
     ``grid`` if its features are read as of the latest of those times.
+
+    ``delay`` is the service's ``lag``: an event counts that long after it became available.
+    ``lag`` moves the time as of which aggregations are read, but not ``query_time()``. Labels use
+    it, and so do the stored plans of earlier releases.
     """
 
     name: str
@@ -195,6 +199,7 @@ class ServicePlan(Computed):
     unread_fields: Mapping[str, DType] = field(default_factory=FrozenMap)
     unread_ids: Mapping[str, DType] = field(default_factory=FrozenMap)
     grid: Grid | None = None
+    delay: int = 0
 
     def keys_of(self, role: str) -> list[ComputedKey]:
         """Returns the parts of a role's key that are computed."""

@@ -94,7 +94,7 @@ def resolve_service(library: Library, service: FeatureService) -> ServicePlan:
         max_staleness=service.max_staleness,
         on_stale=service.on_stale,
         clock=service.clock,
-        lag=service.lag,
+        delay=service.lag,
         defaults=defaults,
     )
     plan = replace(plan, computed_keys=tuple(_build_computed_keys(members, plan)))

@@ -45,7 +45,7 @@ from tondo.features.values.frozen import FrozenMap
 
 _OPTIONAL_FIELDS = frozenset(
     {"times", "dates", "decimal", "encoding", "at", "topic", "expect", "joins", "unread"}
-    | {"change_column", "grid", "unread_fields", "unread_ids"}
+    | {"change_column", "delay", "grid", "unread_fields", "unread_ids"}
     | {"sheet", "units", "read_as", "optional", "unique", "duplicates_within", "boundary"}
 )
 """Fields that are only stored if set, so that older definitions keep their stored form."""

@@ -464,7 +464,8 @@ class FeatureService(ByValue, SuggestsAttributes):
         on_stale: How to handle stale features: ``"default"`` or ``"error"``.
         clock: ``"wall"`` or ``"replay"``.
         defaults: Default values by ``view:feature``.
-        lag: A duration that offline joins subtract from each query time.
+        lag: How much later than their ``available_at`` events reach serving. Joins count them
+            that much later.
     """
 
     name: str

@@ -353,7 +353,7 @@ def _recompute_groups(
             )
             keys = key_table(view, spine, REQUEST_TIME_COLUMN, plan.lag)
             features = features_as_of(
-                view, counted_events, keys, lag=plan.lag, known_from=known_from
+                view, counted_events, keys, lag=plan.lag, delay=plan.delay, known_from=known_from
             )
             features = with_key_errors(view, features, keys)
             at_time[view.role].append(stored_features_table(plan, view, features))

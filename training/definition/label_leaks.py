@@ -44,7 +44,7 @@ def label_leaks(
         }
     for view_plan in plan.views:
         for name, aggregation in view_plan.aggregations.items():
-            ages = _earliest_ages(view_plan.view, aggregation, times)
+            ages = _earliest_ages(view_plan.view, aggregation, times, plan.delay)
             limit = (delay or spine.delay or 1) - plan.lag
             for column in sorted(
                 {labels[each] for each, age in ages if each in labels and age < limit}
@@ -75,7 +75,10 @@ def _request_leaks(plan: ServicePlan, columns: set[str]) -> Iterator[Finding]:
 
 
 def _earliest_ages(
-    view: FeatureView, aggregation: Aggregation, times: Mapping[TableColumn, tuple[int, int]]
+    view: FeatureView,
+    aggregation: Aggregation,
+    times: Mapping[TableColumn, tuple[int, int]],
+    delay: int = 0,
 ) -> Iterator[tuple[TableColumn, int]]:
     """Yields the columns that an aggregation reads, and how soon after their row's time (µs).
 
@@ -87,14 +90,16 @@ def _earliest_ages(
         names = [n for n in join.view.features if joined_column(join.role, n) in columns]
         for each in with_features(join.view, names).aggregations.values() if names else ():
             yield from (
-                (column, age + ending) for column, age in _earliest_ages(join.view, each, times)
+                (column, age + max(ending, delay))
+                for column, age in _earliest_ages(join.view, each, times)
             )
     happened, known = (
         time_origins(source, source.event_time),
         time_origins(source, source.available_at),
     )
     for time in times.keys() & known.keys():
-        age = max(known[time][0], happened.get(time, known[time])[0] + ending) - times[time][0]
+        counts_from = max(known[time][0] + delay, happened.get(time, known[time])[0] + ending)
+        age = counts_from - times[time][0]
         for column, distance in dependencies(source, columns - source.joined.keys()).items():
             if column.table == time.table:
                 yield column, age + distance

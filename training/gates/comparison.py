@@ -334,7 +334,7 @@ def join_champion_features(
             f"the features of service {champion_plan.name!r} have changed since the champion "
             "was trained"
         )
-    plan = replace(champion_plan, lag=candidate_plan.lag)
+    plan = replace(champion_plan, lag=candidate_plan.lag, delay=candidate_plan.delay)
     views = shared_views(candidate_plan, plan) if is_joined else set()
     outputs = {output.column for output in candidate_plan.outputs if output.view not in views}
     spine = rows.select([name for name in rows.column_names if name not in outputs])

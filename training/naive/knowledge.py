@@ -48,7 +48,7 @@ def label_history(
 ) -> LabelHistory:
     """Returns the history of labeled ``rows`` that became known at these times (UTC µs)."""
     spine, rules = model.spine, model.gates.naive
-    lag = rules.lag if rules and isinstance(rules.lag, int) else plan.lag
+    lag = rules.lag if rules and isinstance(rules.lag, int) else plan.lag + plan.delay
     columns = dict.fromkeys([spine.time, LABEL, *key_columns(entity_keys(model, plan))])
     min_age = int(lag) - spine.latest_known(0)
     return LabelHistory.from_rows(rows.select([*columns]), known_at, spine.time, min_age)

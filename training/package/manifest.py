@@ -23,12 +23,13 @@ from tondo.training.package.output_definitions import (
 )
 from tondo.training.package.python_functions import reject_functions
 
-SUPPORTED_FORMATS = (1, 2, 3, 4, 6, 7)
+SUPPORTED_FORMATS = (1, 2, 3, 4, 6, 7, 8)
 """The supported manifest formats.
 
 Format 2 adds multi-value outputs, categories and text, which earlier releases would misread. Format
 3 adds custom code and the catch-all category. Format 4 adds columns that read the keys of a map.
-Format 6 adds the grid of a forecast. Format 7 adds a ranker's candidates.
+Format 6 adds the grid of a forecast. Format 7 adds a ranker's candidates. Format 8 adds a plan's
+delay.
 """
 ADAPTER_FORMAT = 5
 """The format of a fine-tuned language model's package, which ``training.language`` reads."""
@@ -85,6 +86,10 @@ class Manifest:
         )
         return has_other_category or self.framework == "python"
 
+    @property
+    def _needs_format_8(self) -> bool:
+        return bool(self.plan.delay or self.full_plan.delay)
+
     def data(self) -> dict[str, Any]:
         """Serializes the manifest to JSON data for ``parse_manifest``."""
         is_numeric_only = all(
@@ -95,8 +100,9 @@ class Manifest:
         output_fields = {} if is_v1 else {"names": self.answer.names, "width": self.answer.width}
         reads_maps = any(gathered_keys(column.expr) for column in self.columns)
         format_number = 4 if reads_maps else 3 if self._needs_format_3 else 1 if is_v1 else 2
+        format_number = 7 if self.candidates else 6 if self.plan.grid else format_number
         data = {  # the digest depends on the key order
-            "format": 7 if self.candidates else 6 if self.plan.grid else format_number,
+            "format": 8 if self._needs_format_8 else format_number,
             **{name: getattr(self, name) for name in _STRING_FIELDS},
             "output": self.answer.kind,
             **output_fields,

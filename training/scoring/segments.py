@@ -57,7 +57,7 @@ def resolve_segment_plan(model: CanvasModel, plan: ServicePlan, library: Library
     refs = {ref for expr in external_segments(model, plan).values() for ref in feature_refs(expr)}
     refs -= {output.ref for output in plan.outputs}
     try:
-        return replace(resolve(library, ",".join(sorted(refs))), lag=plan.lag)
+        return replace(resolve(library, ",".join(sorted(refs))), lag=plan.lag, delay=plan.delay)
     except (BadInput, NotFound) as error:
         raise type(error)(f"the segments of {model.family}: {error.what}", error.hint) from None
 

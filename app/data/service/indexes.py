@@ -159,7 +159,7 @@ def update_index(
 
     def join(service: ServicePlan, rows: pa.Table) -> pa.Table:
         service = replace(
-            locate_plan(lake, service), lag=0
+            locate_plan(lake, service), lag=0, delay=0
         )  # like views, it has all before its cut
         return join_in_small_tasks(platform, service, rows, _TIME_COLUMN, waits_for_erasures=False)
 

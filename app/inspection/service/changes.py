@@ -54,6 +54,7 @@ def _feature_definitions(package: Package) -> dict[str, object]:
                 each.key_columns,
                 [fingerprint_data(key.expr) for key in plan.keys_of(each.role)],
                 plan.lag,
+                plan.delay,
             )
             for each in plan.views
         }

@@ -29,7 +29,7 @@ def describe_data_change(
     old_plan = load_version(platform, version.family, version.version)[1].plan
     changed = changed_outputs(old_plan, frame.plan)
     features = [output.column for output in frame.plan.outputs if output.column not in changed]
-    if old_plan.lag != frame.plan.lag:  # which moves every window
+    if (old_plan.lag, old_plan.delay) != (frame.plan.lag, frame.plan.delay):  # all features differ
         features = []
     columns = [*dict.fromkeys([model.spine.time, *model.split.columns, LABEL, *features])]
     try:

@@ -209,7 +209,7 @@ class ProjectComparison:
             reasons.append(
                 f"The project removes or changes the type of {names}, which {version.name} reads"
             )
-        if plan.lag != package.plan.lag:
+        if (plan.lag, plan.delay) != (package.plan.lag, package.plan.delay):
             reasons.append("The service's lag has changed, which affects only training")
         return select_outputs(plan, redefined), reasons
 

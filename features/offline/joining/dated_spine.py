@@ -127,7 +127,8 @@ def _read_first_events(
             source, view.key_inputs, lake, snapshots, dates.end, folder
         ):
             event_times = to_micros_array(events.column(source.event_time))
-            known_at = np.maximum(event_times, to_micros_array(events.column(source.available_at)))
+            arrivals = to_micros_array(events.column(source.available_at)) + plan.delay
+            known_at = np.maximum(event_times, arrivals)
             table = pa.table(event_keys(view, events), list(keys))
             table = table.append_column(_KNOWN_AT_COLUMN, pa.array(known_at))
             if dates.step is None and has_events:

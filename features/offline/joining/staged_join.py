@@ -230,8 +230,10 @@ def join_bucket(task: BucketRange) -> BadValueCounts:
         span = (task.share.start, task.share.end)
         spines = [filter_time_range(spine, AS_OF_COLUMN, *span) for spine in spines]
     spine = pa.concat_tables(spines).combine_chunks()
-    keys, lag = spine.drop_columns([ROW_COLUMN]), job.plan.lag
-    features = features_as_of(view, read_task_events(task), keys, inclusive=job.inclusive, lag=lag)
+    keys, plan = spine.drop_columns([ROW_COLUMN]), job.plan
+    features = features_as_of(
+        view, read_task_events(task), keys, inclusive=job.inclusive, lag=plan.lag, delay=plan.delay
+    )
     features = with_key_errors(view, features, keys)
     results = stored_features_table(job.plan, view, features).append_column(
         ROW_COLUMN, spine.column(ROW_COLUMN)

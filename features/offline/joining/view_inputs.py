@@ -67,6 +67,8 @@ def without_views(plan: ServicePlan, views: Collection[str]) -> ServicePlan:
 
 def _direct_inputs(plan: ServicePlan, name: str) -> ViewInputs:
     parts: list[object] = [plan.lag, *(each for each in plan.outputs if each.view == name)]
+    if plan.delay:  # the other plans keep their digests
+        parts.append(plan.delay)
     if view := next((view for view in plan.views if view.role == name), None):
         keys, lookups = plan.keys_of(name), find_lookups(plan, view)
         parts += [view, *keys, *lookups, *(lookup.key for lookup in lookups.values())]

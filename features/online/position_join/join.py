@@ -89,7 +89,8 @@ class PositionJoin:
         position_roles: Mapping[str, str],
         folder: Path,
     ) -> None:
-        self._plan, self._lag = replace(plan, lag=0), plan.lag  # serving does not shift windows
+        # Serving does not shift windows.
+        self._plan, self._lag = replace(plan, lag=0), plan.lag + plan.delay
         self._parts, self._position_roles, self._folder = parts, position_roles, folder
         self._tasks: dict[str, list[_Task]] = {}
 

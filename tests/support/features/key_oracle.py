@@ -53,7 +53,7 @@ def service_answers(
             return dict.fromkeys(view.features, ERROR)
         plan = ViewPlan.from_view(role, view, view.entity.keys, tuple(view.features))
         events = rows_of(view.source, sources)
-        return answer(plan, events, [value for value, _ in key], q, inclusive, service.lag)
+        return answer(plan, events, [value for value, _ in key], q, inclusive, delay=service.lag)
 
     def feature(role: str, name: str) -> Answer:
         return look_up(role)[name] if role in roles else evaluate(requests[role].features[name])

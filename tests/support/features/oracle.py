@@ -41,7 +41,8 @@ def joined(
     answers: dict[str, Answer] = {}
     for view in plan.views:
         key = [row[column] for column in view.key_columns]
-        found = answer(view, rows_of(view.view.source, sources), key, q, inclusive, plan.lag, row)
+        events = rows_of(view.view.source, sources)
+        found = answer(view, events, key, q, inclusive, plan.lag, row, plan.delay)
         answers |= {f"{view.role}:{name}": value for name, value in found.items()}
     for request in plan.requests:
         for name, expr in request.derived:
@@ -90,20 +91,23 @@ def answer(
     inclusive: bool = False,
     lag: int = 0,
     request: Row | None = None,
+    delay: int = 0,
 ) -> dict[str, Answer]:
     """Every aggregation and derived feature of a plan; times are UTC µs, ``key`` in key order.
 
-    Aggregations are as of ``lag`` µs before q; decay and derived features use q itself.
+    Aggregations are as of ``lag`` µs before q; decay and derived features use q itself. An event
+    is known ``delay`` µs after its available_at.
     """
     if q is None or any(part is None for part in key):
         return dict.fromkeys((*plan.aggregations, *(n for n, _ in plan.derived)), NULL)
     events = [row for row in counting(plan, rows) if _key(plan, row) == tuple(key)]
     events = link_events(plan.view, events)
     seen = q - lag
-    events = _without_cancelled(plan, [row for row in events if _known(plan, row, seen, inclusive)])
+    known = [row for row in events if _known(plan, row, seen, inclusive, delay)]
+    events = _without_cancelled(plan, known)
     answers = {
         name: _aggregate(
-            plan, a, with_request(plan, a, events, key, request or {}, seen, lag), seen, lag
+            plan, a, with_request(plan, a, events, key, request or {}, seen, lag, delay), seen, lag
         )
         for name, a in plan.aggregations.items()
     }
@@ -168,9 +172,9 @@ def _id(plan: ViewPlan, row: Row) -> tuple[Any, ...]:
     return tuple(row[name] for name in plan.view.source.id_columns)
 
 
-def _known(plan: ViewPlan, row: Row, q: int, inclusive: bool) -> bool:
+def _known(plan: ViewPlan, row: Row, q: int, inclusive: bool, delay: int = 0) -> bool:
     source = plan.view.source
-    latest = max(row[source.event_time], row[source.available_at])
+    latest = max(row[source.event_time], row[source.available_at] + delay)
     return bool(latest <= q if inclusive else latest < q)
 
 

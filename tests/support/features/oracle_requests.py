@@ -23,6 +23,7 @@ def with_request(
     request: Row,
     q: int,
     lag: int = 0,
+    delay: int = 0,
 ) -> list[Row]:
     """The events that count at q, and the request (at q + lag) if the aggregation includes it."""
     if not spec.includes_request:
@@ -34,7 +35,7 @@ def with_request(
     candidates = events if spec.window is None else in_time_window(plan, spec, events, q)
     names: Sequence[str] = source.id_columns
     if not names or any(request_event[name] is None for name in names):
-        candidates = [row for row in candidates if max(row[name] for name in times) == q]
+        candidates = [row for row in candidates if max(row[times[0]], row[times[1]] + delay) == q]
         including = [each for each in plan.view.aggregations.values() if each.includes_request]
         names = [name for name in own_columns(*including) if name in request and name not in times]
     if any(

@@ -98,7 +98,7 @@ def test_rows_equal_a_slow_reference(seed: int, tmp_path: Path) -> None:
             continue
         ids.add(event["id"])
         for q in range(20_000, 60_000, 5_000) if has_step else [60_000]:
-            since = max(event["at"], event["known"]) + lag
+            since = max(event["at"], event["known"] + lag)
             if (since < q or (inclusive and since == q)) and (has_step or event["at"] >= 20_000):
                 expected.add((event["k"], q))
 
