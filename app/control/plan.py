@@ -24,6 +24,7 @@ from tondo.app.catalog.results import (
 from tondo.app.catalog.visibility import Visibility, format_dependents
 from tondo.app.control.consequences import ImpactAnalyzer
 from tondo.app.control.plan_checks import PLAN_CHECKS, PlannedState
+from tondo.app.control.source_checks import check_new_sources
 from tondo.app.control.warnings.units import UnitChecker
 from tondo.app.deployments.policy.checks import (
     check_experiments,
@@ -159,6 +160,7 @@ def plan(
         impact=consequences,
         units=unit_check,
     )
+    check_new_sources(applied_by_address, state.changed)
     # One that has lost its rights is refused when it runs, and does not block other changes.
     check_stored_automation(state.changed, new_resources)
     return Plan(tuple(changes), tuple(writes), tuple(run_checks(PLAN_CHECKS, state)))

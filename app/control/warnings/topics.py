@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+from tondo.app.control.source_checks import SPLIT_IDS, splits_ids
 from tondo.features.definitions.nested import features_with
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
@@ -24,16 +25,11 @@ def topic_warnings(definition: object) -> Iterator[Finding]:
 
 def _event_id_warnings(source: Source) -> Iterator[Finding]:
     id_columns = set(source.id_columns)
-    if (
-        id_columns
-        and source.partitions > 1
-        and id_columns.isdisjoint({"kafka.key", "kafka.partition"})
-    ):
+    if splits_ids(source):  # only an earlier release applied such a source
         yield Finding(
             "topic-event-id",
-            f"source {source.name}: duplicate event_id values in different topic partitions "
-            "are counted twice online until the next materialization",
-            "Unless duplicates always have the same Kafka key, use partitions=1",
+            f"source {source.name}: {SPLIT_IDS}",
+            "Read the topic with a new source that has partitions=1",
             subject=source.name,
         )
     if "kafka.offset" in id_columns and "kafka.partition" not in id_columns:

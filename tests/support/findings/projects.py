@@ -95,7 +95,9 @@ def request_counted_twice(lab):
 
 @case
 def topic_event_id(lab):
-    lab.plan(source=f"stream='kafka://127.0.0.1:1/t', event_id='s', partitions={lab(2, 1)}")
+    ids = ["kafka.offset", *lab([], ["kafka.partition"])]
+    schema = f"schema | dict.fromkeys({ids}, int)"
+    lab.plan(source=f"stream='kafka://127.0.0.1:1/t', event_id={ids}, schema={schema}")
 
 
 @case
