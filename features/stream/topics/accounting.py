@@ -19,6 +19,7 @@ from tondo.features.stream.topics.history import TopicHistory
 from tondo.features.stream.topics.missing_fields import track_missing_fields
 from tondo.features.stream.topics.offsets import Stopped, message_fingerprint
 from tondo.features.stream.topics.progress import FeedProgress, PartitionCursor
+from tondo.features.stream.topics.redeliveries import CHANGE_FIELD, RecentChanges
 
 MAX_CONSECUTIVE_INVALID = 100
 Row = dict[str, Any]
@@ -38,13 +39,20 @@ class MessageAccounting:
 
     def __init__(self, converter: MessageConverter, history: TopicHistory) -> None:
         self._conversion, self._history, self._source = converter, history, history.source
+        self.changes = RecentChanges()
 
-    def convert(self, messages: Sequence[KafkaMessage], *, is_history: bool) -> list[list[Row]]:
+    def convert(
+        self, messages: Sequence[KafkaMessage], *, is_history: bool, is_replay: bool = False
+    ) -> list[list[Row]]:
         """Converts each message to rows. An invalid message yields one row with an error field.
 
-        A message of an erased entity yields none, like a tombstone.
+        A redelivered change or a message of an erased entity yields none, like a tombstone.
         """
         rows_by_message, source = self._conversion(messages), self._source
+        for message, images in zip(messages, rows_by_message, strict=True):
+            change = images[0].pop(CHANGE_FIELD, None) if images else None
+            if change and not is_replay and self.changes.is_redelivered(change, message):
+                images.clear()
         self._drop_erased_rows(messages, rows_by_message)
         has_limits = source.lateness is not None or source.available_at != APPENDED_AT_COLUMN
         # The two images of an update are judged separately later, and cannot be replayed alone.
@@ -77,8 +85,10 @@ class MessageAccounting:
             partition, offset = message.partition, message.offset
             cursor = progress.cursors[partition]
             if offset < cursor.next:
-                if message_fingerprint(message) == cursor.last:
-                    continue  # it was read again to verify it
+                if cursor.last and (
+                    offset < cursor.last[0] or message_fingerprint(message) == cursor.last
+                ):
+                    continue  # it was read again to remember its change, or to verify it
                 cursor.rewound = f"now has a different message at offset {offset}"
                 break
             if not (stored_dead_letters and (partition, offset) in stored_dead_letters):

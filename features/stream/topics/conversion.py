@@ -17,6 +17,7 @@ from tondo.features.stream.topics.columns import ColumnExtractor
 from tondo.features.stream.topics.decoding import Decode, Headers
 from tondo.features.stream.topics.keys import decode_key
 from tondo.features.stream.topics.logical import Encoding, InvalidValue, Micros
+from tondo.features.stream.topics.redeliveries import CHANGE_FIELD, change_id
 
 _METADATA_FIELD = "kafka"
 _NO_TIME_HINT = "Set event_time= to a field that is present in every message."
@@ -104,11 +105,13 @@ class MessageConverter:
                 raise BadInput(f"the message value must be an object, got {type(value).__name__}")
             if "__deleted" in value or "__op" in value:
                 rows, problem = self._change_unpacker.extract_flattened_rows(value)
-                return rows, None, problem
+                return _with_change_id(rows, change_id(value, message.key)), None, problem
             if "op" not in value or not self._change_unpacker.is_change_event(value):
                 return [value], None, None
             keys = partial(self._key_columns, message)
+            change = change_id(value, message.key)  # before the unpacker adds types to it
             rows, problem = self._change_unpacker.rows(value, encoding.defaults, keys)
+            rows = _with_change_id(rows, change)
             return rows, (None if connector_type(value) == "mongodb" else encoding), problem
         except Unavailable:
             raise
@@ -159,9 +162,17 @@ class MessageConverter:
         for row, record in zip(rows, records, strict=True):
             if SNAPSHOT_FIELD in record:
                 row[SNAPSHOT_FIELD] = str(record[SNAPSHOT_FIELD])
+            if type(record.get(CHANGE_FIELD)) is bytes:
+                row[CHANGE_FIELD] = record[CHANGE_FIELD]
             if row.get(event_time) is None:
                 row.setdefault(PROBLEM_FIELD, _format_reason(f"no {event_time}", _NO_TIME_HINT))
         return rows
+
+
+def _with_change_id(rows: list[Row], change: bytes | None) -> list[Row]:
+    if rows and change is not None:
+        rows[0][CHANGE_FIELD] = change
+    return rows
 
 
 def _has_field(record: Row, name: str) -> bool:

@@ -218,6 +218,9 @@ class TopicFeed:
     ) -> int:
         progress, self._buffered_messages = deepcopy(self._progress), []
         batch = self._accounting.take(messages, progress)
+        if self._accounting.changes.needs_earlier_messages:
+            self._is_connected = False
+            return 0
         if progress.replay_from is not None:
             self._is_connected = False  # the rest of the messages is read again after the replay
         elif not (batch.stop or any(cursor.rewound for cursor in progress.cursors.values())):
@@ -245,7 +248,7 @@ class TopicFeed:
         """Copies the messages that are now valid, and returns the remaining failure reasons."""
         progress, batch, numbers, reasons = deepcopy(self._progress), FeedBatch(), [], []
         rows_by_message = self._accounting.convert(
-            [*page.values()], is_history=not progress.has_history
+            [*page.values()], is_history=not progress.has_history, is_replay=True
         )
         for number, rows in zip(page, rows_by_message, strict=True):
             if rows and PROBLEM_FIELD in rows[0]:
@@ -292,10 +295,11 @@ class TopicFeed:
             if not lake_progress.has_history or lake_progress.topic != progress.topic:
                 self._history.add([], [], progress)  # the source has another table or topic
         offsets.require_continuity(self._source, progress, self._topic_info[0])
-        start_positions = progress.positions
+        start_positions, changes = progress.positions, self._accounting.changes
+        changes.restart(len(start_positions))
         for partition, cursor in progress.cursors.items():
-            if cursor.last and cursor.last[0] >= offset_ranges[partition][0]:
-                start_positions[partition] = cursor.last[0]
+            if cursor.last and cursor.last[0] >= (first_offset := offset_ranges[partition][0]):
+                start_positions[partition] = max(first_offset, cursor.last[0] - changes.lookback)
         self._reader.go_to(start_positions)
         self._buffered_messages, self._start_positions, self._is_connected = (
             [],
