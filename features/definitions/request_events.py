@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.language.expressions import Call, Col, Expr
+from tondo.features.language.expressions import Call, Col, Expr, Lit
 from tondo.features.language.previous import (
     is_previous,
     newest_value,
@@ -18,9 +18,16 @@ from tondo.features.language.previous import (
 if TYPE_CHECKING:
     from tondo.features.definitions.sources import Source
 
+RECENT_EVENTS = "#recent"
+"""The name of the stored aggregation that recognizes a request whose event is already known.
+
+Each event is a text: a hash of each of the ``compared_columns``, then ``ID_MARK`` and its id.
+"""
 RECENT_IDS = "#ids"
-"""The name of the stored aggregation that recognizes a request whose event is already known."""
-MAX_RECENT_IDS = 64
+"""What release 1.0 stored in its place: only the ids."""
+ID_MARK = "="
+MAX_RECENT_EVENTS, _MAX_RECENT_IDS = 256, 64
+_HASH_BUCKETS = 10**7
 
 
 def check_request_event(aggregation: Aggregation, source: Source) -> None:
@@ -85,23 +92,52 @@ def previous_aggregations(source: Source, columns: Iterable[str]) -> dict[str, A
 
 
 def supporting_aggregations(
-    source: Source, aggregations: Iterable[Aggregation]
+    source: Source, aggregations: Iterable[Aggregation], *, only_ids: bool = False
 ) -> dict[str, Aggregation]:
-    """Returns what a view must store, besides its own aggregations, to include requests."""
+    """Returns what a view must store, besides its own aggregations, to include requests.
+
+    ``only_ids`` returns what release 1.0 stored.
+    """
     including = [each for each in aggregations if each.includes_request]
     stored = previous_aggregations(source, previous_columns(source, including))
-    if including and source.id_columns:
-        stored[RECENT_IDS] = Aggregation("last", id_text(source), k=MAX_RECENT_IDS)
+    if including and only_ids and source.id_columns:
+        stored[RECENT_IDS] = Aggregation("last", id_text(source), k=_MAX_RECENT_IDS)
+    elif not only_ids and remembers_events(source, including):
+        text = (ID_MARK + id_text(source)).fill_null("") if source.id_columns else Lit("", "str")
+        for name in reversed(compared_columns(source, including)):
+            text = column_hash(source, name) + "," + text
+        stored[RECENT_EVENTS] = Aggregation("last", text, k=MAX_RECENT_EVENTS)
     return stored
+
+
+def remembers_events(source: Source, aggregations: Iterable[Aggregation]) -> bool:
+    """Whether a view includes requests whose events can have been stored first."""
+    is_included = any(each.includes_request for each in aggregations)
+    return is_included and bool(source.id_columns or source.stream)
+
+
+def compared_columns(source: Source, aggregations: Iterable[Aggregation]) -> list[str]:
+    """Returns the columns that can tell a request without an id from a stored event."""
+    names = {*own_columns(*(each for each in aggregations if each.includes_request))}
+    names -= {source.event_time, source.available_at}
+    return sorted(name for name in names if "<" not in source.columns[name])
+
+
+def column_hash(source: Source, name: str) -> Expr:
+    """Returns a short text that is equal for equal values of a scalar column."""
+    return _as_text(source, name).fill_null("").hash_bucket(_HASH_BUCKETS).cast(str)
 
 
 def id_text(source: Source) -> Expr:
     """Returns an event's id as one string, which is null if any part of the id is."""
-    columns = [
-        Col(name).cast(int) if source.columns[name] == "time" else Col(name)
-        for name in source.id_columns
-    ]
-    *others, text = (column.cast(str) for column in columns)
+    *others, text = (_as_text(source, name) for name in source.id_columns)
     for part in others:
         text = part.length().cast(str) + ":" + part + text
     return text
+
+
+def _as_text(source: Source, name: str) -> Expr:
+    column, dtype = Col(name), source.columns[name]
+    if dtype == "float":
+        return (column + 0.0).cast(str)  # turns −0.0 into 0.0
+    return (column.cast(int) if dtype == "time" else column).cast(str)

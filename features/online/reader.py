@@ -521,7 +521,7 @@ class FeatureReader:
         positions: dict[str, Position] = {}
         tiers: dict[str, tuple[str, int]] = {}
         idle_times: dict[int, int] = {}
-        overdue_mask = late_mask = snapshot_mask = 0
+        overdue_mask = late_mask = snapshot_mask = ambiguous_mask = 0
         for view_index, (view, (entry, origin)) in enumerate(
             zip(self._views, entries, strict=True)
         ):
@@ -535,6 +535,8 @@ class FeatureReader:
                 continue
             tiers[view.role] = _tier_name(entry, origin), _entry_age_us(entry, now)
             overdue_mask |= (origin is TIER_EXPIRED_CACHE) << view_index
+            if view.includes_request and view.may_count_twice(entry, row, effective_time):
+                ambiguous_mask |= 1 << view_index
             age = effective_time - entry.through
             if age > self._freshness_limits[view_index]:
                 late_mask |= self._exceeds_max_staleness(entry, effective_time) << view_index
@@ -548,6 +550,8 @@ class FeatureReader:
             )
         else:
             substitutes = self._no_substitutes.copy()
+        if ambiguous_mask:
+            self._fallback_policy.mark_ambiguous(states, substitutes, ambiguous_mask)
         return Served(
             outputs, states, substitutes, positions, effective_time, tiers, False, overdue_mask > 0
         )

@@ -32,7 +32,7 @@ class Served:
     Attributes:
         values: The feature values.
         states: ``value``, ``empty``, ``absent``, ``expired`` or ``error`` for each value.
-        substitutes: ``none``, ``stale``, ``default`` or ``snapshot`` for each value.
+        substitutes: ``none``, ``stale``, ``ambiguous``, ``default`` or ``snapshot``.
         positions: Each view's position, by role.
         at: The query time (UTC µs), advanced past the newest head event if necessary.
         tiers: The cache or store that served each role, and the data's age in µs.

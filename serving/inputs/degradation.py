@@ -1,8 +1,8 @@
 """Describes how degraded a prediction is, and which features are affected.
 
-Level 0: no degradation. Level 1: some values are stale. Level 2: some are defaults or could not be
-computed. Level 3: some come from a precomputed snapshot. Level 4: the model failed and its fallback
-was used.
+Level 0: no degradation. Level 1: some values are stale, or may count the request twice. Level 2:
+some are defaults or could not be computed. Level 3: some come from a precomputed snapshot. Level 4:
+the model failed and its fallback was used.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from tondo.features.online.blocks import ServedBlock
 from tondo.serving.inputs.plan import format_rfc3339
 from tondo.serving.results import PredictionDegradation
 
-_LEVEL_BY_PROBLEM = {"stale": 1, "default": 2, "missing": 2, "snapshot": 3}
+_LEVEL_BY_PROBLEM = {"stale": 1, "ambiguous": 1, "default": 2, "missing": 2, "snapshot": 3}
 
 
 @dataclass(frozen=True, slots=True)

@@ -152,8 +152,8 @@ def _option_problems(definition: object) -> Iterator[Finding]:
     if isinstance(definition, FeatureView) and _may_count_requests_twice(definition):
         yield Finding(
             "request-counted-twice",
-            "including_request() counts an event twice if it is streamed before its request "
-            "arrives",
+            "including_request() cannot tell a request from a streamed event with the same "
+            "values, and degrades its response",
             f"Set event_id= on source {definition.source.name}, and send that column with "
             "each request.",
         )

@@ -168,7 +168,7 @@ class IncrementalLoad:
         if summary is None or not self._base.layout:
             raise FullLoadRequired("the current version was written by an earlier release")
         if self._base.layout != self._version.layout:
-            raise FullLoadRequired("the view's features were reordered")
+            raise FullLoadRequired("the view's features were reordered, or Tondo was upgraded")
         if summary.has_erasures:
             raise FullLoadRequired("an erasure removed entities from the current version")
         if summary.recipe.partition(" ")[0] != tail_recipe(self._view):

@@ -47,7 +47,7 @@ class CachedEntity:
         row: The values most recently computed from the cells. It is replaced, never modified.
         read_number: Orders reads by their start, since they can finish in any order.
         partials: What a request is added to: the query times for which it is valid, the partial
-            aggregates, and the newest event's columns.
+            aggregates, the newest event's columns, and the recent events.
     """
 
     blobs: tuple[bytes, ...]
@@ -62,7 +62,7 @@ class CachedEntity:
     opened: tuple[OpenCell, ...] = ()
     row: FinishedRow | None = None
     read_number: int = 0
-    partials: tuple[int, int, list[Any], Mapping[str, Any]] | None = None
+    partials: tuple[int, int, list[Any], Mapping[str, Any], Any] | None = None
     expires: int = 0
 
     @property

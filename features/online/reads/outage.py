@@ -129,6 +129,12 @@ class FallbackPolicy:
             substitutes.append(substitute)
         return substitutes
 
+    def mark_ambiguous(self, states: list[str], substitutes: list[str], views: int) -> None:
+        """Marks the outputs of ``views`` (a bitmask), which may count the request twice."""
+        for index, (_, view_mask) in enumerate(self._outputs):
+            if view_mask & views and states[index] != "error" and substitutes[index] == "none":
+                substitutes[index] = "ambiguous"
+
     def stored_outputs(self) -> list[bool]:
         """Returns, for each output, whether it depends on the online store."""
         return [bool(view_mask) for _, view_mask in self._outputs]

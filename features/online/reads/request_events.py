@@ -17,18 +17,17 @@ from tondo.features.algebra.state import NEVER, newest_event_time
 from tondo.features.algebra.values import finish_partial, merge_partials
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.request_events import (
-    RECENT_IDS,
-    id_text,
     own_columns,
     previous_columns,
     previous_names,
 )
 from tondo.features.errors import DamagedData, ValueStateError
-from tondo.features.language.compile_row import RowFunction, compile_row
+from tondo.features.language.compile_row import compile_row
 from tondo.features.language.expressions import Col, Expr
 from tondo.features.language.previous import hidden_column
 from tondo.features.online.reads.cache import CachedEntity
 from tondo.features.online.reads.derived import DerivedEvaluator, Row
+from tondo.features.online.reads.recent_events import RecentEvents, RequestMatcher
 from tondo.features.online.reads.views import ViewReader, request_dependents
 from tondo.features.values.dtypes import DType, is_list, to_arrow
 from tondo.features.values.windows import window_start
@@ -63,10 +62,8 @@ class RequestEventReader(ViewReader):
         ]
         places = (self.slots.places[self.slots.index_by_name[name]] for name in aggregations)
         self._member_count = 1 + max(member for _, member in places)
-        self._recent_ids = None
-        if source.id_columns:
-            read_id = compile_row(id_text(source), schema)
-            self._recent_ids = _RecentIds(slots[RECENT_IDS], read_id)
+        self._matcher = RequestMatcher(plan)
+        self._windows = {(slot.window, slot.hop or 1) for _, slot, _ in self._included}
         self._dependents = [
             (positions[name], DerivedEvaluator(expr, plan.schema, positions))
             for name, expr in request_dependents(plan).items()
@@ -79,16 +76,37 @@ class RequestEventReader(ViewReader):
     def with_request(
         self, values: list[ValueAndState], entry: CachedEntity, row: Row, as_of: int, now: int
     ) -> list[ValueAndState]:
-        if values is self.unknown:
-            return values
+        return self._add_request(values, entry, row, as_of, now)[0]
+
+    def may_count_twice(self, entry: CachedEntity, row: Row, now: int) -> bool:
+        if now <= entry.floor:
+            return False
         event = {column: row.get(field) for column, field in self._fields.items()}
         try:
-            stored_at = (
-                None if self._recent_ids is None else self._recent_ids.find(entry, event, now)
-            )
-            partials, previous_event = self._stored_state(entry, as_of)
+            return self._match(self._stored_state(entry, now)[2], event, now)[1]
         except DamagedData:
-            return self.unknown
+            return False  # the values are errors
+
+    def _values_with_request(self, entry: CachedEntity, row: Row, now: int) -> list[ValueAndState]:
+        values, is_ambiguous = self._add_request(self.values(entry, now), entry, row, now, now)
+        return self.unknown if is_ambiguous else values  # C leaves errors to Python, which marks it
+
+    def _match(self, recent: RecentEvents, event: Row, as_of: int) -> tuple[int | None, bool]:
+        starts = [NEVER if w is None else window_start(as_of, w, hop) for w, hop in self._windows]
+        return self._matcher.match(recent, event, min(starts), as_of)
+
+    def _add_request(
+        self, values: list[ValueAndState], entry: CachedEntity, row: Row, as_of: int, now: int
+    ) -> tuple[list[ValueAndState], bool]:
+        """Returns the values with the request, and whether they may count it twice."""
+        if values is self.unknown:
+            return values, False
+        event = {column: row.get(field) for column, field in self._fields.items()}
+        try:
+            partials, previous_event, recent = self._stored_state(entry, as_of)
+            stored_at, is_ambiguous = self._match(recent, event, as_of)
+        except DamagedData:
+            return self.unknown, False
         event.update(previous_event)
         for name in self._time_columns:
             event[name] = now
@@ -108,13 +126,15 @@ class RequestEventReader(ViewReader):
             values[position] = (slot.decay(result, now) if slot.decay else result), state
         for position, evaluator in self._dependents:
             values[position] = evaluator.value(values, {}, now)
-        return values
+        return values, is_ambiguous
 
-    def _stored_state(self, entry: CachedEntity, query_time: int) -> tuple[list[Partial], Row]:
-        """Returns the partials without the request, and the columns of the event before it."""
+    def _stored_state(
+        self, entry: CachedEntity, query_time: int
+    ) -> tuple[list[Partial], Row, RecentEvents]:
+        """Returns the partials without the request, the event before it, and the recent events."""
         row, cached = entry.row, entry.partials
         if cached is not None and cached[0] <= query_time < cached[1]:
-            return cached[2], cached[3]
+            return cached[2:]
 
         def finish(slot: CompiledAggregation) -> Any:
             return slot.algebra.finish(_read_partial(slot, entry, query_time))
@@ -125,30 +145,10 @@ class RequestEventReader(ViewReader):
             column: None if finish(null_slot) else finish(value_slot)
             for column, value_slot, null_slot in self._previous_columns
         }
+        state = partials, previous_event, RecentEvents(entry, query_time)
         if row is not None and row.begins <= query_time < row.ends:
-            entry.partials = row.begins, row.ends, partials, previous_event
-        return partials, previous_event
-
-
-class _RecentIds:
-    """Looks for a request's id among an entity's newest events."""
-
-    def __init__(self, slot: CompiledAggregation, read_id: RowFunction) -> None:
-        self._slot, self._read_id = slot, read_id
-
-    def find(self, entry: CachedEntity, event: Row, query_time: int) -> int | None:
-        """Returns the event time (µs) of the stored event with this event's id, if there is one."""
-        text = self._read_id(event, 0)
-        if text is None or not entry.cells:
-            return None
-        # Searching the bytes is far cheaper than decoding them, and most requests are new.
-        encoded, slots = text.encode(errors="replace"), entry.cells[0].slots
-        group, _ = slots.places[slots.index_by_name[RECENT_IDS]]
-        if not any(cell.waiting or encoded in cell.block(group) for cell in entry.cells):
-            return None
-        partial = _read_partial(self._slot, entry, query_time)
-        events = partial[1] if self._slot.can_fail else partial
-        return next((time for time, _, _, stored_id in events if stored_id == text), None)
+            entry.partials = row.begins, row.ends, *state
+        return state
 
 
 def _read_partial(

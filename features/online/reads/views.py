@@ -210,6 +210,10 @@ class ViewReader:
         """Adds a request at ``now`` to the values at ``as_of`` (µs), if ``includes_request``."""
         return values
 
+    def may_count_twice(self, entry: CachedEntity, row: Row, now: int) -> bool:
+        """Whether an included request cannot be told from one of the entity's stored events."""
+        return False
+
     def _cache_partials(self, count: int) -> None:
         """Allows for ``count`` decoded partials in the size of each cache entry."""
         self._row_bytes += _PARTIAL_BYTES * count

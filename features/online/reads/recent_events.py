@@ -1,0 +1,119 @@
+"""Looks for a request's own event among an entity's newest stored events."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cached_property
+from typing import NamedTuple
+
+from tondo.features.algebra.state import NEVER
+from tondo.features.algebra.values import merge_partials
+from tondo.features.definitions.plan import ViewPlan
+from tondo.features.definitions.request_events import (
+    ID_MARK,
+    RECENT_EVENTS,
+    RECENT_IDS,
+    column_hash,
+    compared_columns,
+    id_text,
+    own_columns,
+)
+from tondo.features.durations import MINUTE
+from tondo.features.language.compile_row import compile_row
+from tondo.features.online.reads.cache import CachedEntity
+from tondo.features.online.reads.derived import Row
+
+REQUEST_DELAY_US = 10 * MINUTE
+"""How long a stored event that cannot be compared with a request may still be that request's."""
+
+
+class StoredEvent(NamedTuple):
+    """What is remembered of an event. Times are in UTC µs."""
+
+    time: int
+    available_at: int
+    hashes: Sequence[str]
+    id: str | None
+
+
+class RecentEvents:
+    """An entity's newest events at a query time, which are decoded when they are first needed."""
+
+    def __init__(self, entry: CachedEntity, query_time: int) -> None:
+        self._cells, self._query_time = entry.cells, query_time
+        indexes = self._cells[0].slots.index_by_name if self._cells else {}
+        self._index = indexes.get(RECENT_EVENTS, indexes.get(RECENT_IDS))
+
+    @cached_property
+    def events(self) -> list[StoredEvent]:
+        """The events, newest first. Raises DamagedData."""
+        if self._index is None:
+            return []
+        slot = self._cells[0].slots[self._index]
+        partial = merge_partials(self._index, slot, self._cells, self._query_time, None)[0]
+        events = []
+        for time, available_at, _, text in partial[1] if slot.can_fail else partial:
+            if slot.name == RECENT_IDS:
+                text = ID_MARK + text
+            hashes, has_id, event_id = text.partition(ID_MARK)
+            stored_id = event_id if has_id else None
+            events.append(StoredEvent(time, available_at, hashes.split(",")[:-1], stored_id))
+        return events
+
+    @cached_property
+    def last_before_forgotten(self) -> StoredEvent | None:
+        """The oldest event, if there may be older ones. Raises DamagedData."""
+        if self._index is None:
+            return None
+        slots = self._cells[0].slots
+        limit, (group, _) = slots[self._index].spec.k or 0, slots.places[self._index]
+        # Each event takes at least the eight bytes of its time, so few lists need decoding.
+        if sum(len(cell.block(group)) for cell in self._cells) < 8 * limit:
+            return None
+        return self.events[-1] if len(self.events) >= limit else None
+
+    def find(self, event_id: str) -> int | None:
+        """Returns the event time (µs) of the event with an id, if there is one."""
+        if self._index is None:
+            return None
+        # Searching the bytes is far cheaper than decoding them, and most requests are new.
+        encoded = event_id.encode(errors="replace")
+        group, _ = self._cells[0].slots.places[self._index]
+        if not any(cell.waiting or encoded in cell.block(group) for cell in self._cells):
+            return None
+        return next((each.time for each in self.events if each.id == event_id), None)
+
+
+class RequestMatcher:
+    """Compares requests with a view's recent events."""
+
+    def __init__(self, plan: ViewPlan) -> None:
+        source, names = plan.view.source, own_columns(*plan.request_aggregations.values())
+        schema = source.columns
+        self._read_id = compile_row(id_text(source), schema) if source.id_columns else None
+        self._hashers = [
+            (index, compile_row(column_hash(source, name), schema))
+            for index, name in enumerate(compared_columns(source, plan.view.aggregations.values()))
+            if name in names
+        ]
+
+    def match(
+        self, recent: RecentEvents, request: Row, start: int, now: int
+    ) -> tuple[int | None, bool]:
+        """Returns the time (µs) of the request's stored copy, and whether it may be unrecognized.
+
+        ``start`` is the earliest event time that counts. Raises DamagedData.
+        """
+        event_id = self._read_id(request, 0) if self._read_id else None
+        if event_id is not None and (time := recent.find(event_id)) is not None:
+            return time, False
+        unknown = [*filter(None, [recent.last_before_forgotten])]
+        if event_id is None:
+            hashes = [(index, read(request, 0)) for index, read in self._hashers]
+            for event in recent.events:
+                if not (hashes and event.hashes):
+                    unknown.append(event)
+                elif event.time >= start and all(event.hashes[i] == h for i, h in hashes):
+                    return None, True
+        arrivals = (each.available_at for each in unknown if each.time >= start)
+        return None, max(arrivals, default=NEVER) >= now - REQUEST_DELAY_US
