@@ -18,13 +18,16 @@ from tondo.training.dataset import Dataset, Split
 from tondo.training.package.arrays import Floats, Floats32, Ints, Matrix
 from tondo.training.package.columns import input_names
 
-_MIN_DEPTH, _MAX_DEPTH = 10, 16
+_MIN_DEPTH, _MAX_DEPTH = 12, 16
 _STEPS_PER_CHANGE = 8
 """Steps are this much smaller than the usual difference between the label and the input."""
 _QUANTILE_SHARE = 0.25
 """These steps follow the training values, so that small series are as exact as large ones."""
 _REACH = 2
 """How many times the range of the training values the other steps cover on each side of it."""
+_OUTER_STEPS, _OUTER_REACH = 1_536, 1e12
+"""Beyond those, this many steps on each side widen until the distance has grown by this factor."""
+_MAX_LEVEL = 1e37
 _NO_PARENT = 2**31 - 1
 
 
@@ -36,12 +39,14 @@ class Offset:
         column: The input's index in the matrix.
         default: The index of the level that stands for a missing value.
         counts: The number of training rows at each level.
+        weights: The same, but never zero, because explanations divide by a node's rows.
     """
 
     column: int
     levels: Floats32
     default: int
     counts: Floats
+    weights: Floats
 
     def subtract(self, split: Split) -> Split:
         """Returns the rows with their label's difference from the input as the label."""
@@ -66,14 +71,12 @@ class Offset:
         starts = (nodes + 1) * widths - leaves
         is_split, middles = widths > 1, starts + widths // 2
         left = np.where(is_split, 2 * nodes + 1, -1)
-        # Explanations divide by the number of a node's rows.
-        weights = self.counts + 1e-4 / leaves
-        rows, sums = (
-            np.diff(np.append(0, np.cumsum(each))[[starts, starts + widths]], axis=0)[0]
-            for each in (weights, weights * self.levels)
+        counts, rows, sums = (
+            np.concatenate([each.reshape(1 << depth, -1).sum(axis=1) for depth in depths])
+            for each in (self.counts, self.weights, self.weights * self.levels)
         )
         means = np.where(is_split, sums / rows, self.levels[starts])
-        gains = rows[left] * rows[left + 1] / rows * (means[left] - means[left + 1]) ** 2
+        gains = counts[left] * counts[left + 1] / rows * (means[left] - means[left + 1]) ** 2
         arrays = {
             "left_children": left,
             "right_children": np.where(is_split, left + 1, -1),
@@ -105,17 +108,25 @@ def fit_offset(name: str, dataset: Dataset) -> Offset:
             f"the offset {name} is null in all training rows",
             "Choose another input, or add --set offset=none.",
         )
-    reach = _REACH * np.ptp(known)
     change = np.std(dataset.train.label[np.isfinite(values)] - known)
     needed = (1 + 2 * _REACH) * np.ptp(known) * _STEPS_PER_CHANGE / (change or 1e-30)
-    depth = np.clip(np.ceil(np.log2(1 + needed / (1 - _QUANTILE_SHARE))), _MIN_DEPTH, _MAX_DEPTH)
-    count = 1 << int(depth)
-    near = np.quantile(known, np.linspace(0, 1, int(count * _QUANTILE_SHARE)), method="nearest")
-    far = np.linspace(known.min() - reach, known.max() + reach, count - len(near))
+    depth = np.ceil(np.log2(2 * _OUTER_STEPS + needed / (1 - _QUANTILE_SHARE)))
+    count = 1 << int(np.clip(depth, _MIN_DEPTH, _MAX_DEPTH))
+    inner_count = count - 2 * _OUTER_STEPS
+    shares = np.linspace(0, 1, int(inner_count * _QUANTILE_SHARE))
+    near = np.quantile(known, shares, method="nearest")
+    middle = known.min() + np.ptp(known) / 2
+    radius = (_REACH + 0.5) * (np.ptp(known) or change or abs(middle) or 1)
+    # The logarithms are spaced geometrically too, so that the likelier distances get finer steps.
+    factors = np.exp(np.geomspace(1, 1 + np.log(_OUTER_REACH), _OUTER_STEPS + 1)[1:] - 1)
+    distances = np.concatenate([-factors, np.linspace(-1, 1, inner_count - len(near)), factors])
+    far = np.clip(middle + radius * distances, -_MAX_LEVEL, _MAX_LEVEL)
     levels = np.sort(np.concatenate([near, far])).astype(np.float32)
     default = int(np.abs(levels - np.median(known)).argmin())
     counts = np.bincount(_find_steps(levels, values, default), minlength=count)
-    return Offset(inputs.index(column), levels, default, counts.astype(np.float64))
+    # Distant levels weigh less, or they would move the mean from which explanations start.
+    weights = counts + 1e-4 / count / np.maximum(1, np.abs(levels - middle) / radius)
+    return Offset(inputs.index(column), levels, default, counts.astype(np.float64), weights)
 
 
 def _thresholds(levels: Floats32) -> Floats32:

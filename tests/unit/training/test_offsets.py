@@ -58,15 +58,34 @@ def test_the_tree_adds_the_input_within_the_documented_error(kind):
 
     span = np.ptp(values)
     low, high = values.min() - 2 * span, values.max() + 2 * span
-    queries = np.array([*values, *random.uniform(low, high, 2_000), low - 9, high + 9, np.nan])
+    queries = np.array([*values, *random.uniform(low, high, 2_000), np.nan])
     rows = dataset(queries).train
     added = predict(model, rows.matrix) - predict(plain, rows.matrix)
-    expected = np.nan_to_num(np.clip(rows.matrix[:, 2], low, high), nan=np.median(values))
+    expected = np.nan_to_num(rows.matrix[:, 2], nan=np.median(values))
     rounding = 2e-7 * (np.abs(expected) + 10)
-    step = max(np.std(data.train.label[:-1] - values) / 8, span / 9_800)
+    step = max(np.std(data.train.label[:-1] - values) / 8, span / 9_360)
     assert (np.abs(added - expected) <= step / 2 + rounding).all()
     # What training subtracts is what serving adds.
     assert (np.abs(rows.label - offset.subtract(rows).label - added) <= rounding).all()
+
+
+@pytest.mark.parametrize("kind", VALUES)
+def test_the_tree_follows_a_series_far_beyond_its_training_values(kind, tmp_path):
+    random = np.random.default_rng(0)
+    values = VALUES[kind](random).astype(np.float32).astype(float)
+    data = dataset(values)
+    offset = fit_offset("v:last", data)
+    plain = train(offset.subtract(data.train))
+    (path := tmp_path / "model.ubj").write_bytes(model := offset.add_to(plain))
+    middle, radius = values.min() + np.ptp(values) / 2, 2.5 * (np.ptp(values) or 1)
+    for reach, error in (10, 0.004), (0.9e12, 0.033):
+        distances = random.choice([-radius, radius], 500) * reach ** random.uniform(size=500)
+        matrix = dataset(middle + distances).train.matrix
+        added = predict(model, matrix) - predict(plain, matrix)
+        rounding = 2e-7 * np.abs(matrix[:, 2])
+        assert (np.abs(added - matrix[:, 2]) <= error * np.abs(distances) + rounding).all()
+        shares = compute_contributions(path, matrix, [0, 0, 0])[:, 0]
+        np.testing.assert_allclose(shares.sum(axis=1), predict(model, matrix), 1e-3, 1e-3 * radius)
 
 
 def test_small_values_are_as_exact_as_large_ones():
