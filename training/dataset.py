@@ -28,6 +28,7 @@ from tondo.training.package.columns import (
     MAX_EMBEDDING_KEYS,
     PrepareTable,
     input_names,
+    matrix_dtype,
     token_columns,
 )
 from tondo.training.package.manifest import serialize_column
@@ -139,7 +140,8 @@ class Dataset:
         prepare = package.prepare_table
         if package.has_own_code:
             return self.reading(columns, lambda split: prepare(split.table))
-        if [*map(serialize_column, columns)] == [*current_columns]:
+        is_same_type = matrix_dtype(columns) == matrix_dtype(self.columns)
+        if is_same_type and [*map(serialize_column, columns)] == [*current_columns]:
             return self
         return self.reading(columns, lambda split: _build_matrix(prepare, columns, split.table))
 
@@ -218,7 +220,7 @@ def _build_matrix(prepare: PrepareTable, columns: Sequence[MatrixColumn], rows: 
     width = len(input_names(columns))
     # Encoding copies each value several times, as float64.
     parts = (prepare(rows[part]) for part in row_slices(rows.num_rows, 4 * width))
-    return collect_array((rows.num_rows, width), np.float32, parts)
+    return collect_array((rows.num_rows, width), np.dtype(matrix_dtype(columns)).type, parts)
 
 
 def row_slices(row_count: int, width: int) -> Iterator[slice]:

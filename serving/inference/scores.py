@@ -25,23 +25,25 @@ FEATURES_INPUT = "features"
 
 
 def build_feature_matrix(
-    tensors: Mapping[str, Tensor], columns: tuple[str, ...], codes: CategoryCodes
+    tensors: Mapping[str, Tensor],
+    columns: tuple[str, ...],
+    codes: CategoryCodes,
+    dtype: str = "float32",
 ) -> NDArray[np.float32]:
-    """Builds a float32 matrix from a single ``features`` tensor or one tensor per column.
+    """Builds a ``dtype`` matrix from a single ``features`` tensor or one tensor per column.
 
     Columns in ``codes`` are codes in the combined tensor, but strings in separate ones. Raises
     BadInput if columns are missing, unknown, of another type or of different lengths.
     """
     tensor = tensors.get(FEATURES_INPUT)
     if tensor is not None and len(tensors) == 1 and columns != (FEATURES_INPUT,):
-        return _matrix_from_tensor(tensor, columns, codes)
+        return narrowed(_matrix_from_tensor(tensor, columns, codes), dtype)
     hint = (
         f"Send all {len(columns)} columns as one tensor {FEATURES_INPUT!r}, or one "
         "tensor per column."
     )
-    return _stack_columns(
-        _select_tensors(tensors, columns, [FEATURES_INPUT, *columns], hint), codes
-    )
+    inputs = _select_tensors(tensors, columns, [FEATURES_INPUT, *columns], hint)
+    return narrowed(_stack_columns(inputs, codes), dtype)
 
 
 def build_token_matrix(
@@ -116,7 +118,7 @@ def _check_lists(tensor: Tensor, row_count: int) -> None:
 
 def _matrix_from_tensor(
     tensor: Tensor, columns: tuple[str, ...], codes: CategoryCodes
-) -> NDArray[np.float32]:
+) -> NDArray[np.float64]:
     values = tensor.values
     if values.ndim != 2 or values.shape[1] != len(columns) or not len(values):
         raise BadInput(
@@ -128,16 +130,16 @@ def _matrix_from_tensor(
             f"input {FEATURES_INPUT!r} must contain numbers, not strings ({STRING_DATATYPE})",
             "Send one tensor for each column.",
         )
-    return narrowed(to_model_layout(values, tensor.parameters, columns, codes))
+    return to_model_layout(values, tensor.parameters, columns, codes)
 
 
-def _stack_columns(tensors: list[Tensor], codes: CategoryCodes) -> NDArray[np.float32]:
+def _stack_columns(tensors: list[Tensor], codes: CategoryCodes) -> NDArray[np.float64]:
     rows = len(tensors[0].values)
     matrix = np.empty((rows, len(tensors)), np.float64)
     for i, tensor in enumerate(tensors):
         _check_shape(tensor, rows)
         matrix[:, i] = _encode_column(tensor, codes.get(tensor.name)).reshape(rows)
-    return narrowed(matrix)
+    return matrix
 
 
 def _typed_values(tensor: Tensor, is_text: bool) -> NDArray[Any]:
@@ -224,7 +226,7 @@ def infer(
         elif model.texts:
             matrix = build_token_matrix(tensors, model.texts)
         else:
-            matrix = build_feature_matrix(tensors, model.columns, model.codes)
+            matrix = build_feature_matrix(tensors, model.columns, model.codes, model.dtype)
         _check_conversions(tensors, model)
         scores = predictor.scores(name, model, matrix)
         if not version:  # a client that names the version expects to be refused by the next

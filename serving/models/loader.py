@@ -48,7 +48,7 @@ from tondo.serving.recommending.shared_reads import SharedReads
 from tondo.training.package import Package, load_package
 from tondo.training.package.candidates.plan import CandidatePlan
 from tondo.training.package.candidates.vectors import Encoder
-from tondo.training.package.columns import category_codes, text_encoders
+from tondo.training.package.columns import category_codes, matrix_dtype, narrowed, text_encoders
 from tondo.training.package.devices import CPU, GPU, GpuRefused
 from tondo.training.package.input_checks import conversions_by_input
 from tondo.training.package.manifest import parse_stored_plan
@@ -168,6 +168,7 @@ class ReplicaLoader:
             checks_scores=True,
             conversions=conversions_by_input(manifest.columns),
             gpu_refusal=gpu_refusal,
+            dtype=matrix_dtype(manifest.columns),
         )
         if functions := self._with_functions(reader, f"ModelFamily/{manifest.family}"):
             loaded_model = _load_functions(
@@ -183,6 +184,8 @@ class ReplicaLoader:
         manifest = package.manifest
         columns = select_monitored_columns(manifest.columns, package.baseline(), manifest.answer)
         record_inputs = self.inputs.create_observer(package.digest, columns)
+        if matrix_dtype(manifest.columns) == "float64":
+            return lambda values, scores: record_inputs(narrowed(values.astype(float)), scores)
         if not package.has_own_code:
             return record_inputs
         encode = drift_encoder(package.plan, manifest.columns)

@@ -146,6 +146,8 @@ class LoadedModel:
     function_error: Callable[[], Exception | None] | None = None
     """Returns why a feature's function cannot load. The model then responds, but is not ready."""
     recommender: Recommender | None = None
+    dtype: str = "float32"
+    """The type of the matrix that ``prepare`` returns."""
 
     @property
     def unit_keys(self) -> list[str]:

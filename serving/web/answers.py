@@ -176,7 +176,7 @@ def model_metadata(name: str, model: LoadedModel, *, with_categories: bool) -> d
         or [
             {
                 "name": FEATURES_INPUT,
-                "datatype": "FP32",
+                "datatype": "FP64" if model.dtype == "float64" else "FP32",
                 "shape": [-1, len(model.columns)],
                 "parameters": {
                     "columns": model.columns,

@@ -20,7 +20,7 @@ from tondo.training.package.contributions import (
     feature_names,
     gain_fractions,
 )
-from tondo.training.package.runtimes.trees import CompiledTrees
+from tondo.training.package.runtimes.trees import CompiledTrees, RankedTrees
 from tondo.training.scoring.metrics import Outcomes, measure
 from tondo.training.scoring.paired import metric_improvement
 
@@ -97,7 +97,9 @@ def _sample_size(runtime: Runtime, matrix: Matrix, column_count: int) -> int:
     """Returns the sample size that fits the time budget, or 0 if it is too small to be useful."""
     sample = matrix[:_MIN_ROWS]
     # Trees run on this thread, and a wait for another thread must not shrink their sample.
-    clock = time.thread_time if isinstance(runtime, CompiledTrees) else time.perf_counter
+    clock = (
+        time.thread_time if isinstance(runtime, CompiledTrees | RankedTrees) else time.perf_counter
+    )
     start_time = clock()
     runtime.predict(sample)
     seconds_per_row = max(clock() - start_time, 1e-9) / len(sample)

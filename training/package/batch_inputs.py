@@ -15,6 +15,7 @@ from tondo.training.package.columns import (
     PrepareRows,
     category_codes,
     category_encoder,
+    matrix_dtype,
     output_types,
 )
 
@@ -26,14 +27,14 @@ def compile_batch(
 ) -> PrepareBatch:
     """Returns a batch version of ``prepare``.
 
-    Falls back to ``prepare`` unless every column is an unmodified number or category.
+    Falls back to ``prepare`` unless every column is an unmodified float32 number or category.
     """
     names = [
         column.expr.name if isinstance(column.expr, Col) and column.length is None else ""
         for column in columns
     ]
     types, codes = output_types(plan), category_codes(columns)
-    if not all(
+    if matrix_dtype(columns) != "float32" or not all(
         types.get(name) in NUMERIC_DTYPES or (name and column.name in codes)
         for name, column in zip(names, columns, strict=True)
     ):

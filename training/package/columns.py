@@ -3,16 +3,16 @@
 Each model column is a serializable expression over the service's outputs. A scalar fills one matrix
 column, and a list fills one column per item. Nulls and ``error`` values become NaN, and booleans
 become 0 or 1. Strings are ordinal-encoded using the training categories, with NaN for unknown
-categories. Numbers are clipped to the float32 range. A map becomes a list with one item for each of
-its most frequent keys in the training rows.
+categories. Numbers are rounded to float32 and clipped to its range, unless the model reads float64.
+A map becomes a list with one item for each of its most frequent keys in the training rows.
 """
 
 from __future__ import annotations
 
 import operator
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
-from functools import lru_cache
+from dataclasses import dataclass, replace
+from functools import lru_cache, partial
 from typing import Any
 
 import numpy as np
@@ -76,7 +76,8 @@ class MatrixColumn:
     ``length`` is None for scalars, or the number of inputs for a list (0 if it depends on the
     data). ``categories`` is None for numbers, or the known strings, most frequent first. With a
     ``tokenizer``, a string fills ``length`` inputs with tokens. ``conversion`` is set if an
-    imported model expects a different type than the family provides.
+    imported model expects a different type than the family provides. ``is_float64`` is set on all
+    columns of an imported model that rounding to float32 would change.
     """
 
     name: str
@@ -85,6 +86,17 @@ class MatrixColumn:
     categories: tuple[str, ...] | None = None
     tokenizer: str | None = None
     conversion: Conversion | None = None
+    is_float64: bool = False
+
+
+def as_float64(columns: Sequence[MatrixColumn]) -> tuple[MatrixColumn, ...]:
+    """Returns the columns for a model that reads a float64 matrix."""
+    return tuple(replace(column, is_float64=True) for column in columns)
+
+
+def matrix_dtype(columns: Sequence[MatrixColumn]) -> str:
+    """Returns the NumPy type of the matrix that holds the columns."""
+    return "float64" if any(column.is_float64 for column in columns) else "float32"
 
 
 def matrix_columns(
@@ -221,7 +233,11 @@ def output_types(plan: ServicePlan) -> dict[str, DType]:
 def compile_rows(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareRows:
     """Compiles a function that converts rows of service outputs to an input matrix."""
     has_lists = any(column.length is not None for column in columns)
-    to_matrix = _compile_list_flattener(plan, columns) if has_lists else matrix_from_rows
+    to_matrix: PrepareRows = matrix_from_rows
+    if matrix_dtype(columns) == "float64":
+        to_matrix = partial(np.array, dtype="float64")
+    if has_lists:
+        to_matrix = _with_flat_lists(plan, columns, to_matrix)
     if any(column.categories is not None or column.tokenizer for column in columns):
         to_matrix = _with_encoding(columns, to_matrix)
     return compile_row_converter(plan, columns, to_matrix)
@@ -243,17 +259,17 @@ def compile_table(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> Prepare
     schema = output_types(plan)
     evaluators = [compile_columns(column.expr, schema) for column in columns]
     source_names = list(dict.fromkeys(name for column in columns for name in column.expr.names()))
-    width = len(input_names(columns))
+    width, dtype = len(input_names(columns)), matrix_dtype(columns)
 
     def prepare(table: pa.Table) -> Matrix:
         arrays = {name: _get_column(table, name) for name in source_names}
         null_times = pa.nulls(table.num_rows, pa.timestamp("us", tz="UTC"))
-        matrix = np.empty((table.num_rows, width), dtype=np.float32)
+        matrix: Matrix = np.empty((table.num_rows, width), dtype)
         start = 0
         for column, evaluate in zip(columns, evaluators, strict=True):
             values = _encode_column(column, evaluate(arrays, null_times).values)
             end = start + values.shape[1]
-            matrix[:, start:end] = narrowed(values)
+            matrix[:, start:end] = narrowed(values, dtype)
             start = end
         return matrix
 
@@ -478,7 +494,9 @@ def error_types(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> list[type
     ]
 
 
-def _compile_list_flattener(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareRows:
+def _with_flat_lists(
+    plan: ServicePlan, columns: Sequence[MatrixColumn], to_matrix: PrepareRows
+) -> PrepareRows:
     error_classes = error_types(plan, columns)
 
     def flatten_row(row: Sequence[Any]) -> list[object]:
@@ -492,7 +510,7 @@ def _compile_list_flattener(plan: ServicePlan, columns: Sequence[MatrixColumn]) 
             inputs += (*items, *[None] * (column.length - len(items)))
         return inputs
 
-    return lambda rows: matrix_from_rows([flatten_row(row) for row in rows])
+    return lambda rows: to_matrix([flatten_row(row) for row in rows])
 
 
 def _encode_categories(values: Any, categories: tuple[str, ...]) -> Any:
@@ -530,8 +548,10 @@ def _check_length(
         )
 
 
-def narrowed(values: Floats) -> Matrix:
-    """Clips ``values`` in place to the finite float32 range and returns a float32 copy."""
+def narrowed(values: Floats, dtype: str = "float32") -> Matrix:
+    """Returns ``values`` as a matrix of ``dtype``. For float32, it first clips them in place."""
+    if dtype == "float64":
+        return values  # type: ignore[return-value]
     np.minimum(values, _MAX_FLOAT32, out=values)
     np.maximum(values, -_MAX_FLOAT32, out=values)
     return values.astype(np.float32)

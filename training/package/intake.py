@@ -261,7 +261,7 @@ def _required_fill_values(path: Path, folder: Path, spec: ImportSpec) -> tuple[f
     """Returns fill values for the ONNX inputs that cannot be missing, and NaN for the rest."""
     from tondo.training.package.onnx_inputs import input_columns
 
-    fill_values = np.array(spec.fill, np.float32)
+    fill_values = np.array(spec.fill)
     is_integer = np.array(
         [each.is_integral for each in input_columns(path.read_bytes(), len(fill_values))]
     )

@@ -201,14 +201,11 @@ def _find_assignments(
 
 
 def rewrite_model(text: str, indexes: Sequence[int] = ()) -> str:
-    """Rewrites a model to accept float32 inputs and return the given classes in order.
+    """Rewrites a model to return the given classes in order.
 
-    Split thresholds are rounded to float32 too. Otherwise an input equal to a threshold, such as
-    0.2, could round up and take the wrong branch. For a binary model, selecting class 0 negates the
-    raw score.
+    For a binary model, selecting class 0 negates the raw score.
     """
     header, trees, footer = _split_sections(text)
-    trees = [_map_field(tree, "threshold", _round_threshold) for tree in trees]
     if len(indexes) > 1:
         round_starts = range(0, len(trees), len(indexes))
         trees = [trees[start + index] for start in round_starts for index in indexes]
@@ -225,10 +222,6 @@ def rewrite_model(text: str, indexes: Sequence[int] = ()) -> str:
         + "".join(f"{_TREE_MARKER}{number}\n{tree}" for number, tree in enumerate(trees))
         + footer
     )
-
-
-def _round_threshold(threshold: float) -> float:
-    return float(np.float32(threshold)) if abs(threshold) < _MAX_FLOAT32 else threshold
 
 
 def _map_field(tree: str, name: str, transform: Callable[[float], float]) -> str:

@@ -16,7 +16,7 @@ from tondo.features.errors import DamagedData
 from tondo.features.language.zones import TZDATA_VERSION, uses_zones, warn_on_tzdata_mismatch
 from tondo.training.package.answer import Answer, parse_answer
 from tondo.training.package.candidates.plan import CandidatePlan, parse_candidates
-from tondo.training.package.columns import OTHER_CATEGORY, MatrixColumn
+from tondo.training.package.columns import OTHER_CATEGORY, MatrixColumn, as_float64, matrix_dtype
 from tondo.training.package.conversions import Conversion
 from tondo.training.package.output_definitions import (
     gathered_keys,
@@ -29,7 +29,7 @@ SUPPORTED_FORMATS = (1, 2, 3, 4, 6, 7, 8)
 Format 2 adds multi-value outputs, categories and text, which earlier releases would misread. Format
 3 adds custom code and the catch-all category. Format 4 adds columns that read the keys of a map.
 Format 6 adds the grid of a forecast. Format 7 adds a ranker's candidates. Format 8 adds a plan's
-delay.
+delay, and float64 inputs.
 """
 ADAPTER_FORMAT = 5
 """The format of a fine-tuned language model's package, which ``training.language`` reads."""
@@ -116,6 +116,8 @@ class Manifest:
             data["conversions"] = conversions
         if self.candidates:
             data["candidates"] = self.candidates.data()
+        if (dtype := matrix_dtype(self.columns)) != "float32":
+            data |= {"format": 8, "dtype": dtype}
         return data | ({"tzdata": self.tzdata} if uses_zones(data) else {})
 
 
@@ -158,6 +160,8 @@ def parse_manifest(data: Mapping[str, Any]) -> Manifest:
         )
     try:
         columns = _parse_columns(orjson.dumps([data["columns"], data.get("conversions", {})]))
+        if data.get("dtype") == "float64":
+            columns = as_float64(columns)
         attributes = {name: data[name] for name in _STRING_FIELDS}
         plan, parity = parse_stored_plan(data["plan"]), Parity(**data["parity"])
         answer = parse_answer(data)

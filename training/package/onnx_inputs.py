@@ -77,8 +77,14 @@ class InputColumn:
 
     @property
     def is_float32(self) -> bool:
-        """Whether the column is float32, like the input matrix."""
+        """Whether the column is float32."""
         return bool(self.element_type == TensorProto.FLOAT)
+
+    @property
+    def needs_float64(self) -> bool:
+        """Whether the model uses digits of the column that float32 lacks."""
+        is_wide_integer = self.element_type in _WIDE_INTEGER_TYPES and self.read_as != "float32"
+        return is_wide_integer or self.element_type == TensorProto.DOUBLE
 
     @property
     def categories(self) -> tuple[str, ...]:
@@ -150,13 +156,9 @@ def imputes_empty_strings(content: bytes) -> bool:
 
 
 def with_single_input(
-    content: bytes,
-    width: int,
-    missing_markers: Mapping[str, str] | None = None,
-    *,
-    is_exact: bool = False,
+    content: bytes, width: int, missing_markers: Mapping[str, str] | None = None
 ) -> bytes:
-    """Rewrites a model to read a single matrix: float64 if ``is_exact``, otherwise float32.
+    """Rewrites a model to read a single matrix: float64 if a column needs it, otherwise float32.
 
     ``missing_markers`` maps columns to their placeholder for missing strings. Corrupt models, and
     models that already read one float32 matrix, are returned unchanged.
@@ -168,6 +170,7 @@ def with_single_input(
     graph, inputs = model.graph, graph_inputs(model.graph)
     if len(inputs) == 1 and columns[0].is_float32 and len(_input_shape(inputs[0])) != 1:
         return content
+    is_exact = any(column.needs_float64 for column in columns)
     builder, remaining_columns = _InputBuilder(graph, is_exact), list(enumerate(columns))
     for entry in inputs:
         count = len(_column_names(entry, len(columns) if len(inputs) == 1 else 1))

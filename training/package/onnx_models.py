@@ -24,6 +24,7 @@ from tondo.training.package.output_matching import (
 )
 
 _ML_DOMAIN = "ai.onnx.ml"
+_FILL_TENSOR_NAME = "tondo_fill_values"
 _IMPUTED_TENSOR_NAME = "tondo_filled"
 _CLASS_LABEL_ATTRIBUTES = ("classlabels_strings", "classlabels_int64s", "classlabels_ints")
 _FLOAT_TYPES = (TensorProto.FLOAT, TensorProto.DOUBLE, TensorProto.FLOAT16)
@@ -176,6 +177,13 @@ def with_imputer(content: bytes, fill_values: Sequence[float]) -> bytes:
         for index, name in enumerate(node.input):
             if name == input_name:
                 node.input[index] = _IMPUTED_TENSOR_NAME
+    if graph_inputs(graph)[0].type.tensor_type.elem_type == TensorProto.DOUBLE:
+        # ONNX Runtime's Imputer takes only float32.
+        graph.initializer.append(numpy_helper.from_array(np.array(fill_values), _FILL_TENSOR_NAME))
+        inputs = ["tondo_is_missing", _FILL_TENSOR_NAME, input_name]
+        graph.node.insert(0, helper.make_node("Where", inputs, [_IMPUTED_TENSOR_NAME]))
+        graph.node.insert(0, helper.make_node("IsNaN", [input_name], inputs[:1]))
+        return bytes(model.SerializeToString())
     values = {
         "imputed_value_floats": list(map(float, fill_values)),
         "replaced_value_float": float("nan"),
@@ -191,7 +199,11 @@ def with_imputer(content: bytes, fill_values: Sequence[float]) -> bytes:
 
 def read_fill_values(content: bytes) -> list[float]:
     """Returns the fill values added by ``with_imputer``, or [] if there are none."""
-    first_node = onnx.load_model_from_string(content).graph.node[0]
+    graph = onnx.load_model_from_string(content).graph
+    for tensor in graph.initializer:
+        if tensor.name == _FILL_TENSOR_NAME:
+            return [*numpy_helper.to_array(tensor).tolist()]
+    first_node = graph.node[0]
     attributes = first_node.attribute if list(first_node.output) == [_IMPUTED_TENSOR_NAME] else ()
     return [value for attribute in attributes for value in attribute.floats]
 

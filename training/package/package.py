@@ -43,7 +43,7 @@ class Package:
     """A verified package, with its compiled service plan and columns.
 
     ``prepare`` converts rows of service outputs, in the order of ``plan.outputs``, to the model's
-    float32 matrix. ``prepare_table`` does the same for a table, and ``prepare_many`` for feature
+    matrix. ``prepare_table`` does the same for a table, and ``prepare_many`` for feature
     values that are grouped by entity.
     """
 

@@ -43,7 +43,7 @@ def decide_parity(
     trees_path, content = folder / FILES["trees"], (folder / FILES[kind]).read_bytes()
     try:
         if kind == "lightgbm":
-            forest = lightgbm_trees.parse_forest(content, sizes)
+            forest = lightgbm_trees.parse_forest(content, sizes, samples.dtype.name)
         else:
             forest = xgboost_trees.parse_forest(read_ubjson(content), sizes)
         trees_path.write_bytes(serialize_forest(forest, samples.shape[1]))

@@ -26,10 +26,10 @@ from tondo.training.package.class_matching import (
 )
 from tondo.training.package.columns import (
     MatrixColumn,
+    as_float64,
     category_sizes,
     compile_table,
     input_names,
-    matrix_from_columns,
 )
 from tondo.training.package.file_columns import has_meaningful_names, join_names, tensor_columns
 from tondo.training.package.fitted_types import FamilyRows, as_categories, as_numbers, as_type
@@ -49,14 +49,11 @@ from tondo.training.package.output_matching import (
     levels_warning,
 )
 from tondo.training.package.own_code.independence import check_independence
-from tondo.training.package.parity import FLOAT32_TOLERANCE
 from tondo.training.package.runtimes import FILES, Runtime, open_runtime
 from tondo.training.package.structure import read_booster
 from tondo.training.trainers.port import FittedModel
 
 MEDIAN = "median"
-_MAX_ROUNDING_FRACTION = 0.001
-"""The maximum fraction of rows that float32 rounding may move across a split threshold."""
 _COMPARED_ROWS = 200
 _MISSING_STRINGS = ("nan", "None", "<NA>")
 """The category names that skl2onnx uses for missing strings."""
@@ -164,26 +161,16 @@ def import_native_model(
                 "To use all rounds, as Booster.predict does, save it with joblib",
             )
         )
-    if kind == "onnx":
-        remarks += _onnx_remarks(file, dataset, columns, spec, model)
+    if spec.fills_as_needed:
+        remarks.append(_imputation_remark(model, columns))
     return FittedModel(model.content, 0, {}, 0.0, kind, "", columns=columns).with_remarks(*remarks)
 
 
-def _onnx_remarks(
-    file: Path,
-    dataset: Dataset,
-    columns: tuple[MatrixColumn, ...],
-    spec: ImportSpec,
-    model: ExternalModel,
-) -> list[Finding | None]:
+def _imputation_remark(model: ExternalModel, columns: Sequence[MatrixColumn]) -> Finding | None:
     from tondo.training.package.onnx_models import read_fill_values
 
-    fill_values = read_fill_values(model.content) or [np.nan] * spec.columns
-    imputed_names = np.array(input_names(columns))[~np.isnan(fill_values)].tolist()
-    return [
-        median_remark("it", imputed_names) if spec.fills_as_needed else None,
-        _check_onnx_precision(file, dataset, columns, replace(spec, fill=(*fill_values,))),
-    ]
+    pairs = zip(input_names(columns), read_fill_values(model.content), strict=False)
+    return median_remark("it", [name for name, value in pairs if not np.isnan(value)])
 
 
 def _order_remark(file: Path, dataset: Dataset) -> Finding | None:
@@ -227,9 +214,9 @@ def _open_model(model: ExternalModel, answer: Answer) -> Iterator[Runtime]:
         yield open_runtime(model.framework, Path(folder), answer)
 
 
-def _predict(model: ExternalModel, answer: Answer, matrix: Matrix | Floats) -> Floats:
+def _predict(model: ExternalModel, answer: Answer, matrix: Matrix) -> Floats:
     with _open_model(model, answer) as runtime:
-        return runtime.predict(matrix)  # type: ignore[arg-type]
+        return runtime.predict(matrix)
 
 
 def _check_independence(model: ExternalModel, answer: Answer, rows: Matrix) -> None:
@@ -310,51 +297,7 @@ def _read_lightgbm(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFile
     check_quantile_levels(levels, dataset.answer)
     categories = lightgbm_files.stored_categories(text, _columns_by_input(dataset.columns), rows)
     columns = _convert_columns(dataset.columns, categories, rows)
-    inputs, is_affected = _columns_by_input(columns), np.zeros(len(rows.table), bool)
-    matrix, affected_names = _exact_matrix(columns, rows), []
-    for index, thresholds in lightgbm_files.split_thresholds(text).items():
-        values = matrix[:, index]
-        crosses_split = _crosses_threshold(values, thresholds)
-        is_integer = rows.dtype(inputs[index]) == "int"
-        if is_integer and _crosses_threshold(np.floor(thresholds) + 1, thresholds).any():
-            raise _precision_error([inputs[index].name])
-        if crosses_split.any():
-            is_affected |= crosses_split
-            affected_names.append(inputs[index].name)
-    return _ModelFileInfo(
-        columns, remarks=[_rounding_remark(is_affected, affected_names)], levels=levels
-    )
-
-
-def _crosses_threshold(values: Floats, thresholds: Floats) -> Any:
-    """Returns a mask of the values that float32 rounding moves across a threshold."""
-    with np.errstate(over="ignore"):
-        float32_bins = np.searchsorted(thresholds.astype(np.float32), values.astype(np.float32))
-    return float32_bins != np.searchsorted(thresholds, values)
-
-
-def _exact_matrix(columns: Sequence[MatrixColumn], rows: FamilyRows) -> Floats:
-    return matrix_from_columns(columns, [rows.values(column) for column in columns])
-
-
-def _rounding_remark(is_affected: Any, names: Sequence[str]) -> Finding | None:
-    """Reports how many rows float32 rounding affects. Raises BadInput if there are too many."""
-    count = int(is_affected.sum())
-    if count > max(1, _MAX_ROUNDING_FRACTION * len(is_affected)):
-        raise _precision_error(names)
-    remark = Finding(
-        "precision-loss",
-        f"rounding inputs to float32 can change the scores of {count} of {len(is_affected):,} rows",
-    )
-    return remark if count else None
-
-
-def _precision_error(names: Sequence[str]) -> BadInput:
-    return BadInput(
-        f"the model needs more than float32 precision for {join_names(names)}, but model files "
-        "are served with float32 inputs",
-        "Save the fitted model with joblib and import that file, which is served with float64.",
-    )
+    return _ModelFileInfo(as_float64(columns), levels=levels)
 
 
 def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo:
@@ -368,6 +311,7 @@ def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo
     inputs = input_columns(content, len(family_columns))
     _check_input_count(len(inputs), dataset.columns)
     integer_inputs = [index for index, spec in enumerate(inputs) if spec.is_integral]
+    via = "float64" if any(spec.needs_float64 for spec in inputs) else "float32"
     columns, missing_strings, remarks = {}, {}, []
     for spec, column in zip(inputs, family_columns, strict=True):
         if spec.is_float32:
@@ -376,7 +320,7 @@ def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo
         if spec.texts is None:
             if column.name not in columns:  # a list fills several inputs
                 columns[column.name] = as_type(
-                    column, spec.dtype, rows, via="float32", allows_rounding=bool(spec.read_as)
+                    column, spec.dtype, rows, via=via, allows_rounding=bool(spec.read_as)
                 )
             continue
         distinct_values = set(rows.distinct_values(column))
@@ -407,53 +351,16 @@ def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo
             )
         elif "" in spec.texts:
             missing_strings[spec.name] = UNSEEN_CATEGORY
-    for dtype, digits in (("float16", "three"), ("float64", "seven")):
-        if names := [spec.name for spec in inputs if spec.texts is None and spec.dtype == dtype]:
-            remarks.append(
-                Finding(
-                    "precision-loss",
-                    f"{dtype} inputs are rounded to about {digits} digits: {join_names(names)}",
-                )
-            )
-    if names := [spec.name for spec in inputs if spec.read_as == "float64"]:
-        remarks.append(
-            Finding(
-                "precision-loss",
-                f"integers beyond 2**24 are rounded to about seven digits: {join_names(names)}",
-            )
-        )
-    return _ModelFileInfo(tuple(columns.values()), remarks, missing_strings, integer_inputs)
-
-
-def _check_onnx_precision(
-    file: Path, dataset: Dataset, columns: Sequence[MatrixColumn], spec: ImportSpec
-) -> Finding | None:
-    """Compares an ONNX model's scores on exact and float32 inputs, and returns a remark."""
-    from tondo.training.package.onnx_inputs import input_columns, with_single_input
-    from tondo.training.package.onnx_models import with_scores_last
-
-    content = file.read_bytes()
-    inputs = input_columns(content, spec.columns)
-    exact_matrix = _exact_matrix(columns, family_rows(dataset))
-    exact_matrix = np.where(np.isnan(exact_matrix), np.array(spec.fill, np.float32), exact_matrix)
-    with np.errstate(over="ignore"):
-        rounded_matrix = exact_matrix.astype(np.float32).astype(np.float64)
-    is_changed = ((rounded_matrix != exact_matrix) & ~np.isnan(exact_matrix)).any(axis=0)
-    names = [column.name for column, changed in zip(inputs, is_changed, strict=True) if changed]
-    names = [column.name for column in inputs if column.name in names and not column.is_float32]
-    if not names:
-        return None
-    single_input_model = with_single_input(content, spec.columns, spec.missing_texts, is_exact=True)
-    model = ExternalModel(
-        "onnx", with_scores_last(single_input_model, dataset.answer, spec.outputs)
+    if names := [spec.name for spec in inputs if spec.texts is None and spec.dtype == "float16"]:
+        message = f"float16 inputs are rounded to about three digits: {join_names(names)}"
+        remarks.append(Finding("precision-loss", message))
+    converted = tuple(columns.values())
+    return _ModelFileInfo(
+        as_float64(converted) if via == "float64" else converted,
+        remarks,
+        missing_strings,
+        integer_inputs,
     )
-    exact_scores, served_scores = (
-        _predict(model, dataset.answer, matrix) for matrix in (exact_matrix, rounded_matrix)
-    )
-    is_different = np.abs(exact_scores - served_scores) > FLOAT32_TOLERANCE * np.maximum(
-        1.0, np.abs(exact_scores)
-    )
-    return _rounding_remark(is_different.reshape(len(exact_matrix), -1).any(axis=1), names)
 
 
 def _read_torch(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo:

@@ -22,7 +22,7 @@ from tondo.training.definition.argument_types import check_argument
 from tondo.training.errors import TrainingError
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
-from tondo.training.package.columns import OTHER_CATEGORY, category_codes, input_names
+from tondo.training.package.columns import OTHER_CATEGORY, as_float64, category_codes, input_names
 from tondo.training.package.failures import ENCODER_HINT
 from tondo.training.package.fitted_types import FamilyRows
 from tondo.training.package.output_matching import levels_warning
@@ -40,8 +40,8 @@ from tondo.training.trainers.estimators.forms import (
 )
 from tondo.training.trainers.estimators.graph import (
     NotConvertible,
-    convert_to_onnx,
     find_lookup_steps,
+    numbers_to_graph,
     pipeline_to_graph,
 )
 from tondo.training.trainers.estimators.imputation import impute_missing, required_medians
@@ -353,8 +353,10 @@ def _export_onnx(
     dataset: Dataset,
     usage: EstimatorUsage,
     probe_columns: Mapping[str, ProbedColumn],
+    is_exact: bool = False,
 ) -> FittedModel:
     from tondo.training.package.onnx_models import with_classes
+    from tondo.training.trainers.estimators.thresholds import needs_float64
 
     columns = dataset.columns
     if usage.is_named:
@@ -366,7 +368,11 @@ def _export_onnx(
         }
         try:
             graph = pipeline_to_graph(
-                estimator, frame, vocabularies, partial(served.typed, forms=usage.forms)
+                estimator,
+                frame,
+                vocabularies,
+                partial(served.typed, forms=usage.forms),
+                is_exact=is_exact,
             )
         except NotConvertible:
             raise
@@ -378,7 +384,11 @@ def _export_onnx(
             for name, labels in graph.columns.items()
         )
     else:
-        model = convert_to_onnx(estimator, len(input_names(columns))).SerializeToString()
+        model = numbers_to_graph(estimator, len(input_names(columns)), is_exact=is_exact)
+    if is_exact:
+        columns = as_float64(columns)
+    elif usage.dtype != "float32" and needs_float64(estimator, model):
+        return _export_onnx(estimator, dataset, usage, probe_columns, is_exact=True)
     if usage.classes is not None:
         with suppress(AttributeError):  # without classes_, its scores stay in their order
             model = with_classes(model, usage.classes, len(estimator.classes_))

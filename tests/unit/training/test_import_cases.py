@@ -13,7 +13,7 @@ import onnxruntime
 import pandas as pd
 import pytest
 import xgboost
-from skl2onnx.common.data_types import DoubleTensorType, FloatTensorType, StringTensorType
+from skl2onnx.common.data_types import FloatTensorType, StringTensorType
 from sklearn.compose import make_column_transformer
 from sklearn.ensemble import RandomForestClassifier
 from sklearn.feature_extraction.text import CountVectorizer
@@ -216,12 +216,11 @@ def test_a_round_number_at_a_threshold_goes_the_same_way(tmp_path: Path) -> None
     assert scores == pytest.approx(model.predict(rows))
 
 
-def test_a_file_that_needs_more_than_float32_is_refused(tmp_path: Path) -> None:
-    """Seconds since 1970 are rounded to 128 s."""
+def test_a_file_that_needs_more_than_float32_gets_it(tmp_path: Path) -> None:
+    """As float32, seconds since 1970 would be rounded to 128 s."""
     model = lightgbm.LGBMRegressor(**TREES, verbose=-1).fit(OWN[["stamp"]], OWN["stamp"] % 100)
-    assert "precision for form__stamp" in refusal(
-        case_of(model, tmp_path / "m.txt", ["stamp"], "value")
-    )
+    _, scores = served(case_of(model, tmp_path / "m.txt", ["stamp"], "value"), OWN[["stamp"]])
+    assert scores == pytest.approx(model.predict(OWN[["stamp"]]))
 
 
 def test_linear_trees_are_explained(tmp_path: Path) -> None:
@@ -301,17 +300,6 @@ def test_onnx_texts_that_cannot_be_served_are_refused(
     message = refusal(case_of(exported(model, inputs), tmp_path / "m.onnx", ["town", "price"]))
     assert words in message
     assert "joblib" in message
-
-
-def test_onnx_doubles_that_float32_would_change_are_refused(tmp_path: Path) -> None:
-    """Instead of answering for another number."""
-    model = make_pipeline(StandardScaler(), Ridge()).fit(
-        OWN[["stamp"]].to_numpy(), OWN["stamp"] % 100
-    )
-    content = exported(model, [("X", DoubleTensorType([None, 1]))])
-    assert "than float32 precision" in refusal(
-        case_of(content, tmp_path / "m.onnx", ["stamp"], "value")
-    )
 
 
 def test_the_hint_suggests_no_order_of_classes() -> None:

@@ -101,7 +101,6 @@ def test_exactly_the_values_that_numpy_changes_are_refused(dtype: str, via: str)
     [
         ("price", "int64", "", "reads it as int64"),
         ("store", "uint8", "", "has -2"),
-        ("stamp", "int64", "", "cannot be represented exactly in float32"),
         ("items", "uint8", "-1", "--fill -1 is not valid"),
     ],
 )
@@ -113,7 +112,7 @@ def test_the_import_refuses_values_that_would_change(
 
 
 @pytest.mark.parametrize(
-    ("dtype", "value"), [("uint8", 300), ("int64", 2**24 + 1), ("float16", 70_000)]
+    ("dtype", "value"), [("uint8", 300), ("int64", 2**53 + 1), ("float16", 70_000)]
 )
 def test_predictions_refuse_values_that_would_change(
     tmp_path: Path, dtype: str, value: Any

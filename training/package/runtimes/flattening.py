@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import numpy as np
@@ -11,7 +11,12 @@ import numpy.typing as npt
 from safetensors.numpy import save
 
 from tondo.training.package.arrays import Bools, Floats32, Ints
-from tondo.training.package.runtimes.trees import CATEGORY_TABLE_PREFIX, TRANSFORMS
+from tondo.training.package.runtimes.trees import (
+    CATEGORY_TABLE_PREFIX,
+    THRESHOLDS,
+    TRANSFORMS,
+    rank_keys,
+)
 from tondo.training.package.structure.forest import LEAF
 
 
@@ -24,7 +29,8 @@ class Forest:
     its last entry is for missing values. A leaf has a ``score``, and both of its children are LEAF.
 
     ``roots`` are sorted by output, with the same number of trees per output. ``base`` holds each
-    output's intercept, and ``transform`` is a name in TRANSFORMS.
+    output's intercept, and ``transform`` is a name in TRANSFORMS. ``split`` is float64 if the
+    inputs are.
     """
 
     left: Ints
@@ -44,13 +50,24 @@ def serialize_forest(forest: Forest, column_count: int) -> bytes:
 
     The parity check must compare its scores with the library's own before it is used.
     """
+    forest, thresholds = _with_ranks(forest) if forest.split.itemsize == 8 else (forest, {})
     levels = _nodes_by_depth(forest)
     order = np.concatenate(levels)
     transform = TRANSFORMS.index(forest.transform)
     header = [len(forest.roots), len(levels) - 1, transform, len(forest.base)]
     category_tables, virtual_columns = _build_category_tables(forest, column_count)
     arrays = _build_node_arrays(forest, order, column_count, virtual_columns)
-    return save({**arrays, **category_tables, "about": np.array(header, dtype=np.int32)})
+    return save({**arrays, **category_tables, **thresholds, "about": np.array(header, np.int32)})
+
+
+def _with_ranks(forest: Forest) -> tuple[Forest, dict[str, npt.NDArray[Any]]]:
+    """Replaces float64 splits with their ranks, and returns the array that RankedTrees needs."""
+    is_numeric = forest.left != LEAF
+    is_numeric[[*forest.choices]] = False
+    keys = rank_keys(forest.column, forest.split)
+    sorted_keys = np.unique(keys[is_numeric])
+    ranks = np.searchsorted(sorted_keys, keys, side="right").astype(np.float32)
+    return replace(forest, split=ranks), {THRESHOLDS: sorted_keys.view(np.float64)}
 
 
 def _nodes_by_depth(forest: Forest) -> list[Ints]:

@@ -50,11 +50,14 @@ class _Tree:
     """The categories that go left, for each categorical split."""
 
 
-def parse_forest(content: bytes, categories: Sequence[int] | None = None) -> Forest:
+def parse_forest(
+    content: bytes, categories: Sequence[int] | None = None, dtype: str = "float32"
+) -> Forest:
     """Parses a model file. ``categories`` holds each column's category count, 0 for numbers.
 
-    Without ``categories``, only the structure is read. Raises DamagedData if the file is corrupt
-    or, with ``categories``, if the scores are not a plain sum of trees.
+    ``dtype`` is the type of the inputs. Without ``categories``, only the structure is read. Raises
+    DamagedData if the file is corrupt or, with ``categories``, if the scores are not a plain sum of
+    trees.
     """
     header, *sections = _parse_sections(content)
     objective, *options = header["objective"].split()
@@ -69,7 +72,7 @@ def parse_forest(content: bytes, categories: Sequence[int] | None = None) -> For
         raise DamagedData("its scores are the square of the sum of its trees")
     if not sections or trees_per_iteration < 1 or len(sections) % trees_per_iteration:
         raise DamagedData("its rounds do not match its trees")
-    trees = [_parse_tree(section, for_serving) for section in sections]
+    trees = [_parse_tree(section, for_serving, dtype) for section in sections]
     sizes = np.array([len(tree.left) for tree in trees])
     starts = np.cumsum(sizes) - sizes
     offset = np.repeat(starts, sizes)
@@ -106,7 +109,7 @@ def _parse_sections(content: bytes) -> Iterator[Section]:
         yield {name: value for name, _, value in lines}
 
 
-def _parse_tree(section: Section, for_serving: bool) -> _Tree:
+def _parse_tree(section: Section, for_serving: bool, dtype: str) -> _Tree:
     leaf_count = int(section["num_leaves"])
     if for_serving and int(section.get("is_linear", "0")):
         raise DamagedData("its leaves are linear models")
@@ -114,7 +117,7 @@ def _parse_tree(section: Section, for_serving: bool) -> _Tree:
     if leaf_count == 1:
         leaf = np.full(1, LEAF)
         zero = np.zeros(1, dtype=np.float32)
-        return _Tree(leaf, leaf, np.zeros(1, np.int64), zero, zero > 0, scores, {})
+        return _Tree(leaf, leaf, np.zeros(1, np.int64), zero.astype(dtype), zero > 0, scores, {})
     internal_count = leaf_count - 1
     left, right, column, decision_type = (
         _parse_numbers(section, name, internal_count).astype(np.int64)
@@ -133,7 +136,7 @@ def _parse_tree(section: Section, for_serving: bool) -> _Tree:
         left=np.append(_child_indexes(left, internal_count), no_children),
         right=np.append(_child_indexes(right, internal_count), no_children),
         column=np.append(column, np.zeros(leaf_count, dtype=np.int64)),
-        split=np.append(_to_strict_thresholds(threshold), zeros),
+        split=np.append(_to_strict_thresholds(threshold, dtype), zeros),
         missing_left=np.append(missing_goes_left & ~is_categorical, zeros > 0),
         score=np.append(np.zeros(internal_count, dtype=np.float32), scores),
         sets=_parse_category_sets(section, threshold, np.flatnonzero(is_categorical)),
@@ -152,10 +155,10 @@ def _child_indexes(children: Ints, internal_count: int) -> Ints:
     return np.where(children < 0, internal_count + ~children, children)
 
 
-def _to_strict_thresholds(threshold: Floats) -> Floats32:
-    """Converts ``x <= threshold`` splits to equivalent float32 ``x < split`` values."""
+def _to_strict_thresholds(threshold: Floats, dtype: str) -> Floats32:
+    """Converts ``x <= threshold`` splits to equivalent ``x < split`` values of ``dtype``."""
     with np.errstate(over="ignore"):  # a split of missing values from all others is at 1e300
-        split = threshold.astype(np.float32)
+        split: Floats32 = threshold.astype(dtype)
         is_above = (split > threshold) | (split == -_ZERO_THRESHOLD)
         return np.where(is_above, split, np.nextafter(split, np.float32(np.inf)))
 

@@ -33,12 +33,15 @@ class OnnxRuntime(Runtime):
         else:
             self._session = _open_gpu_session(path.read_bytes(), options)
         self._input_name = self._session.get_inputs()[0].name
+        is_float64 = self._session.get_inputs()[0].type == "tensor(double)"
+        self._dtype = "float64" if is_float64 else "float32"
         # A classifier returns labels and probabilities, a regressor only values.
         self._outputs = [self._session.get_outputs()[-1].name]
         self._is_single = answer.is_single
 
     def predict(self, matrix: Matrix) -> Floats:
-        scores = self._session.run(self._outputs, {self._input_name: matrix})[0]
+        inputs = {self._input_name: np.asarray(matrix, self._dtype)}
+        scores = self._session.run(self._outputs, inputs)[0]
         if self._is_single and scores.ndim > 1:
             scores = scores[:, -1]  # the second of two classes is the positive class
         return np.asarray(scores, dtype=np.float64)

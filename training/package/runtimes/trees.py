@@ -12,6 +12,7 @@ from typing import Any
 
 import numpy as np
 import numpy.typing as npt
+from safetensors import safe_open
 from safetensors.numpy import load
 
 from tondo.features.compiled import native
@@ -22,6 +23,9 @@ TRANSFORMS = ("none", "logistic", "softmax", "exp")
 """The transforms from the trees' sum to a score. Files store an index into this tuple."""
 CATEGORY_TABLE_PREFIX = "choices_"
 """The name prefix of categorical lookup tables, followed by the column index."""
+THRESHOLDS = "thresholds"
+"""For float64 inputs, the name of the array with the sorted pairs of a column and a threshold."""
+_MAX_FLOAT64 = np.finfo(np.float64).max
 _INF, _ONE = np.float32(np.inf), np.float32(1)
 _BATCH_SIZE = 1 << 16
 """The maximum trees × rows per batch, so that the data stays in the CPU cache."""
@@ -29,7 +33,37 @@ _BATCH_SIZE = 1 << 16
 
 def open_trees(path: Path) -> Runtime:
     """Loads flattened trees with the native extension, falling back to NumPy."""
-    return TreesRuntime(path) if native is None else CompiledTrees(path)
+    trees = TreesRuntime(path) if native is None else CompiledTrees(path)
+    with safe_open(path, "numpy") as file:
+        names = file.keys()
+    return RankedTrees(trees, load(path.read_bytes())) if THRESHOLDS in names else trees
+
+
+class RankedTrees(Runtime):
+    """Scores float64 inputs exactly, with trees that compare float32 numbers.
+
+    A number is replaced by its rank among all thresholds, which is what those trees split at.
+    """
+
+    def __init__(self, trees: Runtime, arrays: dict[str, Any]) -> None:
+        self._trees = trees
+        self._keys = arrays[THRESHOLDS].view(np.complex128)
+        self._categorical = [column for column, _ in _category_tables(arrays)]
+
+    def predict(self, matrix: Floats32) -> Floats:
+        keys = rank_keys(np.arange(matrix.shape[1]), np.minimum(matrix, _MAX_FLOAT64))
+        ranks = self._keys.searchsorted(keys, side="right").astype(np.float32)
+        ranks[np.isnan(matrix)] = np.nan
+        if self._categorical:
+            ranks[:, self._categorical] = matrix[:, self._categorical]
+        return self._trees.predict(ranks)
+
+
+def rank_keys(columns: Ints, values: npt.NDArray[Any]) -> npt.NDArray[np.complex128]:
+    """Returns keys that sort by column and then by value, so one search serves all columns."""
+    keys = np.empty(values.shape, np.complex128)
+    keys.real, keys.imag = columns, values
+    return keys
 
 
 class CompiledTrees(Runtime):

@@ -83,8 +83,11 @@ def _check_input(graph: Any, columns: int) -> None:
         raise DamagedData(f"the model has {len(inputs)} inputs, expected a single matrix")
     tensor_type = inputs[0].type.tensor_type
     sizes = [size.dim_value for size in tensor_type.shape.dim]
-    if tensor_type.elem_type != onnx.TensorProto.FLOAT or len(sizes) != 2:
-        raise DamagedData("the model's input is not a float32 matrix")
+    if (
+        tensor_type.elem_type not in (onnx.TensorProto.FLOAT, onnx.TensorProto.DOUBLE)
+        or len(sizes) != 2
+    ):
+        raise DamagedData("the model's input is not a matrix of floats")
     if sizes[0] > 0 or sizes[1] not in (0, columns):
         raise DamagedData(
             f"the input shape is {sizes[0] or 'any'} × {sizes[1]}, expected any × {columns}"

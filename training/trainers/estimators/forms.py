@@ -138,7 +138,7 @@ def split_thresholds(steps: Sequence[InputStep]) -> dict[str, list[float]]:
     """Returns the tree split thresholds, keyed by column name."""
     thresholds = defaultdict(list)
     for step in steps:
-        for index, threshold in _tree_splits(step):
+        for index, threshold in tree_splits(step):
             if name := _input_name(step, index):
                 thresholds[name].append(threshold)
     return thresholds
@@ -173,7 +173,8 @@ def _catboost_levels(loss: str) -> list[float]:
     return [float(level) for level in alpha_match[1].split(",")] if alpha_match else [0.5]
 
 
-def _tree_splits(input_step: InputStep) -> Iterator[tuple[int, float]]:
+def tree_splits(input_step: InputStep) -> Iterator[tuple[int, float]]:
+    """Yields the input index and the threshold of each numeric split in a step's trees."""
     step = input_step.step
     if input_step.library == "lightgbm":
         for index, values in lightgbm_files.split_thresholds(serialize_lightgbm(step)).items():

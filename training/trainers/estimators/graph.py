@@ -19,6 +19,8 @@ from onnx import TensorProto, compose, helper, numpy_helper
 from tondo.features.errors import BadInput
 from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import OTHER_CATEGORY
+from tondo.training.trainers.estimators import thresholds
+from tondo.training.trainers.estimators.opaque import leaf_steps
 from tondo.training.trainers.estimators.readers import resolve_selector
 
 OPSET = {"": 18, "ai.onnx.ml": 3}
@@ -47,12 +49,17 @@ class OnnxGraph:
 
 
 def pipeline_to_graph(
-    pipeline: Any, frame: Any, vocabularies: Mapping[str, Sequence[str]], cast_frame: FrameConverter
+    pipeline: Any,
+    frame: Any,
+    vocabularies: Mapping[str, Sequence[str]],
+    cast_frame: FrameConverter,
+    *,
+    is_exact: bool = False,
 ) -> OnnxGraph:
     """Converts a numeric estimator, or a pipeline that starts with a ColumnTransformer.
 
     ``frame`` holds sample rows, and ``vocabularies`` maps each string column to its known values.
-    Raises NotConvertible.
+    The graph reads float64 if ``is_exact``. Raises NotConvertible.
     """
     from sklearn.compose import ColumnTransformer
     from sklearn.pipeline import Pipeline
@@ -62,16 +69,25 @@ def pipeline_to_graph(
         names = list(pipeline.feature_names_in_)
         if any(name in vocabularies for name in names):
             raise NotConvertible("it reads texts, but its first step is not a ColumnTransformer")
-        model = convert_to_onnx(_strip_feature_names(pipeline), len(names))
-        return OnnxGraph(model.SerializeToString(), dict.fromkeys(names))
+        model = numbers_to_graph(_strip_feature_names(pipeline), len(names), is_exact=is_exact)
+        return OnnxGraph(model, dict.fromkeys(names))
     parts = [*_transformer_parts(steps[0], frame, vocabularies, cast_frame)]
     columns = dict.fromkeys(name for part in parts for name in part.names)
     positions = {name: position for position, name in enumerate(columns)}
-    builder = _GraphBuilder(len(positions))
+    builder = _GraphBuilder(len(positions), is_exact)
     for part in parts:
         builder.add(part, [positions[name] for name in part.names])
-    body = convert_to_onnx(Pipeline(pipeline.steps[1:]), builder.width)
-    return OnnxGraph(builder.joined(body), {name: vocabularies.get(name) for name in columns})
+    model = builder.joined(Pipeline(pipeline.steps[1:]))
+    return OnnxGraph(model, {name: vocabularies.get(name) for name in columns})
+
+
+def numbers_to_graph(estimator: Any, width: int, *, is_exact: bool = False) -> bytes:
+    """Converts an estimator that reads only numbers. Raises NotConvertible."""
+    if not is_exact:
+        return bytes(convert_to_onnx(estimator, width).SerializeToString())
+    builder = _GraphBuilder(width, is_exact)
+    builder.add(_TransformerPart((), None, width), range(width))
+    return builder.joined(estimator)
 
 
 def find_lookup_steps(pipeline: Any, text_columns: Container[str]) -> dict[str, tuple[Any, int]]:
@@ -198,7 +214,8 @@ def _to_dense(values: Any) -> Floats:
 class _GraphBuilder:
     """Assembles an ONNX graph from transformers. ``width`` is their total output width."""
 
-    def __init__(self, columns: int) -> None:
+    def __init__(self, columns: int, is_exact: bool) -> None:
+        self._is_exact = is_exact
         self.width = 0
         self._columns = columns
         self._nodes: list[Any] = []
@@ -236,16 +253,33 @@ class _GraphBuilder:
         self._nodes.append(start)
         return str(model.graph.output[0].name)
 
-    def joined(self, body: Any) -> bytes:
-        """Returns the serialized model, with the transformers' outputs feeding into ``body``."""
+    def _add_exact_steps(self, estimator: Any) -> tuple[str, Any]:
+        """Adds all steps but the last in float64. Returns their output, and the last as ONNX."""
+        *steps, last = leaf_steps(getattr(estimator, "best_estimator_", estimator))
+        values, last = "joined", getattr(last, "best_estimator_", last)
+        for step in steps:
+            values = self._add_numeric_step(step, values)
+        body = convert_to_onnx(last, last.n_features_in_)
+        if thresholds.reads_float64(last) and not (
+            thresholds.has_float64_trees(last) and thresholds.restore_thresholds(body, last)
+        ):
+            raise NotConvertible("in ONNX, its thresholds would be rounded to float32")
+        return values, body
+
+    def joined(self, estimator: Any) -> bytes:
+        """Returns the serialized model, in which ``estimator`` reads the transformers' outputs."""
+        if self._is_exact:
+            values, body = self._add_exact_steps(estimator)
+        else:
+            values, body = "joined", convert_to_onnx(estimator, self.width)
         body = compose.add_prefix(body, "body_")
+        target = body.graph.input[0]
         concat_nodes = [
             helper.make_node("Concat", self._outputs, ["joined"], axis=1),
-            helper.make_node("Cast", ["joined"], [body.graph.input[0].name], to=TensorProto.FLOAT),
+            helper.make_node("Cast", [values], [target.name], to=target.type.tensor_type.elem_type),
         ]
-        matrix = helper.make_tensor_value_info(
-            _INPUT_NAME, TensorProto.FLOAT, [None, self._columns]
-        )
+        kind = TensorProto.DOUBLE if self._is_exact else TensorProto.FLOAT
+        matrix = helper.make_tensor_value_info(_INPUT_NAME, kind, [None, self._columns])
         nodes = [*self._nodes, *(n for graph in self._graphs for n in graph.node), *concat_nodes]
         graph = helper.make_graph(
             _topological_sort([*nodes, *body.graph.node], _INPUT_NAME),
@@ -263,14 +297,14 @@ class _GraphBuilder:
         return bytes(model.SerializeToString())
 
     def _add_lookups(self, tables: Sequence[Floats], positions: Sequence[int]) -> None:
-        lookups = []
+        lookups, dtype = [], np.float64 if self._is_exact else np.float32
         for table, position in zip(tables, positions, strict=True):
             if table.size > _MAX_CELLS:
                 raise NotConvertible(f"it makes {table.size:,} numbers of texts")
             code = self._add_node(
                 "Gather", _INPUT_NAME, self._add_constant(np.array(position, np.int64)), axis=1
             )
-            missing_code = self._add_constant(np.array(len(table) - 1, np.float32))
+            missing_code = self._add_constant(np.array(len(table) - 1, dtype))
             filled_code = self._add_node("Where", self._add_node("IsNaN", code), missing_code, code)
             index = self._add_node("Cast", filled_code, to=TensorProto.INT64)
             rows = self._add_constant(table)

@@ -71,6 +71,15 @@ def conversion_blocker(estimator: Any, text_steps: Mapping[str, tuple[Any, int]]
 
 def find_custom_code(estimator: Any) -> Iterator[Any]:
     """Yields an estimator's custom functions, transformers and models."""
+    return (part for part in find_parts(estimator) if _package(part) not in _TRUSTED_LIBRARIES)
+
+
+def _package(value: Any) -> str:
+    return str(getattr(value, "__module__", type(value).__module__)).partition(".")[0]
+
+
+def find_parts(estimator: Any) -> Iterator[Any]:
+    """Yields an estimator, and the functions, transformers and models that it calls."""
     stack, visited_by_id = [estimator], dict[int, Any]()
     while stack:
         value = stack.pop()
@@ -78,7 +87,7 @@ def find_custom_code(estimator: Any) -> Iterator[Any]:
             continue
         visited_by_id[id(value)] = value
         is_code = callable(value) or hasattr(value, "transform") or hasattr(value, "predict")
-        package = str(getattr(value, "__module__", type(value).__module__)).partition(".")[0]
+        package = _package(value)
         if isinstance(value, Mapping):
             stack += value.values()
         elif isinstance(value, list | tuple):
@@ -90,6 +99,7 @@ def find_custom_code(estimator: Any) -> Iterator[Any]:
         elif is_code and package not in _TRUSTED_LIBRARIES:
             yield value
         elif package in _TRUSTED_LIBRARIES:
+            yield value
             attributes = getattr(value, "__dict__", {})
             stack += [v for name, v in attributes.items() if name not in _FIT_ONLY_ATTRIBUTES]
 
@@ -97,7 +107,7 @@ def find_custom_code(estimator: Any) -> Iterator[Any]:
 def _is_lookup(transformer: Any, column_count: int) -> bool:
     """Whether a transformer is equivalent to an independent category lookup per column."""
     is_encoded = False
-    for step in _leaf_steps(transformer):
+    for step in leaf_steps(transformer):
         kind = type(step).__name__
         if kind in ("OneHotEncoder", "OrdinalEncoder", "TargetEncoder"):
             is_encoded = True
@@ -108,9 +118,10 @@ def _is_lookup(transformer: Any, column_count: int) -> bool:
     return True
 
 
-def _leaf_steps(step: Any) -> Iterator[Any]:
+def leaf_steps(step: Any) -> Iterator[Any]:
+    """Yields the steps of a pipeline and of those in it, or else the step itself."""
     if hasattr(step, "steps"):
         for _, substep in step.steps:
-            yield from _leaf_steps(substep)
+            yield from leaf_steps(substep)
     elif step is not None and not isinstance(step, str):
         yield step

@@ -41,8 +41,13 @@ class Probe:
     is_extreme: bool = False
 
 
-def generate_probes(frame: Any, columns: Mapping[str, ProbedColumn]) -> Iterator[Probe]:
-    """Yields probes that vary one column at a time, then a probe that shuffles all columns."""
+def generate_probes(
+    frame: Any, columns: Mapping[str, ProbedColumn], dtype: str = "float32"
+) -> Iterator[Probe]:
+    """Yields probes that vary one column at a time, then a probe that shuffles all columns.
+
+    ``dtype`` is the type of the model's matrix, which decides how close values get to thresholds.
+    """
     rng = np.random.default_rng(0)
 
     def vary_column(name: str, values: Sequence[Any]) -> Any:
@@ -62,7 +67,8 @@ def generate_probes(frame: Any, columns: Mapping[str, ProbedColumn]) -> Iterator
             yield Probe(f"an unseen {name}", vary_column(name, [UNSEEN_STRING, ""]))
         elif column.dtype in NUMERIC_DTYPES:
             yield Probe(
-                f"other values of {name}", vary_column(name, _in_range_values(column, frame[name]))
+                f"other values of {name}",
+                vary_column(name, _in_range_values(column, frame[name], dtype)),
             )
             if column.dtype != "bool":
                 yield Probe(
@@ -78,7 +84,7 @@ def generate_probes(frame: Any, columns: Mapping[str, ProbedColumn]) -> Iterator
     yield Probe("rows with several missing values", mixed_rows)
 
 
-def _in_range_values(column: ProbedColumn, values: Any) -> list[float]:
+def _in_range_values(column: ProbedColumn, values: Any, dtype: str) -> list[float]:
     """Returns in-range test values: known values, and values on both sides of each threshold."""
     if column.dtype == "bool":
         return [0.0, 1.0]
@@ -93,10 +99,9 @@ def _in_range_values(column: ProbedColumn, values: Any) -> list[float]:
         boundary_values = [np.floor(splits) + step for step in (-1, 0, 1)]
         known_values = [value for value in known_values if value.is_integer()]
     else:
-        float32_splits = splits.astype(np.float32)
         boundary_values = [
             splits,
-            *(np.nextafter(float32_splits, np.float32(end)) for end in (-np.inf, np.inf)),
+            *(np.nextafter(splits.astype(dtype), np.float32(end)) for end in (-np.inf, np.inf)),
         ]
         boundary_values.append(_midpoints(values))
     return [*known_values, *np.concatenate(boundary_values).tolist(), *_finite_range(values)]

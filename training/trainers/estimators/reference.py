@@ -19,6 +19,7 @@ from tondo.training.package.columns import (
     MatrixColumn,
     compile_table,
     input_names,
+    matrix_dtype,
     matrix_from_columns,
     narrowed,
 )
@@ -88,7 +89,9 @@ def verify_conversion(
 
     prepare = compile_table(dataset.plan, fitted_model.columns)
     compare(prepare(dataset.validate.table), expected_scores, "the validation rows")
-    for probe in generate_probes(dataset.frame("validate"), columns):
+    for probe in generate_probes(
+        dataset.frame("validate"), columns, matrix_dtype(fitted_model.columns)
+    ):
         baseline = _predict_probe(reference, probe)
         if baseline is not None:
             is_finite = np.isfinite(baseline).reshape(len(baseline), -1).all(axis=1)
@@ -141,7 +144,7 @@ def _check_predictions_match(
 
 def _to_matrix(columns: Sequence[MatrixColumn], rows: Any) -> Any:
     values = [pa.array(rows[c.name].to_numpy(), _arrow_type(c), from_pandas=True) for c in columns]
-    return narrowed(matrix_from_columns(columns, values))
+    return narrowed(matrix_from_columns(columns, values), matrix_dtype(columns))
 
 
 def _arrow_type(column: MatrixColumn) -> pa.DataType:
