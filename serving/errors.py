@@ -30,6 +30,10 @@ class UnknownExclusions(ServingError, Unavailable):
     """A list of items to exclude could not be read, so no model may recommend any."""
 
 
+class CannotLog(ServingError, Unavailable):
+    """A prediction is withheld, because it was selected for the log and cannot be stored."""
+
+
 class Unauthorized(ServingError):
     """The request's API key is missing or invalid."""
 

@@ -50,6 +50,7 @@ from tondo.serving.models.fallback import (
 from tondo.serving.models.fallback_counts import FallbackCounts
 from tondo.serving.models.forwarding import Forwarder
 from tondo.serving.models.model import (
+    CONSTANT_ARM,
     FeatureRowReader,
     HealthProbe,
     LoadedModel,
@@ -79,10 +80,10 @@ Explain = bool | Callable[[RequestShape], bool]
 
 
 class PredictionLog(Protocol):
-    """Logs predictions without blocking or raising."""
+    """Logs predictions."""
 
     def record(self, entry: PredictionEntry) -> None:
-        """Queues a prediction for the lake, or counts it as dropped."""
+        """Queues a prediction for the lake. Raises CannotLog, and then it must not be returned."""
         ...
 
 
@@ -439,19 +440,15 @@ class Predictor:
     def _fallback_response(
         self, fallback: FallbackPrediction, request_id: str, explain: Explain
     ) -> dict[str, object]:
-        version, score_result, model = fallback.version, fallback.scored, fallback.model
-        if model is None:
-            return _build_response(version, score_result, request_id)
+        version, score_result, plan = fallback.version, fallback.scored, fallback.plan
         now = self.clock.now()
         if rows := score_result.pairs if type(score_result) is Recommendation else fallback.rows:
-            self._log.record(
-                PredictionEntry(request_id, version, model.plan, rows, now, score_result, 0)
-            )
-        explain = explain and (explain is True or explain(model.plan))
+            self._log.record(PredictionEntry(request_id, version, plan, rows, now, score_result, 0))
+        explain = version.arm != CONSTANT_ARM and explain and (explain is True or explain(plan))
         if explain:
-            self._count_read(model.plan, now)
+            self._count_read(plan, now)
         return _build_response(
-            version, score_result, request_id, model.plan if explain else None, fallback.q
+            version, score_result, request_id, plan if explain else None, fallback.q
         )
 
     def features(

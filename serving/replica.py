@@ -15,6 +15,7 @@ from urllib.parse import quote
 from tondo.features.durations import SECOND
 from tondo.features.errors import DamagedData
 from tondo.serving.admission import headers_of
+from tondo.serving.errors import CannotLog
 from tondo.serving.inputs import arrow as tables
 from tondo.serving.inputs.body import parse_json
 from tondo.serving.inputs.call import Call, ServedOperation
@@ -22,7 +23,7 @@ from tondo.serving.models.desired import DesiredState, load_state, save_state
 from tondo.serving.models.slots import ModelSlots, SlotStatus
 from tondo.serving.monitoring.input_counts import InputCounts
 from tondo.serving.monitoring.metrics import BatchedMetrics
-from tondo.serving.prediction_logs.buffer import BufferedLog, LogCounts
+from tondo.serving.prediction_logs.buffer import CANNOT_WRITE_HINT, BufferedLog, LogCounts
 from tondo.serving.predictor import Predictor
 from tondo.serving.web.shell import App, PredictionApp
 
@@ -175,7 +176,10 @@ class Replica:
         }
 
     def flush(self) -> LogCounts:
-        """Applies pending erasures, then flushes the prediction log, audit entries and metrics."""
+        """Applies pending erasures, then flushes the prediction log, audit entries and metrics.
+
+        Raises CannotLog if predictions stay in memory, where an erasure would not find them.
+        """
         if self.refresh_erasures is not None:
             self.refresh_erasures(True)
         self.metrics.flush()
@@ -183,6 +187,10 @@ class Replica:
         self._flush_refusals()
         if self.predictor.reads is not None:
             self.predictor.reads.flush()
+        if counts.problem:
+            raise CannotLog(
+                f"a replica cannot write its prediction log: {counts.problem}", CANNOT_WRITE_HINT
+            )
         return counts
 
     def set_stopping(self, is_stopping: bool) -> None:

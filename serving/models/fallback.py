@@ -5,11 +5,15 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import lru_cache, partial
+
+import orjson
 
 from tondo.features.errors import BadInput, DeadlinePassed, Unavailable
+from tondo.features.online import Served
 from tondo.features.system.deadline import current_deadline
 from tondo.serving.errors import (
+    CannotLog,
     DidNotLoad,
     ForwardQueueFull,
     ForwardTimeout,
@@ -20,13 +24,27 @@ from tondo.serving.errors import (
 )
 from tondo.serving.inputs.body import Request, Row, read_request
 from tondo.serving.inputs.degradation import Degradation, has_no_features
+from tondo.serving.inputs.fields import compile_field
 from tondo.serving.inputs.plan import RequestShape
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import NotLoaded
-from tondo.serving.models.model import HealthProbe, LoadedModel, RespondingVersion, ScoreResult
+from tondo.serving.models.model import (
+    CONSTANT_ARM,
+    HealthProbe,
+    LoadedModel,
+    RespondingVersion,
+    ScoreResult,
+)
 
 CONSTANT_FALLBACK = "constant"
-NO_FALLBACK_ERRORS = (BadInput, DeadlinePassed, ModelQueueFull, NotLoaded, UnknownExclusions)
+NO_FALLBACK_ERRORS = (
+    BadInput,
+    CannotLog,
+    DeadlinePassed,
+    ModelQueueFull,
+    NotLoaded,
+    UnknownExclusions,
+)
 """Errors that do not trigger a fallback, other than ``_FORWARDING_ERRORS``."""
 _FORWARDING_ERRORS = (ForwardQueueFull, ForwardTimeout)
 _log = logging.getLogger("tondo.serving")
@@ -44,13 +62,13 @@ class NoFeatures(ServingError, Unavailable):
 
 @dataclass(frozen=True, slots=True)
 class FallbackPrediction:
-    """A fallback's prediction. ``model`` is None if the fallback is a constant."""
+    """A fallback's prediction. ``rows`` have the keys and fields of ``plan``."""
 
     version: RespondingVersion
     scored: ScoreResult
-    model: LoadedModel | None = None
-    rows: Rows = ()
-    q: int = 0
+    plan: RequestShape
+    rows: Rows
+    q: int
 
 
 def predict_with_fallback(
@@ -75,7 +93,7 @@ def predict_with_fallback(
         else None
     )
     if result is None and policy.constant is not None and not request.k:
-        return _constant_prediction(policy, policy.constant, len(request.rows), reason)
+        return _constant_prediction(find_model, policy, request, reason, now)
     return result
 
 
@@ -83,7 +101,7 @@ def fallback_constant(policy: ServingPolicy | None, error: Exception) -> ScoreRe
     """Returns the fallback constant as a one-row result, or None if it does not apply."""
     if policy is None or policy.constant is None or not _allows_fallback(error):
         return None
-    return _constant_prediction(policy, policy.constant, 1, _classify_failure(policy, error)).scored
+    return _constant_result(policy, _classify_failure(policy, error), 1)
 
 
 def _allows_fallback(error: Exception) -> bool:
@@ -122,7 +140,7 @@ def _try_fallback_model(
         return None
     degradation = replace(result.degradation, level=4, fallback=policy.fallback, reason=reason)
     return FallbackPrediction(
-        model.version, replace(result, degradation=degradation), model, rows, query_time
+        model.version, replace(result, degradation=degradation), model.plan, rows, query_time
     )
 
 
@@ -140,12 +158,46 @@ def _excluded_items(
 
 
 def _constant_prediction(
-    policy: ServingPolicy, constant: float, row_count: int, reason: str
+    find_model: FindModel, policy: ServingPolicy, request: Request, reason: str, now: int
 ) -> FallbackPrediction:
-    """Returns the fallback constant for every row, labeled as version 0."""
-    degradation = Degradation(4, {}, CONSTANT_FALLBACK, reason)
-    version = RespondingVersion(policy.family or policy.model, 0, "fallback")
-    return FallbackPrediction(version, ScoreResult([constant] * row_count, [], degradation))
+    """Returns the fallback constant for every row, with errors as the features for the log."""
+    try:
+        plan = find_model(policy.model).plan
+    except (UnknownModel, Unavailable):
+        plan, rows, query_time = *_unchecked_rows(request), now
+    else:
+        rows, query_time = plan.read(request, now)
+    width = len(plan.outputs)
+    served = Served([None] * width, ["error"] * width, ["none"] * width, {}, query_time)
+    result = replace(_constant_result(policy, reason, len(rows)), served=[served] * len(rows))
+    version = _constant_version(policy.family or policy.model)
+    return FallbackPrediction(version, result, plan, rows, query_time)
+
+
+def _constant_result(policy: ServingPolicy, reason: str, count: int) -> ScoreResult:
+    return ScoreResult([policy.constant] * count, [], Degradation(4, {}, CONSTANT_FALLBACK, reason))
+
+
+def _unchecked_rows(request: Request) -> tuple[RequestShape, list[dict[str, object]]]:
+    """Returns a request as it was sent, for a model whose inputs are unknown."""
+    keys = sorted({name for row in request.rows for name in row.entities})
+    fields = sorted({name for row in request.rows for name in row.request})
+    empty_row = dict.fromkeys((*keys, *fields))
+    rows = [{**empty_row, **row.request, **row.entities} for row in request.rows]
+    content = orjson.dumps(rows, default=str, option=orjson.OPT_SERIALIZE_NUMPY)
+    return _unchecked_shape(tuple(keys), tuple(fields)), orjson.loads(content)
+
+
+# The log writes a file for each object of these two, so they are reused.
+@lru_cache(64)
+def _unchecked_shape(*groups: tuple[str, ...]) -> RequestShape:
+    keys, fields = (tuple(compile_field(name, "str") for name in names) for names in groups)
+    return RequestShape("", keys, fields, (), (), (), frozenset(), replay=False)
+
+
+@lru_cache(1_024)
+def _constant_version(family: str) -> RespondingVersion:
+    return RespondingVersion(family, 0, CONSTANT_ARM)
 
 
 def _classify_failure(policy: ServingPolicy, error: Exception) -> str:

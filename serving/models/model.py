@@ -28,6 +28,8 @@ from tondo.training.package.own_code.process import CodeFailed
 if TYPE_CHECKING:
     from tondo.serving.recommending.recommender import Recommender
 
+CONSTANT_ARM = "fallback"
+"""The arm of a fallback constant, whose version is 0."""
 _SMALL_REQUEST_ROWS = 32
 """Requests with at most this many rows are fast enough to skip the deadline check."""
 MatrixBuilder = Callable[[Sequence[Sequence[object]]], NDArray[np.float32]]

@@ -1,8 +1,8 @@
 """Buffers sampled predictions, with their exact feature values, for the prediction log.
 
 The request thread only appends a serialized record to a bounded buffer, and a background thread
-writes the buffer to the sink. If the buffer is full or the sink fails, records are dropped and
-counted, so logging never delays a response.
+writes the buffer to the sink. No record is dropped: a request that finds the buffer full writes it,
+and records that the sink rejects are written again. If neither makes room, the request is refused.
 """
 
 from __future__ import annotations
@@ -12,12 +12,13 @@ import re
 import threading
 import zlib
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 import orjson
 
 from tondo.features.definitions.subject import Subject
+from tondo.serving.errors import CannotLog
 from tondo.serving.inputs.plan import RequestShape
 from tondo.serving.models.model import Recommendation, RespondingVersion
 from tondo.serving.prediction_logs.records import (
@@ -32,6 +33,7 @@ from tondo.serving.prediction_logs.spool import SpoolSink
 _log = logging.getLogger("tondo.serving")
 _HASH_RANGE = 1 << 32
 _BATCH_SIZE = 8_192
+CANNOT_WRITE_HINT = "Check the free space and the permissions of the folder run/ in Tondo's home."
 LOG_PREFIX = "lake.predictions_"
 _VARIANT_SUFFIX = re.compile(r"_v[0-9a-f]{8}$")
 
@@ -51,11 +53,16 @@ class _PackedEntry:
 
 @dataclass(frozen=True, slots=True)
 class LogCounts:
-    """The numbers of written, dropped and buffered prediction log rows."""
+    """The numbers of written, dropped and buffered prediction log rows.
+
+    Rows are dropped only if they still cannot be written when the log is closed. ``problem`` says
+    why the last flush left rows in the buffer, or is empty.
+    """
 
     written: int
     dropped: int
     waiting: int
+    problem: str = ""
 
 
 class NullPredictionLog:
@@ -72,32 +79,45 @@ class BufferedLog:
     ``capacity`` is in rows of about 1 KB, and the default covers two seconds of peak traffic.
     During shutdown, ``writes_through`` flushes each record before its response is sent.
     ``excluded`` lists, by table, the entities that are being erased and must not be logged.
+    ``check_room`` raises CannotLog while the sink is at a size limit.
     """
 
-    def __init__(self, sink: SpoolSink, *, rate: float = 1.0, capacity: int = 200_000) -> None:
-        self._sink = sink
+    def __init__(
+        self,
+        sink: SpoolSink,
+        *,
+        rate: float = 1.0,
+        capacity: int = 200_000,
+        check_room: Callable[[], None] | None = None,
+    ) -> None:
+        self._sink, self._check_room = sink, check_room
         self._sample_threshold = int(rate * _HASH_RANGE)
         self._capacity = capacity
         self._records: deque[_PackedEntry] = deque()
         self._write_lock = threading.Lock()
         self._stop_event = threading.Event()
-        # These counts change in the threads that answer, the others only in the one that writes.
+        # This count changes in the threads that answer, the others only in the one that writes.
         self._count_lock = threading.Lock()
-        self._accepted_rows = self._rejected_rows = 0
-        self._reason: Exception | None = None
-        self._written_rows = self._failed_rows = self._reported_rejections = 0
+        self._accepted_rows = self._written_rows = self._dropped_rows = 0
+        self._problem = ""
         self._thread: threading.Thread | None = None
         self.writes_through = False
         self.excluded: Mapping[str, Sequence[Subject]] = {}
 
     def record(self, entry: PredictionEntry) -> None:
-        """Buffers a prediction, or counts it as dropped if the buffer is full."""
+        """Buffers a prediction if it is selected. Raises CannotLog if there is no room for it."""
         if self._sample_threshold < _HASH_RANGE and entry.requests:
             for each in entry.split():
                 self.record(each)
             return
         if self._sample_threshold < _HASH_RANGE and not _is_sampled(entry, self._sample_threshold):
             return
+        if self._check_room is not None:
+            self._check_room()
+        if self._buffered_rows() >= self._capacity and (self._problem or self.flush().problem):
+            raise CannotLog(
+                f"the prediction log cannot be written: {self._problem}", CANNOT_WRITE_HINT
+            )
         rows = len(entry.rows)
         try:
             if self.excluded and len(indexes := self._loggable_rows(entry)) < rows:
@@ -108,15 +128,11 @@ class BufferedLog:
                 packed = pack_entry(entry)
             record = _PackedEntry(entry.version, entry.plan, rows, packed)
         except Exception as error:
-            self._count_dropped(rows, error)
-            return
+            _log.error("a prediction cannot be serialized for the log", exc_info=error)
+            raise CannotLog("the prediction cannot be logged", "Run: tondo logs") from error
         with self._count_lock:
-            has_room = self._buffered_rows() < self._capacity
-            self._accepted_rows += rows if has_room else 0
-        if has_room:
-            self._records.append(record)
-        else:
-            self._count_dropped(rows, BufferError(f"the buffer is full ({self._capacity} rows)"))
+            self._accepted_rows += rows
+        self._records.append(record)
         if self.writes_through:
             self.flush()
 
@@ -128,17 +144,20 @@ class BufferedLog:
         self._thread.start()
 
     def flush(self) -> LogCounts:
-        """Writes all buffered records and returns the cumulative row counts."""
+        """Writes all buffered records, or keeps them if that fails. Returns the total counts."""
         with self._write_lock:
-            for batch in self._drain_batches():
-                self._write(batch)
-            self._log_dropped()
+            failed = (self._write(batch) for batch in self._drain_batches())
+            error = next(filter(None, failed), None)
+            if error is not None and not self._problem:
+                _log.error("predictions cannot be logged, and wait in memory", exc_info=error)
+            # The error's text could have a path, which callers must not see.
+            self._problem = getattr(error, "strerror", "") or type(error).__name__ if error else ""
         return self.counts()
 
     def counts(self) -> LogCounts:
         """Returns the written, dropped and buffered row counts."""
         return LogCounts(
-            self._written_rows, self._failed_rows + self._rejected_rows, self._buffered_rows()
+            self._written_rows, self._dropped_rows, self._buffered_rows(), self._problem
         )
 
     def close(self) -> LogCounts:
@@ -146,27 +165,18 @@ class BufferedLog:
         self._stop_event.set()
         if self._thread is not None:
             self._thread.join()
-        return self.flush()
+        if (counts := self.flush()).problem:
+            _log.error("predictions dropped", extra={"rows": counts.waiting})
+            self._records.clear()
+            self._dropped_rows += counts.waiting
+        return self.counts()
 
     def _loggable_rows(self, entry: PredictionEntry) -> list[int]:
         subjects = self.excluded.get(table_name(entry.version.family), ())
         return [i for i, row in enumerate(entry.rows) if not any(s.is_in(row) for s in subjects)]
 
     def _buffered_rows(self) -> int:
-        return self._accepted_rows - self._written_rows - self._failed_rows
-
-    def _count_dropped(self, rows: int, reason: Exception) -> None:
-        with self._count_lock:
-            self._rejected_rows += rows
-            self._reason = reason
-
-    def _log_dropped(self) -> None:
-        """Logs the number of dropped rows once per flush, to avoid flooding the log."""
-        rejected_rows = self._rejected_rows
-        if rejected_rows > self._reported_rejections:
-            rows = rejected_rows - self._reported_rejections
-            _log.error("predictions dropped", exc_info=self._reason, extra={"rows": rows})
-            self._reported_rejections = rejected_rows
+        return self._accepted_rows - self._written_rows - self._dropped_rows
 
     def _run(self, interval_s: float) -> None:
         while not self._stop_event.wait(interval_s):
@@ -178,7 +188,9 @@ class BufferedLog:
         for start in range(0, pending_count, _BATCH_SIZE):
             yield [self._records.popleft() for _ in range(min(_BATCH_SIZE, pending_count - start))]
 
-    def _write(self, pending_records: list[_PackedEntry]) -> None:
+    def _write(self, pending_records: list[_PackedEntry]) -> Exception | None:
+        """Writes records. Puts back those that fail, and returns their error."""
+        failure = None
         for records in _group_by_model(pending_records):
             version, rows = records[0].version, sum(record.rows for record in records)
             try:
@@ -187,8 +199,9 @@ class BufferedLog:
                 self._sink.write(table_name(version.family), origin.columns, payload)
                 self._written_rows += rows
             except Exception as error:
-                self._failed_rows += rows
-                _log.error("predictions dropped", exc_info=error, extra={"rows": rows})
+                self._records.extendleft(reversed(records))
+                failure = error
+        return failure
 
 
 def table_name(family: str) -> str:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgpack
 
-from tondo.features.errors import Unavailable
+from tondo.serving.errors import CannotLog
 from tondo.serving.prediction_logs.records import split_batch
 from tondo.serving.prediction_logs.spool import (
     SpoolSink,
@@ -27,7 +27,7 @@ _log = logging.getLogger("tondo.serving")
 
 
 class Outbox(SpoolSink):
-    """Keeps up to ``max_bytes`` of batches on disk, and rejects new ones while it is full.
+    """Keeps batches on disk, and stops further predictions once they take ``max_bytes``.
 
     ``used_bytes`` is their size, and ``damaged_files`` counts those that could not be sent. Only
     one process may use the folder.
@@ -41,17 +41,24 @@ class Outbox(SpoolSink):
         self.used_bytes = sum(_on_disk(f.stat().st_size) for f in directory.glob("*/*.records"))
         self.damaged_files = 0
 
-    def write(self, table: str, fingerprint: str, batch: bytes) -> None:
-        """Writes a batch atomically. Raises Unavailable if there is no room for it."""
-        size = _on_disk(len(batch))
-        if self.used_bytes + size > self._max_bytes:
-            raise Unavailable(
+    @property
+    def is_full(self) -> bool:
+        """Whether the batches have reached the limit."""
+        return self.used_bytes >= self._max_bytes
+
+    def check_room(self) -> None:
+        """Raises CannotLog while it is full."""
+        if self.is_full:
+            raise CannotLog(
                 f"the unsent predictions have reached their limit of {self._max_bytes:,} bytes",
                 "Raise --log-limit, or restore the connection to the platform if it is lost.",
             )
+
+    def write(self, table: str, fingerprint: str, batch: bytes) -> None:
+        """Writes a batch atomically, even beyond the limit: its predictions have been returned."""
         super().write(table, fingerprint, batch)
         with self._size_lock:
-            self.used_bytes += size
+            self.used_bytes += _on_disk(len(batch))
 
     def send(self, upload: Upload) -> None:
         """Sends and deletes everything that was written before the call.

@@ -28,7 +28,7 @@ from tondo.features.online.blocks import ServedBlock
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.serving.callers import CALLER
 from tondo.serving.inputs.plan import RequestShape
-from tondo.serving.models.model import RespondingVersion, ScoreResult
+from tondo.serving.models.model import CONSTANT_ARM, RespondingVersion, ScoreResult
 from tondo.training.package.answer import PREDICTION
 
 CALLER_FIELD = pa.field("_caller", pa.string())
@@ -122,9 +122,12 @@ class BatchOrigin:
 
 
 def build_batch_origin(version: RespondingVersion, plan: RequestShape) -> BatchOrigin:
-    """Builds the batch header for a model version."""
+    """Builds the batch header for a model version.
+
+    A constant has no service, so whatever analyzes a service's predictions leaves it out.
+    """
     return BatchOrigin(
-        plan.service,
+        "" if version.arm == CONSTANT_ARM else plan.service,
         version.family,
         version.version,
         version.arm,

@@ -33,6 +33,7 @@ from tondo.app.erasure.service.scope import compute_scope
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.app.installation.follower_registry import FollowerRegistry
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
+from tondo.features.errors import Unavailable
 from tondo.features.offline.tables.maintenance import RetentionPlan
 from tondo.features.values.keys import key_bytes
 from tondo.serving.arms.split import Split
@@ -252,29 +253,20 @@ def test_the_log_arrives_once_although_its_first_commit_has_expired(world):
     assert world.logged() == [("away", 0), ("away", 1), ("back", 0), ("other", 0)]
 
 
-def test_a_full_log_drops_and_counts_new_predictions(world):
+def test_a_full_log_refuses_predictions_until_it_is_sent(world):
     follower = world.started(log_bytes=5 * 4_096)
     world.link.is_cut = True
-    for number in range(8):
+    for number in range(5):
         follower.predict(ROWS[:1], f"r{number}")
         follower.replica.log.flush()
-    follower.step()
+    with pytest.raises(Unavailable, match="unsent predictions have reached their limit"):
+        follower.predict(ROWS[:1], "refused")
     world.link.is_cut = False
-    world.started()
-    assert world.logged() == [(f"r{number}", 0) for number in range(5)]
-    assert world.listed()["store-1"]["droppedPredictions"] == 3
-
-
-def test_recent_drops_are_a_problem_even_if_it_is_connected(world):
-    follower = world.started(log_bytes=4_096)
-    for number in range(2):
-        follower.predict(ROWS[:1], f"r{number}")
-        follower.replica.log.flush()
     follower.step()
-    assert world.listed()["store-1"]["problems"] == ["predictions were dropped from the log"]
-    world.shop.clock.advance(11 * MINUTE)
+    follower.predict(ROWS[:1], "r5")
     follower.step()
-    assert world.listed()["store-1"]["problems"] == []
+    assert world.logged() == [(f"r{number}", 0) for number in range(6)]
+    assert world.listed()["store-1"]["droppedPredictions"] == 0
 
 
 def test_features_still_arrive_while_another_followed_deployment_is_missing(world):

@@ -170,7 +170,9 @@ def create_replica(
         delta_exporter("tondo_feature_reads_total", "tier", loader.tiers, exporter),
         show=panels.export_responses,
     )
-    prediction_log = BufferedLog(stores.spool, rate=settings.serving.log_rate)
+    prediction_log = BufferedLog(
+        stores.spool, rate=settings.serving.log_rate, check_room=stores.spool.check_room
+    )
     predictor = Predictor(
         platform.clock, traces.log(prediction_log) if traces else prediction_log, metrics, cache
     )

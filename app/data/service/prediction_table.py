@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 from tondo.app.errors import NotFound
 from tondo.features.offline.lake import Condition, Lake, TableSpec
 from tondo.serving.prediction_logs.buffer import base_table_name
-from tondo.serving.prediction_logs.records import without_caller
+from tondo.serving.prediction_logs.records import feature_columns, without_caller
 
 _ROW_KEY = ["logged_at", "request_id", "row", "arm", "entities"]
 
@@ -74,7 +74,8 @@ class LakePredictions:
                 schema
             )
         except NotFound:
-            schema_matches = True
+            # Constants without features must not take the name that the model's rows will want.
+            schema_matches = bool(feature_columns(schema))
         if not schema_matches:
             columns = without_caller(schema).to_string()
             table = f"{table}_v{hashlib.sha256(columns.encode()).hexdigest()[:8]}"

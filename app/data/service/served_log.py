@@ -246,7 +246,7 @@ def find_logged_row(
     raise NotFound(
         f"request {request_id!r} not found in the prediction log",
         "Use the request_id from a response. Requests are logged after a few seconds, unless "
-        "log_rate skips them, the client supplied the features, or a constant was returned.",
+        "log_rate skips them or the client supplied the features.",
     )
 
 

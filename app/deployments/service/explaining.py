@@ -14,6 +14,7 @@ from tondo.app.errors import BadInput, DamagedData
 from tondo.app.installation.compose import Platform
 from tondo.app.times import format_time
 from tondo.features.values.naming import did_you_mean
+from tondo.serving.models.model import CONSTANT_ARM
 from tondo.training.package import Package, load_package
 from tondo.training.package.answer import PREDICTION, Answer
 from tondo.training.package.contributions import compute_contributions, feature_names
@@ -32,6 +33,11 @@ def explain(
     not in the log, and DamagedData if the prediction cannot be reproduced.
     """
     row = find_logged_row(platform.lake(), request, is_visible)
+    if row["arm"][0].as_py() == CONSTANT_ARM:
+        raise BadInput(
+            f"request {request!r} got the fallback constant, which no feature influenced",
+            "To see why the model failed, run: tondo logs",
+        )
     if pa.types.is_list(row[PREDICTION].type):
         raise BadInput("cannot explain an embedding: its individual dimensions have no meaning")
     family, number = row["family"][0].as_py(), row["version"][0].as_py()

@@ -272,7 +272,9 @@ def get_prediction_record(
     names = feature_columns(row.schema)
     entry = row.drop_columns(names).to_pylist()[0]
     states = zip(names, entry["states"], entry["substitutes"], strict=True)
-    offline_values = _recompute_features(platform, lake, row) if has_recomputed else {}
+    offline_values = (
+        _recompute_features(platform, lake, row) if has_recomputed and entry["service"] else {}
+    )
     return {
         "request": request,
         "model": f"{entry['family']}:{entry['version']}",

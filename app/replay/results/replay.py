@@ -7,8 +7,8 @@ from typing_extensions import TypedDict
 from tondo.app.replay.results.comparison import ReplayComparison, ReplayVerdict
 
 LOG_GAPS_NOTE = (
-    "The log does not have failed requests, constant fallbacks, requests that supplied "
-    "their own features (/v2), erased entities, or records dropped under load."
+    "The log does not have failed requests, requests that supplied their own features (/v2), "
+    "or erased entities."
 )
 """The note that every replay has."""
 

@@ -84,8 +84,9 @@ class LoggedRequests:
 
     def _count_fallbacks(self) -> None:
         family = self._traffic.fallback_family
-        columns = ["request_id", "row", "family", "degradation", self._period.column]
+        columns = ["request_id", "row", "family", "version", "degradation", self._period.column]
         is_fallback = (pc.field("degradation") == FALLBACK_LEVEL) & (pc.field("family") == family)
+        is_fallback &= pc.field("version") > 0  # the constants there are another deployment's
         for rows in itertools.chain.from_iterable(self._scan(family, columns)) if family else ():
             self.skipped.add(Reason.FALLBACK, rows.filter(is_fallback))
 

@@ -24,6 +24,7 @@ from tondo.features.batch.queries import Mask
 from tondo.features.durations import MINUTE
 from tondo.features.online.recomputing.served_events import NEVER
 from tondo.serving.arms.split import CANARY, CURRENT_ARM, SHADOW
+from tondo.serving.models.model import CONSTANT_ARM
 from tondo.training.package.towers import TOWER_NAMES
 
 FALLBACK_LEVEL = 4
@@ -84,6 +85,7 @@ class Traffic:
         is_selected = _is_in(rows["family"], self.spec.family) & _is_in(rows["service"], *services)
         exclusions = {
             "shadow": _is_in(rows["arm"], SHADOW),
+            "constant": _is_in(rows["arm"], CONSTANT_ARM),
             "fallback": rows["degradation"].to_numpy() == FALLBACK_LEVEL,
         }
         is_sibling = np.zeros(rows.num_rows, dtype=bool)
@@ -104,6 +106,7 @@ class Traffic:
         """Describes the rows that ``select`` skipped, and the requests that are never logged."""
         texts = {
             "shadow": "Skipped {:,} shadow predictions, which no client received.",
+            "constant": "Skipped {:,} fallback constants, which have no features.",
             "fallback": "Skipped {:,} predictions that this model made as a fallback.",
             "sibling": "Skipped {:,} predictions by other deployments of this family.",
             "shared": "{:,} predictions may belong to another deployment that served the same "

@@ -170,4 +170,4 @@ def test_a_long_request_holds_up_no_other(replica: Any, packed: bool) -> None:
         return await long, short
 
     assert asyncio.run(both()) == (200, 200)
-    assert replica.log.counts().waiting + replica.log.counts().dropped == 1_001
+    assert replica.log.flush().written == 1_001

@@ -47,14 +47,14 @@ def test_another_model_answers_for_one_that_fails(replica: Any, caplog: Any) -> 
 
 
 def test_the_constant_answers_every_row(replica: Any, caplog: Any) -> None:
-    """It is the last resort: no version gave it, and nothing is logged that a model could learn."""
+    """It is the last resort: no version gave it."""
     serve(replica, fallback="gone", constant=0.25)
     broken(replica)
     answer = replica.predictor.predict("late", {"rows": [BODY, BODY]}, "r")
     assert answer["predictions"] == [0.25, 0.25]
     assert answer["model"] == {"family": "flights.late", "version": 0, "arm": "fallback"}
     assert answer["degradation"]["fallback"] == "constant"
-    assert replica.log.flush().written == 0
+    assert replica.log.flush().written == 2
 
 
 def test_a_model_that_could_not_be_loaded_has_its_fallback(replica: Any, caplog: Any) -> None:

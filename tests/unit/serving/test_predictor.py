@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from dataclasses import replace
+from random import Random
 from types import SimpleNamespace
 from typing import Any
 
@@ -12,12 +13,15 @@ import pytest
 
 from tests.support.training.learnable_flights import START, flights_plan
 from tests.unit.conftest import BODY
+from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.features.errors import BadInput
+from tondo.features.offline.memory import MemoryLake
 from tondo.features.online import Served
-from tondo.serving.errors import NotFound, UnknownModel
+from tondo.serving.errors import CannotLog, NotFound, UnknownModel
 from tondo.serving.inputs.degradation import NO_DEGRADATION, compute_degradation
+from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.model import ScoreResult
-from tondo.serving.prediction_logs.buffer import BufferedLog, table_name
+from tondo.serving.prediction_logs.buffer import BufferedLog, LogCounts, table_name
 from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.training.package.answer import Answer
 from tondo.training.package.own_code.process import CodeFailed
@@ -120,35 +124,58 @@ def test_the_log_has_the_very_values(replica: Any) -> None:
     }
 
 
-def test_a_full_log_drops_and_counts(replica: Any) -> None:
-    """The answer never waits for the log; what does not fit is counted, not lost silently."""
-    for _ in range(6):
+@pytest.mark.parametrize("seed", range(5))
+def test_exactly_the_returned_predictions_are_logged(replica: Any, seed: int) -> None:
+    """With a buffer of four rows, and a disk that is full at times."""
+    random, returned = Random(seed), []
+    for number in range(200):
+        replica.sink.broken ^= random.random() < 0.1
+        if random.random() < 0.2:
+            replica.log.flush()
+        size = random.randint(1, 3)
+        try:
+            replica.predictor.predict("late", {"rows": [BODY] * size}, str(number))
+            returned += [(str(number), row) for row in range(size)]
+        except CannotLog:
+            assert replica.log.counts().problem
+        assert replica.log.counts().waiting < 4 + 3
+    replica.sink.broken = False
+    assert replica.log.close() == LogCounts(len(returned), 0, 0)
+    rows = [row for _, table in replica.sink.tables for row in table.to_pylist()]
+    assert [(row["request_id"], row["row"]) for row in rows] == returned
+    assert 0 < len({name for name, _ in returned}) < 200
+
+
+def test_a_full_buffer_refuses_nothing_while_the_disk_has_room(replica: Any) -> None:
+    for _ in range(9):
         replica.predictor.predict("late", BODY, "r")
-    counts = replica.log.flush()
-    assert (counts.written, counts.dropped) == (4, 2)
+    assert replica.log.flush() == LogCounts(9, 0, 0)
 
 
-def test_large_requests_fill_the_log_by_their_rows(
-    replica: Any, caplog: pytest.LogCaptureFixture
-) -> None:
-    """Memory holds so many rows, however few requests they came in; who operates it is told."""
-    for _ in range(3):
-        replica.predictor.predict("late", {"rows": [BODY] * 3}, "r")
-    assert replica.log.counts().waiting == 6
-    counts = replica.log.flush()
-    assert (counts.written, counts.dropped, counts.waiting) == (6, 3, 0)
-    replica.log.flush()
-    assert [record.rows for record in caplog.records] == [3]
-
-
-def test_a_sink_that_fails_drops_and_counts(replica: Any) -> None:
-    """After a failure the log goes on with what comes next."""
+def test_an_erasure_cannot_pass_rows_that_wait_in_memory(replica: Any) -> None:
     replica.sink.broken = True
     replica.predictor.predict("late", BODY, "r")
-    assert replica.log.flush().dropped == 1
-    replica.sink.broken = False
-    replica.predictor.predict("late", BODY, "r")
-    assert replica.log.flush().written == 1
+    with pytest.raises(CannotLog, match="cannot write its prediction log"):
+        replica.replica.flush()
+    assert replica.log.close().dropped == 1
+
+
+@pytest.mark.parametrize("name", ["late", "unloaded"])
+def test_constants_are_logged_without_a_service(replica: Any, name: str) -> None:
+    """Under the model's columns if it is loaded, and never as the first table of its family."""
+    policies = {name: ServingPolicy(name, "p.late", constant=0.25)}
+    replica.predictor.swap(replica.predictor.loaded, policies)
+    replica.reader.read = None  # the model fails
+    for request in "ab":
+        assert replica.predictor.predict(name, BODY, request)["predictions"] == [0.25]
+    replica.log.flush()
+    ((table, rows),) = replica.sink.tables
+    for row in rows.to_pylist():
+        logged = [row[n] for n in ("service", "version", "arm", "degradation", "prediction")]
+        assert logged == ["", 0, "fallback", 4, 0.25]
+        assert json.loads(row["entities"]) == BODY["entities"]
+    LakePredictions(lake := MemoryLake()).append(table, rows, "digest")
+    assert (lake.tables() == [table]) == (name == "late")
 
 
 def test_a_key_is_logged_always_or_never(replica: Any) -> None:

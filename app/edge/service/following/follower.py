@@ -39,8 +39,6 @@ _DELIVERY_INTERVAL_S = 30.0
 _SPLIT_TIMEOUT = MINUTE
 _SLOW_UPDATE = MINUTE
 _SAVE_INTERVAL = MINUTE
-_DROP_MEMORY = 10 * MINUTE
-"""How long dropped predictions count as a problem. It exceeds the default delay of the alert."""
 _POLLS_PER_LEASE = 3
 _FINAL_DELIVERY_S = 10.0
 _MAX_PROBLEMS, _MAX_PROBLEM_LENGTH = 20, 1_000
@@ -107,7 +105,6 @@ class Follower:
         self._keys = self._pending = ""
         self._purged = self._confirmed = frozenset[str]()
         self._damaged_batches = 0
-        self._known_drops, self._dropped_at = 0, 0
         self._delivery_lock, self._erasure_lock = threading.Lock(), threading.Lock()
         self._stop = threading.Event()
         self._wake = {task: threading.Event() for task in ("heartbeat", "update", "deliver")}
@@ -219,9 +216,9 @@ class Follower:
             return
         with self._delivery_lock:
             erasures = self._purged
-            self._replica.log.flush()
+            is_written = not self._replica.log.flush().problem
             self._outbox.send(self._upload)
-            if erasures != self._confirmed:
+            if is_written and erasures != self._confirmed:
                 self._confirmed = erasures
                 self._wake["heartbeat"].set()
 
@@ -246,8 +243,10 @@ class Follower:
             problems.append(f"batches of predictions that were damaged on disk: {damaged_count:,}")
         if self.lease.ends_at and not self.lease.is_valid(self._clock.now()):
             problems.append("its lease has ended, so it refuses requests")
-        if self._has_dropped_recently():
-            problems.append("predictions were dropped from the log")
+        if self._outbox.is_full:
+            problems.append("its log is full, so it refuses predictions")
+        if problem := self._replica.log.counts().problem:
+            problems.append(f"its log cannot be written: {problem}")
         return {
             "name": self._record.record.name,
             "deployments": list(self._options.deployments),
@@ -263,11 +262,6 @@ class Follower:
             "confirmed": sorted(self._confirmed),
             "lease_left": max(self.lease.ends_at - self._clock.now(), 0),
         }
-
-    def _has_dropped_recently(self) -> bool:
-        if (count := self._replica.log.counts().dropped) > self._known_drops:
-            self._known_drops, self._dropped_at = count, self._clock.now()
-        return count > 0 and self._clock.now() - self._dropped_at < _DROP_MEMORY
 
     def _update_duration(self) -> int:
         now = self._clock.now()
