@@ -92,7 +92,7 @@ traces:
   rate: 0.01                    # fraction of requests to trace, unless the caller decides
 
 stream:
-  flush_s: 1.0                  # maximum time until an event is online
+  flush_s: 1.0                  # maximum time until an event is online; caches add as much, up to 1
   land_s: 60.0                  # how often events are committed to the lake
   snapshot_s: 300.0             # how often a worker's state is copied for other nodes
   checkpoint_dir: ""            # a local folder on each node, if they share home
@@ -127,7 +127,7 @@ lake:
   outside: ""                   # locations that non-operators may read: s3://bucket,/data,kafka://broker:9092
 
 online:
-  cache_s: 60.0                 # how long a replica caches features; 0: no caching
+  cache_s: 60.0                 # how long a replica caches unchanged features; 0: no caching
   cache_bytes: 400000000        # memory for cached features in each replica
   cache_redis_url: ""           # a Redis or Redis Cluster as a shared cache
   cache_redis_password_file: "" # file with the shared cache's password

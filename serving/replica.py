@@ -14,6 +14,7 @@ from urllib.parse import quote
 
 from tondo.features.durations import SECOND
 from tondo.features.errors import DamagedData
+from tondo.features.online.reads.invalidation import ChangeFeed
 from tondo.serving.admission import headers_of
 from tondo.serving.errors import CannotLog
 from tondo.serving.inputs import arrow as tables
@@ -47,7 +48,8 @@ class Replica:
 
     The caller that owns the event loop must start the gRPC server. ``door`` is an optional ASGI
     wrapper around ``app``. ``refresh_erasures`` applies pending erasures; its argument is true if
-    it must see the very latest. ``refresh_indexes`` loads newer indexes of items.
+    it must see the very latest. ``refresh_indexes`` loads newer indexes of items. ``changes``
+    invalidates its cached features.
     """
 
     predictor: Predictor
@@ -62,6 +64,7 @@ class Replica:
     _stop_metrics: threading.Event = field(default_factory=threading.Event)
     refresh_erasures: Callable[[bool], None] | None = field(default=None, kw_only=True)
     refresh_indexes: Callable[[], None] | None = field(default=None, kw_only=True)
+    changes: ChangeFeed | None = field(default=None, kw_only=True)
     stop_functions: Callable[[], None] | None = field(default=None, kw_only=True)
     clear_caches: Callable[[], None] = field(default=lambda: None, kw_only=True)
 
@@ -80,6 +83,8 @@ class Replica:
             self._follow("erasures", lambda: refresh(False), _ERASURE_POLL_INTERVAL_S)
         if self.refresh_indexes is not None:
             self._follow("indexes", self.refresh_indexes, _INDEX_POLL_INTERVAL_S)
+        if self.changes is not None:
+            self.changes.follow(self._stop_metrics)
         self.catch_up()
 
     def _follow(self, name: str, refresh: Callable[[], None], interval_s: float) -> None:

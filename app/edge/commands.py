@@ -17,7 +17,7 @@ from tondo.app.times import parse_duration
 from tondo.app.version import current_version
 
 _SIZE_UNITS = {"kb": 10**3, "mb": 10**6, "gb": 10**9}
-_FOLLOWER_DEFAULTS = {"--poll": "2s", "--alert-after": "5m", "--log-limit": "1GB"}
+_FOLLOWER_DEFAULTS = {"--poll": "500ms", "--alert-after": "5m", "--log-limit": "1GB"}
 
 
 def serve(
@@ -52,7 +52,7 @@ def serve(
         ),
     ] = None,
     poll: Annotated[
-        str | None, typer.Option(metavar="TIME", help="How often a follower asks. Default: 2s.")
+        str | None, typer.Option(metavar="TIME", help="How often a follower asks. Default: 500ms.")
     ] = None,
     alert_after: Annotated[
         str | None,

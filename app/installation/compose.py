@@ -6,6 +6,7 @@ import functools
 import os
 import shutil
 import sqlite3
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
@@ -61,6 +62,7 @@ if TYPE_CHECKING:
     from tondo.features.offline.tables.maintenance import MaintainedLake
     from tondo.features.online.cassandra import Database
     from tondo.features.online.placement import PlacedStore, Placement
+    from tondo.features.online.reads.invalidation import ChangeFeed
     from tondo.features.online.redis import RedisTier
     from tondo.features.online.store import OnlineReads, OnlineStore
     from tondo.features.stream.kafka import Access
@@ -222,7 +224,13 @@ class Platform:
         else:
             storage.clear()
 
-    def cached_reads(self, store: OnlineReads) -> OnlineReads:
+    def change_feed(self, store: OnlineReads) -> ChangeFeed:
+        """Returns what invalidates the caches in front of a store. It is not yet polling."""
+        from tondo.features.online.reads.invalidation import ChangeFeed
+
+        return ChangeFeed(store, self.clock, int(self.settings.stream.flush_s * SECOND))
+
+    def cached_reads(self, store: OnlineReads, changes: ChangeFeed) -> OnlineReads:
         """Wraps an online store reader in the configured shared cache tiers."""
         from tondo.features.online.tiers import BatchedTier, CachedReads
 
@@ -236,7 +244,9 @@ class Platform:
         tier = self.shared_cache()
         if tier is not None:
             ttl_us = int(settings.shared_cache_s * SECOND)
-            reader = CachedReads(reader, BatchedTier(tier), self.clock, name="L2", life_us=ttl_us)
+            reader = CachedReads(
+                reader, BatchedTier(tier), self.clock, name="L2", life_us=ttl_us, changes=changes
+            )
         return reader
 
     def shared_cache(self) -> RedisTier | None:
@@ -257,7 +267,11 @@ class Platform:
 
         ttl_us = int(self.settings.online.shared_cache_s * SECOND)
         tier = MemoryTier(self.clock)
-        return CachedReads(self.store_reads(), tier, self.clock, name="cache actor", life_us=ttl_us)
+        changes = self.change_feed(store := self.store_reads())
+        changes.follow(threading.Event())
+        return CachedReads(
+            store, tier, self.clock, name="cache actor", life_us=ttl_us, changes=changes
+        )
 
     def store_reads(self) -> OnlineReads:
         """Returns an online store reader; each server gets timeouts and its own circuit breaker."""

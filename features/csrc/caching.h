@@ -4,13 +4,15 @@
 
 #include "finishing.h"
 
-/* The same as zlib's. Keys are short, so a table would gain nothing. */
+/* The same as zlib's. */
 static uint32_t key_checksum(Span key) {
-    uint32_t crc = UINT32_MAX;
-    while (key.at < key.end) {
-        crc ^= *key.at++;
-        for (int bit = 0; bit < 8; bit++) crc = crc >> 1 ^ (0xEDB88320 & -(crc & 1));
+    static uint32_t table[256]; /* filled on first use, under the GIL */
+    for (uint32_t byte = table[255] ? 256 : 0; byte < 256; byte++) {
+        table[byte] = byte;
+        for (int bit = 0; bit < 8; bit++) table[byte] = table[byte] >> 1 ^ (0xEDB88320 & -(table[byte] & 1));
     }
+    uint32_t crc = UINT32_MAX;
+    while (key.at < key.end) crc = crc >> 8 ^ table[(crc ^ *key.at++) & 255];
     return ~crc;
 }
 

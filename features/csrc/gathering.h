@@ -4,6 +4,7 @@
 #pragma once
 
 #include "blocks.h"
+#include "caching.h"
 #include "finishing.h"
 #include "keys.h"
 
@@ -19,22 +20,40 @@ static int is_fresh(PyObject *entry, PyObject *version, int64_t now, int64_t tim
     return is_current;
 }
 
+/* Like Receipt.is_current in online/reads/invalidation.py. */
+static int is_unchanged(PyObject *entry, PyObject *key, int64_t now) {
+    PyObject *receipt = PyObject_GetAttr(entry, names[NAME_receipt]), *stamps = NULL;
+    int result = receipt && (receipt == Py_None || now < INT_ITEM(receipt, 2));
+    if (!result && !PyErr_Occurred() && (stamps = PyObject_GetAttr(ITEM(receipt, 0), names[NAME_stamps]))) {
+        int64_t stamp = INT_ITEM(receipt, 1);
+        PyObject *buckets = ITEM(stamps, 3);
+        size_t count = buckets && PyByteArray_Check(buckets) ? PyByteArray_Size(buckets) / sizeof(int32_t) : 0;
+        result = count && INT_ITEM(stamps, 0) <= now && now < INT_ITEM(stamps, 1) && stamp >= INT_ITEM(stamps, 2) &&
+                 stamp >= ((int32_t *)PyByteArray_AsString(buckets))[key_checksum(to_span(key)) & (count - 1)];
+    }
+    Py_XDECREF(receipt), Py_XDECREF(stamps);
+    return result;
+}
+
 /* Returns the fresh entry, or else the cache key. */
-static PyObject *find_entry(PyObject *cache, PyObject *versions, PyObject *view, PyObject *key, int64_t now, int64_t time) {
+static PyObject *find_entry(PyObject *cache, PyObject *versions, PyObject *view, PyObject *key, int64_t now, int64_t time,
+                            int64_t real_time) {
     if (key == Py_None) return Py_NewRef(Py_None);
     PyObject *cache_key = PyTuple_Pack(2, view, key);
     PyObject *entry = cache_key ? Py_XNewRef(PyDict_GetItemWithError(cache, cache_key)) : NULL;
-    if (entry && is_fresh(entry, PyDict_GetItemWithError(versions, view), now, time)) return Py_DECREF(cache_key), entry;
+    if (entry && is_fresh(entry, PyDict_GetItemWithError(versions, view), now, time) && is_unchanged(entry, key, real_time))
+        return Py_DECREF(cache_key), entry;
     Py_XDECREF(entry);
     return cache_key;
 }
 
 FUNCTION(look_up) {
     PyObject *cache, *versions, *key_names, *rows;
-    long long now, time;
-    if (!PyArg_ParseTuple(arguments, "O!O!O!O!LL", &PyDict_Type, &cache, &PyDict_Type, &versions, &PyTuple_Type,
-                          &key_names, &PyList_Type, &rows, &now, &time))
+    long long now, time, real_time = LLONG_MIN;
+    if (!PyArg_ParseTuple(arguments, "O!O!O!O!LL|L", &PyDict_Type, &cache, &PyDict_Type, &versions, &PyTuple_Type,
+                          &key_names, &PyList_Type, &rows, &now, &time, &real_time))
         return NULL;
+    if (real_time == LLONG_MIN) real_time = now;
     Py_ssize_t views = PyTuple_Size(key_names), count = PyList_Size(rows), hits = 0;
     PyObject *entries = PyList_New(count * views), *misses = PyList_New(0);
     int failed = !entries || !misses;
@@ -45,7 +64,7 @@ FUNCTION(look_up) {
             PyObject *key = !view || share_gil(i) ? NULL : PyBytes_CheckExact(columns) ? Py_NewRef(columns) : row_key(columns, PyList_GetItem(rows, i));
             /* Rows often share an entity, such as the customer whose items are ranked. */
             int is_same = key && last_key && (key == Py_None) == (last_key == Py_None) && !compare_bytes(to_span(key), to_span(last_key));
-            entry = is_same ? Py_NewRef(entry) : key ? find_entry(cache, versions, view, key, now, time) : NULL;
+            entry = is_same ? Py_NewRef(entry) : key ? find_entry(cache, versions, view, key, now, time, real_time) : NULL;
             Py_XDECREF(last_key), last_key = key;
             failed = !entry || PyList_SetItem(entries, i * views + index, entry);
             if (!failed && PyTuple_CheckExact(entry)) failed = PyList_Append(misses, entry);

@@ -21,7 +21,7 @@ typedef struct { PyObject_VAR_HEAD long long begins, ends; Value values[]; } Fin
 #define NAMES(X)                                                                                   \
     X(value) X(empty) X(absent) X(expired) X(error) X(blobs) X(cells) X(slots) X(row) X(position)  \
     X(through) X(floor) X(fetched) X(expires) X(entities) X(request) X(rows) X(at) X(origin)       \
-    X(until) X(size) X(read_number)
+    X(until) X(size) X(read_number) X(receipt) X(stamps)
 #define NAME_INDEX(name) NAME_##name,
 #define NAME_TEXT(name) #name,
 enum { NAMES(NAME_INDEX) NAME_COUNT };

@@ -83,11 +83,6 @@ class ViewPlan(ByValue):
         """The aggregations in which the request counts as an event."""
         return {name: each for name, each in self.aggregations.items() if each.includes_request}
 
-    @property
-    def needs_latest_events(self) -> bool:
-        """Whether requests join a stream's events, so that a cache would hide a burst of them."""
-        return self.view.source.stream is not None and bool(self.request_aggregations)
-
     def request_field(self, column: str) -> str:
         """Returns the request or spine column that provides one of the source's columns."""
         event_columns = (self.view.key.get(name, name) for name in self.view.entity.keys)

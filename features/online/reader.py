@@ -27,12 +27,14 @@ from tondo.features.online.reads.derived import (
     native_steps,
 )
 from tondo.features.online.reads.erasure_mask import ErasureMask
+from tondo.features.online.reads.invalidation import ChangeFeed, Receipt
 from tondo.features.online.reads.outage import FallbackPolicy
 from tondo.features.online.reads.read_functions import read_functions
 from tondo.features.online.reads.request_events import create_view_reader
 from tondo.features.online.reads.views import ViewReader, build_splitter
+from tondo.features.online.scanning import read_undamaged
 from tondo.features.online.served import Position, Served
-from tondo.features.online.store import EntityCells, EntityKey, OnlineReads
+from tondo.features.online.store import STORE_TIER, EntityCells, EntityKey, OnlineReads
 from tondo.features.system.clock import Clock
 from tondo.features.system.lazy_module import LazyModule
 
@@ -47,7 +49,7 @@ RowEntries = list[tuple[CachedEntity | None, str]]
 """A row's (cache entry, serving tier) pair for each view."""
 TIER_CACHE, TIER_STORE, TIER_EXPIRED_CACHE, TIER_SNAPSHOT = (
     "L1",
-    "store",
+    STORE_TIER,
     "L1, past its life",
     "snapshot",
 )
@@ -68,12 +70,11 @@ class FeatureReader:
     """Reads a feature service's online features in batches.
 
     Cells are cached for ``cache_us``, measured by the clock or, with ``clock: replay``, by query
-    time. Either way, a new version is noticed within ``cache_us`` of real time.
+    time. If the store can change, ``changes`` invalidates them sooner.
     An unavailable store is never mistaken for "no events". The reader first falls back to
     cached cells within the service's ``max_staleness`` (one hour if unset), marked ``stale``, and
     then to the ``snapshot``. Failing that, the value is an ``error``, or its default if the service
     has one. ``tiers`` counts the entities that each tier served. ``budget`` limits the cache.
-    Views that need a stream's latest events are cached for at most ``flush_us``.
     ``functions`` are the Python functions that a read can call.
     """
 
@@ -87,15 +88,16 @@ class FeatureReader:
         snapshot: OnlineReads | None = None,
         tiers: Counter[str] | None = None,
         budget: CacheBudget | None = None,
-        flush_us: int = SECOND,
+        changes: ChangeFeed | None = None,
     ) -> None:
         self._store = store
         self._snapshot = snapshot
         self._tier_counts = Counter[str]() if tiers is None else tiers
         self._clock = clock
         self._is_replay = plan.clock == "replay"
-        self._cache = CellCache(budget, is_used=cache_us > 0)
-        self._cache_us, self._versions_checked_at = cache_us, clock.now()
+        self._changes = changes if cache_us > 0 else None
+        real_clock = clock if self._is_replay and changes else None
+        self._cache = CellCache(budget, is_used=cache_us > 0, real_clock=real_clock)
         self._read_numbers = itertools.count(1)
         self._mask: ErasureMask = {}
         self._key_names = [view.view.event_key_columns for view in plan.views]
@@ -115,10 +117,10 @@ class FeatureReader:
         self._freshness_limits = [min(span, max_staleness) for span in self._max_idle_times]
         self._fallback_policy = FallbackPolicy(plan, [view.windows for view in self._views])
         self._no_substitutes = ["none"] * len(plan.outputs)
-        self._cache_limits = [
-            (min(cache_us, flush_us) if view.needs_latest_events else cache_us, limit)
-            for view, limit in zip(plan.views, self._freshness_limits, strict=True)
-        ]
+        self._cache_limits = [(cache_us, limit) for limit in self._freshness_limits]
+        if self._changes is not None:
+            for view in self._views:
+                self._changes.watch(view.id)  # so that even the first entries can be kept
         self._roles, self._width = tuple(view.role for view in self._views), len(outputs)
         self._key_columns = tuple(tuple(view.keys) or view.key({}) or b"" for view in self._views)
         self._key_rounds = compile_key_rounds(plan, self._views)
@@ -147,8 +149,6 @@ class FeatureReader:
         """Reads each row's features as of its query time (UTC µs), tolerating store failures."""
         if self.functions:
             return self.read_with_functions(rows, q, function_calls.BlockingRunner(self._service))
-        if self._is_replay:
-            self._check_versions()
         mask = self._mask
         if q and q.count(q[0]) == len(q):
             results = self._read_block([*rows], q[0])
@@ -161,8 +161,6 @@ class FeatureReader:
         self, rows: Sequence[Row], q: Sequence[int], runner: function_calls.FunctionRunner
     ) -> Sequence[Served]:
         """Like ``read``, but with ``runner`` for the functions. A failed call is an ``error``."""
-        if self._is_replay:
-            self._check_versions()
         with function_calls.ReadCalls(runner) as calls:
             while True:
                 mask, results = self._mask, self._read_rows(rows, q, calls.map)
@@ -172,7 +170,7 @@ class FeatureReader:
     def read_ready(self, rows: list[Row], query_time: int) -> ServedBlock | Collection[int]:
         """Returns the rows' features, or the numbers of those that need ``read``. Never waits."""
         now, mask = query_time if self._is_replay else self._clock.now(), self._mask
-        if self.functions or (self._is_replay and self._is_version_check_due()):
+        if self.functions:
             return range(len(rows))
         if self._computed_keys:
             rows, without_keys = self._with_cached_keys(rows, now, query_time)
@@ -186,16 +184,6 @@ class FeatureReader:
             return {row for row, each in enumerate(block.positions) if each is None}
         self._tier_counts[TIER_CACHE] += hits
         return block
-
-    def _is_version_check_due(self) -> bool:
-        age = self._clock.now() - self._versions_checked_at
-        return self._cache.is_used and not 0 <= age < self._cache_us
-
-    def _check_versions(self) -> None:
-        """Looks for new versions, since cells never expire while a replayed time stands still."""
-        if self._is_version_check_due():
-            self._versions_checked_at = self._clock.now()
-            self._record_versions(range(len(self._views)), next(self._read_numbers))
 
     def _read_block(self, rows: list[Row], query_time: int) -> Sequence[Served]:
         """Reads rows with one query time. Python builds only those that C declines."""
@@ -396,7 +384,7 @@ class FeatureReader:
         wanted: dict[CacheKey, EntityKey] = {}
         for miss in misses:
             wanted[miss] = views[miss[0]].id, miss[1]
-        count = len(wanted)
+        count, asked_at = len(wanted), self._clock.now() if self._is_replay else now
         if self._is_replay and self._cache.is_used:
             unavailable = self._record_versions({index for index, _ in wanted}, read_number)
             wanted = {miss: each for miss, each in wanted.items() if each[0] not in unavailable}
@@ -405,7 +393,8 @@ class FeatureReader:
         except Unavailable:
             results = [None] * len(wanted)
         fetched: Fetched = {}
-        last_index, last_version = -1, None
+        outdated: Fetched = {}
+        last_index, last_version, last_position, receipt = -1, None, None, None
         for number, miss in enumerate(wanted):
             if (result := results[number]) is None:
                 continue
@@ -419,12 +408,18 @@ class FeatureReader:
                     self._cache.record_version(last_index, last_version, read_number)
             if self._mask:
                 entry = self._apply_mask(*miss, entry)
-            if entry is not None:
-                fetched[miss] = entry
+            if entry is None:
+                continue
+            if self._changes is not None:
+                if entry.position is not last_position or result.origin is not None:
+                    receipt = _receipt(self._changes, result, asked_at)
+                    last_position = None if result.origin else entry.position
+                entry.receipt = receipt
+            (outdated if result.origin and result.origin.is_outdated else fetched)[miss] = entry
         self._cache.put(fetched, self._cache_limits, read_number)
         fallbacks: Fallbacks = {}
         for miss in misses - fetched.keys() if len(fetched) < count else ():
-            fallbacks[miss] = self._fallback_entry(*miss, query_time)
+            fallbacks[miss] = self._fallback_entry(*miss, query_time, outdated.get(miss))
         if mask is not self._mask:  # the cells may predate an erasure that just finished
             self._cache.clear()
         return fetched, fallbacks
@@ -448,13 +443,7 @@ class FeatureReader:
         if self._has_shared_views and len(distinct := [*dict.fromkeys(entities)]) < len(entities):
             results = dict(zip(distinct, self._read_store(distinct, at), strict=True))
             return [*map(results.get, entities)]
-        try:
-            return self._store.read(entities, at) if entities else ()
-        except DamagedData:
-            if len(entities) == 1:
-                return [None]
-        middle = len(entities) // 2
-        return [*self._read_store(entities[:middle], at), *self._read_store(entities[middle:], at)]
+        return read_undamaged(self._store, entities, at)
 
     def _apply_mask(
         self, view_index: int, key: bytes, entry: CachedEntity | None
@@ -477,10 +466,12 @@ class FeatureReader:
         return view.unknown
 
     def _fallback_entry(
-        self, view_index: int, key: bytes, query_time: int
+        self, view_index: int, key: bytes, query_time: int, shared_entry: CachedEntity | None
     ) -> tuple[CachedEntity | None, str]:
         """Returns a fallback entry and its tier, for use while the store is unavailable."""
-        entry = self._stale_entry((view_index, key), query_time)
+        cached_entries = filter(None, (self._cache.any((view_index, key)), shared_entry))
+        cached_entry = max(cached_entries, key=operator.attrgetter("since"), default=None)
+        entry = self._stale_entry(cached_entry, query_time)
         if self._snapshot is None or (
             entry is not None and self._covers_all_windows(view_index, entry, query_time)
         ):
@@ -491,15 +482,13 @@ class FeatureReader:
         stored_entry = self._apply_mask(view_index, key, stored_entry)
         if stored_entry is None:
             return entry, TIER_EXPIRED_CACHE
-        cached_entry = self._cache.any((view_index, key))
         if cached_entry is None or max(cached_entry.through, cached_entry.floor) >= query_time:
             return stored_entry, TIER_SNAPSHOT
         # The cached entry is too stale to serve directly, but it may be newer than the snapshot.
         return max(stored_entry, cached_entry, key=operator.attrgetter("through")), TIER_SNAPSHOT
 
-    def _stale_entry(self, key: tuple[int, bytes], query_time: int) -> CachedEntity | None:
+    def _stale_entry(self, entry: CachedEntity | None, query_time: int) -> CachedEntity | None:
         """Returns a cached entry that is recent enough to serve during an outage, or None."""
-        entry = self._cache.any(key)
         if entry is None:
             return None
         if self._max_staleness is None:
@@ -596,6 +585,15 @@ class FeatureReader:
         if self._max_staleness is None or not entry.is_published:
             return False
         return query_time - entry.through > self._max_staleness
+
+
+def _receipt(changes: ChangeFeed, cells: EntityCells, asked_at: int) -> Receipt | None:
+    """Returns the receipt for a read that began at ``asked_at``, or that joined an earlier one."""
+    if (origin := cells.origin) is None:
+        return changes.receipt(cells, asked_at)
+    return changes.receipt(
+        cells, min(asked_at, origin.fetched) if origin.tier == STORE_TIER else None
+    )
 
 
 def _entry_age_us(entry: CachedEntity, now: int) -> int:

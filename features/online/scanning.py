@@ -6,9 +6,10 @@ from collections.abc import Iterator, Sequence
 from typing import Protocol
 
 from tondo.features.durations import FOREVER
-from tondo.features.errors import BadInput, Unavailable
+from tondo.features.errors import BadInput, DamagedData, Unavailable
 from tondo.features.online.catalog import TailFile, VersionEntry
-from tondo.features.online.store import Cell, EntityCells, Head, OnlineReads, Version
+from tondo.features.online.change_list import CHANGE_LIST_KEYS
+from tondo.features.online.store import Cell, EntityCells, EntityKey, Head, OnlineReads, Version
 from tondo.features.values.keys import key_bytes
 
 _PROBE_KEY = key_bytes(()) or b""
@@ -29,13 +30,31 @@ class ScannableStore(OnlineReads, Protocol):
         ...
 
     def scan_head_keys(self, version: Version) -> Iterator[bytes]:
-        """Yields the key of every entity that had a head cell when the scan began."""
+        """Yields the key of every head cell that existed when the scan began."""
         ...
 
     def head_positions(self, version: Version) -> tuple[Head, ...]:
         """Returns, for each partition, a position that all of its entities have reached."""
         (cells,) = read_version(self, version, [_PROBE_KEY])
         return cells.positions
+
+
+def scan_head_entities(store: ScannableStore, version: Version) -> Iterator[bytes]:
+    """Yields the keys in a version's heads, without those of their change lists."""
+    return (key for key in store.scan_head_keys(version) if key not in CHANGE_LIST_KEYS)
+
+
+def read_undamaged(
+    store: OnlineReads, entities: Sequence[EntityKey], at: int
+) -> Sequence[EntityCells | None]:
+    """Reads cells from a store. Damaged ones are None, so that they do not fail the batch."""
+    try:
+        return store.read(entities, at) if entities else ()
+    except DamagedData:
+        if len(entities) == 1:
+            return [None]
+    halves = entities[: len(entities) // 2], entities[len(entities) // 2 :]
+    return [cells for half in halves for cells in read_undamaged(store, half, at)]
 
 
 def read_version(store: OnlineReads, version: Version, keys: list[bytes]) -> list[EntityCells]:

@@ -20,6 +20,10 @@ Cell = tuple[bytes, bytes]
 """An entity's key (``tondo.features.values.keys.key_bytes``) and its packed partial aggregates."""
 
 
+STORE_TIER = "store"
+"""The tier of a result that no cache had."""
+
+
 @dataclass(frozen=True, slots=True)
 class Version:
     """One materialization of a view.
@@ -81,12 +85,14 @@ class Head:
 class CacheOrigin:
     """The cache tier that a result came from, and the time when the store returned it.
 
-    No cache retains the result after ``until``. Times are UTC µs.
+    No cache retains the result after ``until``. Times are UTC µs. A result that ``is_outdated``
+    may have changed since, and is only returned because the store is unavailable.
     """
 
     tier: str
     fetched: int
     until: int
+    is_outdated: bool = False
 
 
 @dataclass(slots=True)  # creating frozen ones takes three times as long, and requests create many

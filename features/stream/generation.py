@@ -12,7 +12,8 @@ import pyarrow as pa
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import EventRow, ViewAlgebra, to_micros_array
 from tondo.features.batch.tile_updates import TileUpdates
-from tondo.features.online.store import Cell, Head, Version
+from tondo.features.online.change_list import ChangeList
+from tondo.features.online.store import Cell, Head, OnlineStore, Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.classifier import EventBlock
 from tondo.features.stream.head_filter import IDS_SUFFIX, HeadFilter
@@ -119,6 +120,7 @@ class Generation:
         self._progress = progress
         self.algebra = algebra
         self._joiner = joiner
+        self._change_list = ChangeList()
         space = checkpoint_space(progress.version)
         self._states = StateCache(algebra.slots, checkpoint, space)
         self._filter = HeadFilter(
@@ -207,6 +209,11 @@ class Generation:
         cells, states = self._states.settled()
         join_changes = {} if self._joiner is None else self._joiner.changes()
         return cells, {self._states.space: states, **self._filter.changes(), **join_changes}
+
+    def write(self, store: OnlineStore, partition: int, cells: list[Cell], offset: int) -> None:
+        """Writes settled cells to the head, and lists their entities for the caches."""
+        pages = self._change_list.append((key for key, _ in cells), offset)
+        store.write_head(self.version, partition, [*cells, *pages], self.head(offset))
 
     def mark_saved(self) -> None:
         """Marks the flushed states as saved to the checkpoint."""

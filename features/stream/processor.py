@@ -557,8 +557,7 @@ class StreamProcessor:
         pending_writes = [(generation, *generation.settled()) for generation in generations]
         changes: dict[str, Any] = {}
         for generation, cells, states in pending_writes:
-            head = generation.head(self.offset)
-            self._store.write_head(generation.version, self._partition, cells, head)
+            generation.write(self._store, self._partition, cells, self.offset)
             changes |= states
         if self._source.duplicate_window is None:
             changes[IDS] = self._seen_ids.changes()

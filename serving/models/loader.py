@@ -12,12 +12,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.durations import SECOND
 from tondo.features.online.copying.aging import AgingReader
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.cache import CacheBudget
 from tondo.features.online.reads.erasure_mask import ErasureMask
 from tondo.features.online.reads.grid import GridReader
+from tondo.features.online.reads.invalidation import ChangeFeed
 from tondo.features.online.store import OnlineReads
 from tondo.features.system.clock import Clock
 from tondo.serving.arms.split import strip_arm_suffix
@@ -75,9 +75,9 @@ def shared_package_path(model: DesiredModel) -> Path:
 class ReplicaLoader:
     """Loads a replica's models and feature services, which share the cached reader ``reads``.
 
-    Cached values can be up to ``shared_us`` old, so a service with a tighter staleness limit or a
-    shorter streaming window reads ``store`` directly. So does one with views that need a stream's
-    latest events, which are cached for ``flush_us``. ``inputs`` tracks model inputs and outputs,
+    Its watermarks can be up to ``shared_us`` old, so a service with a tighter staleness limit or a
+    shorter streaming window reads ``store`` directly. ``changes`` invalidates cached features, and
+    may be omitted if the store never changes. ``inputs`` tracks model inputs and outputs,
     ``tiers`` counts reads per cache tier, and ``locate`` returns a model's package path.
     ``gpu_model`` is the model that this replica's GPU is reserved for, if any.
     ``create_function_host`` is called for the first feature with a Python function. Unless
@@ -92,7 +92,7 @@ class ReplicaLoader:
     _: KW_ONLY
     cache_us: int
     shared_us: int
-    flush_us: int = SECOND
+    changes: ChangeFeed | None = None
     cache_budget: CacheBudget = field(default_factory=CacheBudget)
     outage: OnlineReads | None = None
     inputs: InputCounts | None = None
@@ -278,7 +278,6 @@ class ReplicaLoader:
 
     def _create_reader(self, plan: ServicePlan, *, shares_reads: bool = False) -> FeatureReader:
         needs_fresh_values = plan.max_staleness is not None and plan.max_staleness < self.shared_us
-        needs_fresh_values |= any(view.needs_latest_events for view in plan.views)
         has_short_window = any(
             aggregation.lookback and aggregation.lookback <= self.shared_us
             for view_plan in plan.views
@@ -299,7 +298,7 @@ class ReplicaLoader:
             snapshot=self.outage,
             tiers=self.tiers,
             budget=self.cache_budget,
-            flush_us=self.flush_us,
+            changes=self.changes,
         )
 
 

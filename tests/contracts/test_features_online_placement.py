@@ -5,6 +5,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.support.features.copy_contract import CopyContract
+from tests.support.features.freshness_contract import FreshnessContract
 from tests.support.features.online_promises import OnlineStorePromises
 from tests.support.features.placement import BatchMoves, FaultyStore, StreamMoves, open_store
 from tests.support.features.refresh_contract import RefreshContract
@@ -33,7 +34,7 @@ class MovedStore(PlacedStore):
         return super()._store_for(version)
 
 
-class TestPlacedStore(OnlineStorePromises, RefreshContract, CopyContract):
+class TestPlacedStore(OnlineStorePromises, RefreshContract, CopyContract, FreshnessContract):
     @pytest.fixture(params=["single", "moved"])
     def store(self, request):
         if request.param == "single":

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.features.copy_contract import CopyContract
+from tests.support.features.freshness_contract import FreshnessContract
 from tests.support.features.online_promises import OnlineStorePromises
 from tests.support.features.refresh_contract import RefreshContract
 from tondo.features.online.lmdb import LmdbStore
@@ -25,5 +26,5 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> OnlineStore:
     return made[request.param]()
 
 
-class TestEmbeddedStores(OnlineStorePromises, RefreshContract, CopyContract):
+class TestEmbeddedStores(OnlineStorePromises, RefreshContract, CopyContract, FreshnessContract):
     """The store in memory and the one in LMDB files."""

@@ -41,10 +41,11 @@ class Replica:
     def __init__(self, platform: Platform) -> None:
         made = create_replica(platform, Exporter())
         made.set_models(DesiredState((), (to_data(plan()),), 1))
-        self._predictor = made.predictor
+        self._predictor, self._changes = made.predictor, made.changes
 
     def ask(self, key: str) -> tuple[str, str | None]:
         """The state of a stored feature on the wire, and which tier had it."""
+        self._changes.poll()
         body = {"entities": {"k": key, "b": 1, "prev_k": None}, "request": {"limit": 1.0}}
         answer: Any = self._predictor.features("svc", body, "r", explain=True)
         told = answer["rows"][0]["provenance"]["spent__mean"]
@@ -99,7 +100,7 @@ def test_servers_fail_and_come_back(
         until(platform, replica, "nobody", ("absent", "L2"))
     cassandra.process.kill()
     passed(platform, 61)
-    assert [one.ask("a"), two.ask("a")] == [("value", "L2")] * 2
+    assert [one.ask("a"), two.ask("a")] == [("value", "L1")] * 2, "no longer known to be current"
     assert one.ask("never asked") == ("error", None)
     redis.process.kill()
     assert one.ask("a") == ("value", "L1")
@@ -164,7 +165,8 @@ def test_a_killed_cache_actor_is_missed_by_nobody(ray_session: None, tmp_path: P
         return {each.origin.tier if each and each.origin else "round" for each in found}
 
     try:
-        assert [read(), read()] == [{"store"}, {"cache actor"}]
+        assert read() == {"store"}
+        wait_for(lambda: read() == {"cache actor"})
         assert pool.versions(VIEW_ID) == (FIRST,)
         os.kill(ray.get(actors[0].stats.remote(), timeout=60)["pid"], signal.SIGKILL)
         assert "cache actor" in read(), "the other one lives"

@@ -14,6 +14,7 @@ from hypothesis import given, settings
 
 from tests.servers.cassandra import DATA_CENTRE, CassandraNode
 from tests.support.features.copy_contract import CopyContract
+from tests.support.features.freshness_contract import FreshnessContract
 from tests.support.features.online_commands import bring_and_get, installation, online_finding
 from tests.support.features.online_load import keeps_what_it_acknowledged, never_goes_back
 from tests.support.features.online_promises import (
@@ -72,7 +73,7 @@ def store(database: Database) -> OnlineStore:
     return CassandraStore(emptied(database), clock=SystemClock())
 
 
-class TestCassandra(OnlineStorePromises, RefreshContract, CopyContract):
+class TestCassandra(OnlineStorePromises, RefreshContract, CopyContract, FreshnessContract):
     """The promises of every store."""
 
     @pytest.mark.release

@@ -20,6 +20,7 @@ from hypothesis import strategies as st
 from tests.servers.redis import GuardedRedis, RedisServer, redis_server
 from tests.support.app.installation import assert_eventually
 from tests.support.features.copy_contract import CopyContract
+from tests.support.features.freshness_contract import FreshnessContract
 from tests.support.features.online_commands import (
     bring_and_get,
     installation,
@@ -90,7 +91,9 @@ def store(server: RedisServer) -> OnlineStore:
     return opened(server, next(_prefixes))
 
 
-class TestRedis(OnlineStorePromises, RefreshContract, CopyContract, RedisPartsContract):
+class TestRedis(
+    OnlineStorePromises, RefreshContract, CopyContract, FreshnessContract, RedisPartsContract
+):
     """The promises of every store."""
 
 

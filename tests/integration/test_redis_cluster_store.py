@@ -13,6 +13,7 @@ from hypothesis import given
 
 from tests.servers.redis import redis_cluster
 from tests.support.features.copy_contract import CopyContract
+from tests.support.features.freshness_contract import FreshnessContract
 from tests.support.features.online_commands import bring_and_get, installation, online_finding
 from tests.support.features.online_load import never_goes_back
 from tests.support.features.online_promises import (
@@ -114,7 +115,9 @@ def assert_only_node_is_damaged(traffic, cluster, node):
         traffic.read(ENTITIES[:20])
 
 
-class TestCluster(OnlineStorePromises, RefreshContract, CopyContract, RedisPartsContract):
+class TestCluster(
+    OnlineStorePromises, RefreshContract, CopyContract, FreshnessContract, RedisPartsContract
+):
     pass
 
 

@@ -9,6 +9,7 @@ import redis
 
 from tests.servers.redis import redis_sentinel
 from tests.support.features.copy_contract import CopyContract
+from tests.support.features.freshness_contract import FreshnessContract
 from tests.support.features.online_commands import bring_and_get, installation, online_finding
 from tests.support.features.online_promises import FIRST, VIEW, OnlineStorePromises, one, published
 from tests.support.features.online_redis import folders_containing, wait_for
@@ -36,7 +37,9 @@ def store(sentinel):
     return RedisStore(connect(RedisOptions(sentinel.url, 10.0)), prefix=secrets.token_hex(8))
 
 
-class TestSentinel(OnlineStorePromises, RefreshContract, CopyContract, RedisPartsContract):
+class TestSentinel(
+    OnlineStorePromises, RefreshContract, CopyContract, FreshnessContract, RedisPartsContract
+):
     pass
 
 

@@ -22,6 +22,7 @@ from tondo.app.streams.service.event_sources import ValidatingEventSink
 from tondo.features.durations import SECOND
 from tondo.features.errors import FeatureError
 from tondo.features.online.reads.cache import CacheBudget
+from tondo.features.online.reads.invalidation import ChangeFeed
 from tondo.features.online.store import OnlineReads
 from tondo.features.system.operating_system import release_memory
 from tondo.serving.capacity.autoscaling import UTILIZATION_METRIC
@@ -61,10 +62,11 @@ _LOW_PRIORITY = 10
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplicaStores:
-    """Where a replica reads and writes. ``ReplicaLoader`` describes the first five."""
+    """Where a replica reads and writes. ``ReplicaLoader`` describes the first six."""
 
     store: OnlineReads
     reads: OnlineReads
+    changes: ChangeFeed | None
     outage: OnlineReads | None = None
     locate: Callable[[DesiredModel], Path] = shared_package_path
     is_outdated: Callable[[], bool] | None = None
@@ -75,10 +77,11 @@ class ReplicaStores:
 
 
 def _platform_stores(platform: Platform) -> ReplicaStores:
-    store = platform.store_reads()
+    changes = platform.change_feed(store := platform.store_reads())
     return ReplicaStores(
         store=store,
-        reads=platform.cached_reads(store),
+        reads=platform.cached_reads(store, changes),
+        changes=changes,
         outage=_open_outage_snapshots(platform),
         locate=_package_locator(platform.artifacts())
         if platform.settings.storage.url
@@ -141,7 +144,7 @@ def create_replica(
         platform.clock,
         cache_us=int(settings.online.cache_s * SECOND),
         shared_us=int(settings.online.shared_cache_s * SECOND),
-        flush_us=int(settings.stream.flush_s * SECOND),
+        changes=stores.changes,
         cache_budget=CacheBudget(settings.online.cache_bytes),
         outage=stores.outage,
         inputs=input_counts,
@@ -208,6 +211,7 @@ def create_replica(
         stop_functions=loader.stop_functions,
         clear_caches=clear_caches,
         refresh_indexes=indexes.refresh,
+        changes=stores.changes,
         refresh_erasures=ReplicaErasures(
             home, loader.set_mask, prediction_log, loader.outage
         ).refresh,

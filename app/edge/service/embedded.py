@@ -75,7 +75,6 @@ class LocalModel:
             clock,
             cache_us=_CACHE_US,
             shared_us=0,
-            flush_us=_CACHE_US,
             is_outdated=lambda: clock.now() > stale_from,
         )
         self._cache = ModelCache(self._loader.model, FOREVER, clock)

@@ -67,15 +67,17 @@ def serve_file(file: ModelFile, name: str, options: ServeOptions) -> None:
             settings.model_copy(update={"serving": serving}), file.scratch_folder
         )
         store: OnlineReads = file.features or MemoryStore()
-        reads, stale_from = store, file.exported_at + options.max_age
+        reads, changes, stale_from = store, None, file.exported_at + options.max_age
         if file.features is None and file.views:
             if not settings.online.servers:
                 raise file.missing_features_error()
-            reads = platform.cached_reads(store := platform.store_reads())
+            changes = platform.change_feed(store := platform.store_reads())
+            reads = platform.cached_reads(store, changes)
             options.say("Warning: only a follower learns of erasures that are still under way")
         stores = ReplicaStores(
             store=store,
             reads=reads,
+            changes=changes,
             is_outdated=(lambda: platform.clock.now() > stale_from) if file.features else None,
             keys_file=home.keys,
             spool=SpoolSink(platform.home.spool),

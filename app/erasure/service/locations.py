@@ -53,6 +53,7 @@ from tondo.features.offline.training_set import (
     contains_entity,
     erase_from_training_set,
 )
+from tondo.features.online.change_list import CHANGE_LIST_KEYS
 from tondo.features.online.store import OnlineStore, Version
 from tondo.features.stream.checkpoint import erase_cells
 from tondo.features.stream.checkpoint_metadata import QUARANTINE_SPACE
@@ -445,7 +446,8 @@ def _erase_cells(
         verdict, keys = survey.scope.view(view), survey.keys(view)
         referencing_keys = survey.referencing_keys(view)
         if referencing_keys or (verdict.erased and keys):
-            removed_count = store.erase(view, keys)
+            if removed_count := store.erase(view, keys):
+                store.erase(view, CHANGE_LIST_KEYS)  # a bucket could confirm a guessed key
             description = "cells removed from every version" if removed_count else _NOTHING_REMOVED
             description = _OTHER_CELLS_REMOVED if referencing_keys else description
             yield LocationResult(

@@ -7,7 +7,7 @@ from typing import Any, cast
 
 from tondo.app.erasure.service.scope import ErasureScope, entity_views
 from tondo.app.errors import BadInput
-from tondo.features.online.scanning import ScannableStore
+from tondo.features.online.scanning import ScannableStore, scan_head_entities
 from tondo.features.values.keys import decode_key
 
 _TableRow = tuple[str, dict[str, Any]]
@@ -35,6 +35,6 @@ def stored_composite_keys(scope: ErasureScope) -> tuple[list[_TableRow], list[st
 def scan_keys(store: ScannableStore, view_id: str) -> Iterator[bytes]:
     """Yields the keys in all versions of a view, some of them several times."""
     for version in store.versions(view_id):
-        yield from store.scan_head_keys(version)
+        yield from scan_head_entities(store, version)
         for layer in store.entry(version).layers:
             yield from (key for key, _ in store.scan_layer(version, layer))

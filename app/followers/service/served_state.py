@@ -1,4 +1,4 @@
-"""Reads what the platform serves, with caches because every follower asks every few seconds."""
+"""Reads what the platform serves, with caches because every follower asks twice a second."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tondo.serving.models.desired import DesiredState, load_state, with_dependen
 from tondo.training.package.manifest import parse_manifest
 from tondo.training.package.package import MANIFEST_FILE, read_json
 
-_PROBE_TTL = SECOND // 2
+_PROBE_TTL = SECOND // 5
 _MAX_PACKAGES = 16_384
 
 

@@ -14,7 +14,12 @@ from itertools import islice
 from typing import Any
 
 from tondo.features.online.copying.selection import Selection
-from tondo.features.online.scanning import ScannableStore, read_version, version_changed_error
+from tondo.features.online.scanning import (
+    ScannableStore,
+    read_version,
+    scan_head_entities,
+    version_changed_error,
+)
 from tondo.features.online.store import Cell, EntityCells, Head, Version, batch_cells
 
 Frame = Sequence[Any]
@@ -138,7 +143,7 @@ def _head_keys(
         keys = changed_keys(since.positions, state.positions) if changed_keys else None
         if keys is not None:
             return keys
-    return store.scan_head_keys(state.version) if state.positions else ()
+    return scan_head_entities(store, state.version) if state.positions else ()
 
 
 def _read_entities(

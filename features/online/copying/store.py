@@ -6,7 +6,7 @@ import sqlite3
 import threading
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 from functools import cache
 from itertools import islice
 from pathlib import Path
@@ -15,6 +15,7 @@ import msgpack
 import orjson
 
 from tondo.features.errors import BadInput, DamagedData, Unavailable
+from tondo.features.online.change_list import ChangeList
 from tondo.features.online.copying.changes import HEADS, STATE, CopyState, Frame, continues
 from tondo.features.online.copying.selection import KeyParts, Selection, partial_key
 from tondo.features.online.sealing import seal_cell, unseal_cell
@@ -70,6 +71,7 @@ class FeatureCopy(OnlineReads):
         self._path, self._read_lock = path.absolute(), threading.Lock()
         self._decoded: dict[str, tuple[bytes, _CopiedView]] = {}
         self._frozen_views: dict[str, _CopiedView | None] = {}
+        self._change_lists: dict[str, list[ChangeList]] = {}
         self._is_frozen, self._place = is_frozen, f"a cell in {self._path}"
         with self._translate_errors():
             self._writer = self._connect("?immutable=1" if is_frozen else "")
@@ -117,6 +119,10 @@ class FeatureCopy(OnlineReads):
             )
             for name in (*state.layers, state.heads):
                 ids[name] = ids.get(name) or self._add_part(view, name)
+            if keeps_heads and state.positions:
+                frames = self._with_change_lists(frames, state)
+            else:
+                self._change_lists.pop(view, None)
             for kind, name, rows in frames:
                 if kind == HEADS:
                     rows = [(key, msgpack.packb(rest)) for key, *rest in rows]
@@ -129,6 +135,25 @@ class FeatureCopy(OnlineReads):
             record = _CopiedView(state, layers, ids[state.heads], selections).encode()
             db.execute("INSERT OR REPLACE INTO views VALUES (?, ?)", (view, record))
         return state
+
+    def _with_change_lists(self, frames: Iterator[Frame], state: CopyState) -> Iterator[Frame]:
+        """Adds a frame that tells caches what the others change, as a stream worker would."""
+        keys: list[bytes] = []
+        for frame in frames:
+            if frame[0] == HEADS:
+                keys += (key for key, *_ in frame[2])
+            yield frame
+        lists = self._change_lists.setdefault(
+            state.version.view, [ChangeList() for _ in state.positions]
+        )
+        # The first partition's list gets all keys, so only it has more than its open page.
+        cells = [
+            dict(each.append(() if partition else keys, head.offset))
+            for partition, (each, head) in enumerate(zip(lists, state.positions, strict=True))
+        ]
+        positions = [*map(astuple, state.positions)]
+        rows = [(key, [each.get(key) for each in cells], positions) for key in cells[0]]
+        yield HEADS, state.heads, rows
 
     def count_entities(self, view: str) -> int:
         """Returns the number of a view's entities that have cells."""
@@ -143,6 +168,7 @@ class FeatureCopy(OnlineReads):
             for (view,) in db.execute("SELECT view FROM views").fetchall():
                 if view not in views:
                     self._keep_parts(view, ())
+                    self._change_lists.pop(view, None)
                     db.execute("DELETE FROM views WHERE view = ?", (view,))
 
     def purge(self) -> None:

@@ -19,8 +19,10 @@ from tondo.features.algebra.compiled import Slots
 from tondo.features.algebra.finishing import FinishedRow
 from tondo.features.algebra.state import NEVER, OpenCell
 from tondo.features.compiled import native
+from tondo.features.online.reads.invalidation import Receipt
 from tondo.features.online.served import NOWHERE, Position
 from tondo.features.online.store import CacheOrigin, Version
+from tondo.features.system.clock import Clock
 from tondo.features.values.keys import key_bytes
 
 CacheKey = tuple[int, bytes]
@@ -48,6 +50,7 @@ class CachedEntity:
         read_number: Orders reads by their start, since they can finish in any order.
         partials: What a request is added to: the query times for which it is valid, the partial
             aggregates, the newest event's columns, and the recent events.
+        receipt: Tells whether the cells have changed. None if the store is not watched.
     """
 
     blobs: tuple[bytes, ...]
@@ -64,6 +67,7 @@ class CachedEntity:
     read_number: int = 0
     partials: tuple[int, int, list[Any], Mapping[str, Any], Any] | None = None
     expires: int = 0
+    receipt: Receipt | None = None
 
     @property
     def cells(self) -> tuple[OpenCell, ...]:
@@ -87,7 +91,7 @@ KeyColumns = tuple[str, ...] | bytes
 """The columns of a view's key, or the one key of a view without any."""
 
 
-_ENTRY_TYPES = (CachedEntity, OpenCell, Position, CacheOrigin)
+_ENTRY_TYPES = (CachedEntity, OpenCell, Position, CacheOrigin, Receipt)
 
 
 class CacheBudget:
@@ -118,11 +122,18 @@ class CellCache:
     An entry never outlives its origin, so the TTLs of stacked caches do not add up. Beyond the
     ``budget``, the oldest entry is evicted. Expired entries are retained as a fallback for store
     outages. Once a view has a new version, entries from the old version are fresh only for query
-    times before the new version's cut.
+    times before the new version's cut. An entry also expires when its receipt says so. That goes
+    by real time: if ``now`` is a replayed time, ``real_clock`` must be given.
     """
 
-    def __init__(self, budget: CacheBudget | None = None, *, is_used: bool = True) -> None:
-        self.is_used = is_used
+    def __init__(
+        self,
+        budget: CacheBudget | None = None,
+        *,
+        is_used: bool = True,
+        real_clock: Clock | None = None,
+    ) -> None:
+        self.is_used, self._real_clock = is_used, real_clock
         self._budget = budget or CacheBudget()
         self._entries: OrderedDict[CacheKey, CachedEntity] = OrderedDict()
         self._current_versions: dict[int, tuple[int, int, int]] = {}
@@ -136,6 +147,9 @@ class CellCache:
         entry = self._entries.get(key)
         if entry is None or not entry.fetched <= now < entry.expires or q <= entry.floor:
             return None
+        real_time = now if self._real_clock is None else self._real_clock.now()
+        if entry.receipt is not None and not entry.receipt.is_current(key[1], real_time):
+            return None
         version_number, cut, _ = self._current_versions.get(key[0], _NO_VERSION)
         return entry if entry.position.version == version_number or q < cut else None
 
@@ -144,7 +158,8 @@ class CellCache:
     ) -> tuple[list[Lookup], list[CacheKey], int]:
         """Returns the result for each row and view, the misses among them, and the hit count."""
         if native is not None:
-            return native.look_up(self._entries, self._current_versions, views, rows, now, q)  # type: ignore[no-any-return]
+            times = (now, q) if self._real_clock is None else (now, q, self._real_clock.now())
+            return native.look_up(self._entries, self._current_versions, views, rows, *times)  # type: ignore[no-any-return]
         results: list[Lookup] = []
         for row, (index, columns) in product(rows, enumerate(views)):
             key = columns if isinstance(columns, bytes) else key_bytes([row[n] for n in columns])

@@ -8,7 +8,7 @@ import struct
 import threading
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from concurrent.futures import Future
-from dataclasses import astuple
+from dataclasses import astuple, replace
 from hashlib import blake2b
 from itertools import chain
 from typing import Generic, Protocol, TypeVar
@@ -17,6 +17,7 @@ from tondo.features.durations import SECOND
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online import catalog
 from tondo.features.online.reads.cache import jittered_ttl
+from tondo.features.online.reads.invalidation import ChangeFeed
 from tondo.features.online.sealing import (
     HEAD_BYTES,
     pack_head,
@@ -25,6 +26,7 @@ from tondo.features.online.sealing import (
     unseal_cell,
 )
 from tondo.features.online.store import (
+    STORE_TIER,
     CacheOrigin,
     EntityCells,
     EntityKey,
@@ -112,7 +114,8 @@ class CachedReads(OnlineReads):
     A result is valid for ``life_us`` after the store returned it, however many caches it passed
     through. Age is measured in query time, so replays see realistic cache ages. Cache keys include
     the version, so a new version never hits old cells. An unavailable tier is bypassed. A result
-    that is not available anywhere is None.
+    that is not available anywhere is None. With ``changes``, a cached result that may have changed
+    is read again, and is marked as outdated if that fails.
     """
 
     def __init__(
@@ -124,12 +127,14 @@ class CachedReads(OnlineReads):
         name: str,
         life_us: int,
         breaker: Breaker | None = None,
+        changes: ChangeFeed | None = None,
     ) -> None:
         self._backend = backend
         self._tier = tier
         self._clock = clock
         self._name = name
         self._life = life_us
+        self._changes = changes
         self._breaker = breaker or Breaker(clock)
         self._versions: dict[str, tuple[int, tuple[Version, ...]]] = {}
         self._refresh_times: dict[str, int] = {}
@@ -215,7 +220,7 @@ class CachedReads(OnlineReads):
         """Reads from the cache, then fetches the misses from the backend and caches them."""
         result: dict[bytes, EntityCells | None] = dict.fromkeys(names)
         result |= self._read_cache(names, lookups, query_time)
-        missing_names = [name for name in names if result[name] is None]
+        missing_names = [name for name in names if _needs_read(result[name])]
         if missing_names:
             with contextlib.suppress(Unavailable):
                 responses = self._backend.read(
@@ -223,11 +228,12 @@ class CachedReads(OnlineReads):
                 )
                 for name, cells in zip(missing_names, responses, strict=True):
                     if cells is not None and cells.origin is None:  # directly from the store
-                        origin = self._build_origin("store", cells, lookups[name][0][1], query_time)
+                        key = lookups[name][0][1]
+                        origin = self._build_origin(STORE_TIER, cells, key, query_time)
                         cells = EntityCells(
                             cells.version, cells.tail, cells.heads, cells.positions, origin
                         )
-                    result[name] = cells
+                    result[name] = cells or result[name]
                 self._write_cache(
                     [(result[name], lookups[name][0][1]) for name in missing_names], query_time
                 )
@@ -248,8 +254,13 @@ class CachedReads(OnlineReads):
                 origin = self._build_origin(self._name, entry[0], key, entry[1])
                 if origin.fetched <= query_time < origin.until:
                     results[name] = entry[0]
-                    entry[0].origin = origin
+                    is_current = self._is_current(entry[0], key)
+                    entry[0].origin = origin if is_current else replace(origin, is_outdated=True)
         return results
+
+    def _is_current(self, cells: EntityCells, key: bytes) -> bool:
+        receipt = self._changes.receipt(cells) if self._changes else None
+        return receipt is None or receipt.is_current(key, self._clock.now())
 
     def _write_cache(
         self, results: Iterable[tuple[EntityCells | None, bytes]], query_time: int
@@ -259,7 +270,7 @@ class CachedReads(OnlineReads):
             if result is None or result.version is None or result.origin is None:
                 continue
             ttl_us = result.origin.until - query_time
-            if ttl_us > 0:
+            if ttl_us > 0 and not result.origin.is_outdated:
                 name = cache_key(result.version, key)
                 items.append((name, pack_result(name, result, result.origin.fetched), ttl_us))
         if items:
@@ -273,6 +284,10 @@ class CachedReads(OnlineReads):
         return CacheOrigin(
             tier, fetched_at, fetched_at + shared_cache_ttl(self._life, key, is_known=has_cells)
         )
+
+
+def _needs_read(result: EntityCells | None) -> bool:
+    return result is None or (result.origin is not None and result.origin.is_outdated)
 
 
 def cache_key(version: Version, key: bytes) -> bytes:

@@ -241,8 +241,7 @@ class FunctionHead:
         if position != self.position:
             cells, changes = generation.settled()
             self._positions.check()
-            head = generation.head(offset)
-            self._resources.store.write_head(self.version, history.partition, cells, head)
+            generation.write(self._resources.store, history.partition, cells, offset)
             self._positions.save(position, changes)
             generation.mark_saved()
         if offset > self.position.offset or offset >= self._target_offset:

@@ -81,14 +81,16 @@ def create_follower(
     if platform.settings.online.servers:
         for file in home.root.glob(f"{copy_file.name}*"):  # erasures would no longer reach it
             file.unlink()
-        reads = platform.cached_reads(store := platform.store_reads())
+        changes = platform.change_feed(store := platform.store_reads())
+        reads = platform.cached_reads(store, changes)
         features = NearbyFeatures(platform.online(), clock)
     else:
         reads = store = copy = FeatureCopy(copy_file)
-        features = CopiedFeatures(copy, connection, clock)
+        changes, features = platform.change_feed(copy), CopiedFeatures(copy, connection, clock)
     stores = ReplicaStores(
         store=store,
         reads=reads,
+        changes=changes,
         locate=lambda model: packages.artifacts.path(model.digest),
         is_outdated=lambda: clock.now() - follower.updated_at > options.max_age,
         keys_file=home.keys,

@@ -12,6 +12,7 @@ from tests.support.features.online_world import (
     VIEW,
     World,
     cells,
+    plan,
 )
 from tondo.features import FeatureView, Library, col, count, last, resolve
 from tondo.features.algebra.view import ViewAlgebra
@@ -20,6 +21,7 @@ from tondo.features.online import Position
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.cache import CacheBudget, CachedEntity, CellCache
+from tondo.features.online.reads.invalidation import ChangeFeed
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
 from tondo.serving.inputs.degradation import compute_degradation
@@ -170,14 +172,21 @@ def test_new_version_is_seen_after_the_ttl(world: World) -> None:
     assert (served.positions["spent"].version, served.values[2]) == (2, 9.0)
 
 
-def test_a_repeated_replay_time_sees_a_new_version_after_the_ttl(world: World) -> None:
+def test_a_repeated_replay_time_sees_a_new_version_within_a_second(world: World) -> None:
     """Although its cells never expire by query time."""
-    reader, at = world.reader(cache_us=LIFE, clock="replay"), CUT + HOUR
-    assert world.ask(reader, at=at).values[2] == 1.0
+    changes, at = ChangeFeed(world.store, world.clock), CUT + HOUR
+    reader = FeatureReader(
+        plan(VIEW, clock="replay"), world.store, cache_us=LIFE, clock=world.clock, changes=changes
+    )
+    changes.poll()
+    world.ask(reader, at=at)
+    world.clock.advance(SECOND)
+    changes.poll()
+    assert world.ask(reader, at=at).tiers == {"spent": ("L1", 0)}
     world.publish(Version(view_id(VIEW), 2, at, 1), [("a", 9.0, CUT)])
-    assert world.ask(reader, at=at).values[2] == 1.0
-    world.clock.advance(LIFE)
-    assert reader.read_ready([{}], at) == range(1)
+    world.clock.advance(SECOND)
+    changes.poll()
+    assert set(reader.read_ready([{"k": "a"}], at)) == {0}
     assert world.ask(reader, at=at).values[2] == 9.0
 
 
