@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 
 import numpy as np
 import pyarrow as pa
@@ -33,7 +34,7 @@ from tondo.training.rows.spine import LABEL
 from tondo.training.scoring.evaluation import Evaluation, outcomes
 from tondo.training.scoring.jackknife import Predictions
 from tondo.training.scoring.metrics import Outcomes, compute_metrics
-from tondo.training.scoring.paired import jackknife_groups, significance_margin
+from tondo.training.scoring.paired import chance_loss, significance_margin
 from tondo.training.scoring.retrieval import evaluation_runtime, retrieval_items
 from tondo.training.steps import RunContext
 
@@ -199,10 +200,8 @@ def _compare_predictions(
     answer, test, row_count = dataset.answer, dataset.test, len(dataset.test.label)
 
     def compute_margin(metric: AnyMetric) -> float:
-        if (level := model.gates.significance) is None:
-            return 0.0
-        groups = jackknife_groups(model, test.table)[unseen_indexes]
-        return significance_margin(metric, candidate, champion_predictions, groups, level)
+        table = test.table if len(unseen_indexes) == row_count else test.table.take(unseen_indexes)
+        return noise_margin(model, table, candidate, champion_predictions, metric)
 
     comparison = Comparison(
         compute_metrics(
@@ -233,6 +232,20 @@ def _compare_predictions(
         candidate=compute_metrics(candidate.outcomes, answer, model.declared_metrics),
         note=note,
     )
+
+
+def noise_margin(
+    model: CanvasModel,
+    rows: pa.Table,
+    candidate: Predictions,
+    champion: Predictions,
+    metric: AnyMetric,
+) -> float:
+    """Returns the loss on these rows that ``Gates(significance=…)`` attributes to chance."""
+    if (level := model.gates.significance) is None:
+        return 0.0
+    margin = partial(significance_margin, metric, candidate, champion, level=level)
+    return chance_loss(model, rows, margin, champion.metric(metric) or 0.0)
 
 
 def decline_remark(

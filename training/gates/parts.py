@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 
 import numpy as np
 import pyarrow as pa
@@ -19,7 +21,7 @@ from tondo.training.scoring.metrics import (
     segment_members,
     segment_outcomes,
 )
-from tondo.training.scoring.paired import jackknife_groups, metric_improvement
+from tondo.training.scoring.paired import chance_loss, metric_improvement
 
 _DEFAULT_LEVEL = 0.01
 """How often any of the parts of an equally good version may look worse by chance."""
@@ -51,8 +53,8 @@ def worse_part(
     """Returns why ``each_segment`` or ``each_output`` holds the candidate, or "".
 
     The predictions are for the ``rows`` of the test ``table``, and ``segments`` are indexes into
-    that table. A part fails if a paired test shows a loss above its tolerance. The tests share the
-    significance level (Bonferroni), so that many parts fail by chance no more often than one.
+    that table. A part fails if its loss exceeds its tolerance plus ``chance_loss``. The tests share
+    the significance level (Bonferroni), so that many parts fail by chance no more often than one.
     """
     parts = [
         *_segment_parts(model, rows, candidate, champion, segments),
@@ -120,6 +122,13 @@ def _degrees_of_freedom(part: _Part, groups: Ints) -> int:
     return round(float(variances.sum() ** 2 / (variances**2).sum())) - 1
 
 
+def _margin(part: _Part, level: float, groups: Ints) -> float:
+    new, old = (jackknife(each, part.metric, groups) for each in (part.candidate, part.champion))
+    if new is None or old is None or not (degrees := _degrees_of_freedom(part, groups)):
+        return math.inf
+    return margin_of_error((new - old).replicates[new.has_rows], level, degrees)
+
+
 def _check_part(model: CanvasModel, table: pa.Table, part: _Part, level: float) -> str:
     metric, pair = part.metric, (part.candidate, part.champion)
     value, champion_value = (each.metric(metric) for each in pair)
@@ -130,11 +139,8 @@ def _check_part(model: CanvasModel, table: pa.Table, part: _Part, level: float) 
     if not excess > 0:
         return ""
     # A segment may lie within a few groups of the whole table, as a day does within time spans.
-    groups = jackknife_groups(model, table.take(part.rows))
-    new, old = (jackknife(each, metric, groups) for each in pair)
-    if new is None or old is None or not (degrees := _degrees_of_freedom(part, groups)):
-        return ""
-    if not excess > margin_of_error((new - old).replicates[new.has_rows], level, degrees):
+    rows = table.take(part.rows)
+    if not excess > chance_loss(model, rows, partial(_margin, part, level), champion_value):
         return ""
     return (
         f"{metric} {format_score(value)} {part.description} is worse than the champion's "

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 import numpy as np
 import pyarrow as pa
 
+from tondo.features.algebra.view import to_micros_array
 from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.training.canvas import CanvasModel
 from tondo.training.definition.metrics import AnyMetric, is_higher_better
 from tondo.training.package.arrays import Ints
 from tondo.training.scoring.jackknife import GROUPS, Predictions, jackknife, margin_of_error
 from tondo.training.scoring.metrics import Outcomes
+
+_MAX_SHARED_CHANCE = 0.05
+"""The share of a metric that may be put down to luck with the days or entities of a test."""
 
 
 def count_distinct(rows: pa.Table, columns: Sequence[str]) -> int:
@@ -61,6 +65,32 @@ def jackknife_groups(model: CanvasModel, rows: pa.Table) -> Ints:
         order = np.argsort(rows.column(model.spine.time).to_numpy(), kind="stable")
         ranks = np.argsort(order)
     return np.asarray(ranks * GROUPS // rows.num_rows, np.int64)
+
+
+def chance_loss(
+    model: CanvasModel, rows: pa.Table, margin: Callable[[Ints], float], champion_value: float
+) -> float:
+    """Returns the loss that counts as chance. ``margin`` is a paired test's, for given groups.
+
+    A loss in a few groups widens their margin as fast as it grows, so it is never significant,
+    however large. That margin therefore counts only up to a limit. Beyond it, a loss must be
+    within the noise of the single rows, which is what protects small segments.
+    """
+    group_margin = margin(jackknife_groups(model, rows))
+    limit = _MAX_SHARED_CHANCE * abs(champion_value)
+    # Queries and the units of a random split are single observations already.
+    if group_margin <= limit or model.group_columns or model.split.columns:
+        return group_margin
+    return min(group_margin, max(limit, margin(_row_groups(model, rows))))
+
+
+def _row_groups(model: CanvasModel, rows: pa.Table) -> Ints:
+    """Assigns rows to groups at random, but keeps together those whose labels share events."""
+    units, spine = pa.table({"row": np.arange(rows.num_rows)}), model.spine
+    if spine.entity_columns and {*spine.entity_columns, spine.time} <= {*rows.column_names}:
+        windows = to_micros_array(rows[spine.time]) // max(spine.delay, 1)
+        units = rows.select(spine.entity_columns).append_column("__window", [windows])
+    return np.asarray(assign_buckets(units, 2**31 - 1) % GROUPS, np.int64)
 
 
 def metric_improvement(metric: AnyMetric, candidate: float, reference: float) -> float:
