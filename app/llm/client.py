@@ -133,8 +133,7 @@ class LlmMethods(OperationClient):
             force: Promote it even if it breaks callers or scores worse. Needs a ``reason``.
             reason: The reason, for the audit log.
         """
-        options = {"force": force, "reason": reason}  # an older platform does not know them
-        request = {"label": label, **{key: value for key, value in options.items() if value}}
+        request = {"label": label, "force": force, "reason": reason}
         return as_result(
             self._run_operation(operations.promote_prompt, prompt=reference, request=request)
         )

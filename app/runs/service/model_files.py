@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shutil
 from collections.abc import Sequence
 from dataclasses import replace
@@ -23,7 +22,7 @@ from tondo.app.projects.service.loading.paths import find_model, load_model
 from tondo.app.runs.service.spine_sources import resolve_spine_sources
 from tondo.app.runs.service.user_errors import locate_user_errors
 from tondo.app.user_code.service.models import is_stored_code, stored_model_file
-from tondo.features.system.project_folders import DEFINITIONS_FILE, find_import_roots, model_files
+from tondo.features.system.project_folders import DEFINITIONS_FILE, find_import_roots
 from tondo.training.canvas import CanvasModel
 from tondo.training.definition.digests import definition_digests
 from tondo.training.provenance import CodeState, code_state
@@ -46,15 +45,12 @@ def model_file(platform: Platform, family: str, project: Path | None = None) -> 
     )
     if origin is not None and origin.exists() and not in_ray_job():
         return origin
+    project_name = stored_family.resource.project if stored_family else ""
     with platform.catalog() as catalog:
-        folders = _search_folders(catalog, stored_family.resource.project if stored_family else "")
+        folders = _search_folders(catalog, project_name)
     has_code = stored_family is not None and "code" in stored_family.resource.spec
     if has_code:  # the folders that its project was once applied from are out of date
-        is_own = stored_family and detect_project(Path.cwd()) in (
-            "",
-            stored_family.resource.project,
-        )
-        folders = [Path.cwd()] if is_own else []
+        folders = [Path.cwd()] if detect_project(Path.cwd()) in ("", project_name) else []
     try:
         return _find_model_file(platform, family, [folder for folder in folders if folder.is_dir()])
     except NotFound as error:
@@ -78,7 +74,7 @@ def model_file(platform: Platform, family: str, project: Path | None = None) -> 
 def applied_model_file(platform: Platform, family: str) -> Path | None:
     """Returns the model file of exactly the applied code, or None. This runs no code.
 
-    For a family without stored code, it is the file that was applied, or else the latest upload's.
+    For a family without stored code, it is the file that was applied.
     """
     with platform.catalog() as catalog:
         stored_family = catalog.find("ModelFamily", family)
@@ -87,19 +83,17 @@ def applied_model_file(platform: Platform, family: str) -> Path | None:
     resource = stored_family.resource
     if code := resource.spec.get("code"):
         return stored_model_file(platform, code, resource.project)
-    if resource.origin:
-        return Path(resource.origin) if Path(resource.origin).exists() else None
-    upload = latest_uploaded_project(platform, family)
-    files, name = model_files(upload) if upload else [], family.rpartition(".")[2]
-    files = [each for each in files if each.parent.name == name] or files
-    if len(files) > 1:
-        files = [each for each in files if re.search(rf"\.{name}['\"]".encode(), each.read_bytes())]
-    return files[0] if len(files) == 1 else None
+    return Path(resource.origin) if resource.origin and Path(resource.origin).exists() else None
 
 
 def production_model_file(platform: Platform, family: str) -> Path:
-    """Returns the file that schedules, rules and monitors use. Raises NotFound."""
-    return applied_model_file(platform, family) or model_file(platform, family)
+    """Returns the file that schedules, rules and monitors use. Raises NotFound.
+
+    For a family without stored code, finding it may run the project's model files.
+    """
+    if file := applied_model_file(platform, family):
+        return file
+    return model_file(platform, family, latest_uploaded_project(platform, family))
 
 
 def latest_uploaded_project(platform: Platform, family: str) -> Path | None:

@@ -20,11 +20,16 @@ from tests.support.loopback import on_port
 from tests.support.training.learnable_flights import START
 from tests.unit.conftest import create_table, times
 from tondo.app.api.application import build_app
+from tondo.app.catalog.changes import Put
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.projects import operations
 from tondo.app.projects.service.loading.paths import load_model
 from tondo.app.projects.service.sending import extract_project, pack_project
-from tondo.app.runs.service.model_files import applied_model_file, load_model_and_code
+from tondo.app.runs.service.model_files import (
+    applied_model_file,
+    load_model_and_code,
+    project_upload_dir,
+)
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.training import run_in_process
 from tondo.features import Conflict, TondoError
@@ -451,3 +456,39 @@ def test_a_metric_and_its_function_are_part_of_the_definition(project: Path) -> 
     edit(project, MODEL_FILE, 'label="fraud"', 'label="fraud", weight="price"')
     changes = family_change(store.plan(project))["consequences"]
     assert changes == ["spine.weight: (not set) -> price", f"{MODEL_FILE} changed"]
+
+
+@pytest.mark.thorough
+def test_a_schedule_trains_the_applied_code_after_a_restore(
+    tondo: Tondo, platform: Platform, project: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    """Neither the home nor the project's files are left."""
+    backups = tmp_path_factory.mktemp("backups")
+    python_api.open().apply(project)
+    version = run_schedule(platform)
+    assert tondo("backup", backups).code == 0
+    for folder in (platform.home.root, *(project / name for name in ("models", "helpers", "data"))):
+        shutil.rmtree(folder)
+    assert tondo("restore", backups, "--yes").code == 0
+    restored = open_platform()
+    assert restored.code_store().has(version.inputs["bundle"])
+    assert run_schedule(restored).inputs["described"] == version.inputs["described"]
+
+
+@pytest.mark.thorough
+def test_a_schedule_finds_its_model_in_an_upload_of_1_0(platform: Platform, project: Path) -> None:
+    """Such a family has no code and no origin. Neither its folder nor its text has its name."""
+    store = python_api.open()
+    store.apply(project)
+    upload = project_upload_dir(platform.home, run_schedule(platform).lineage.run_id)
+    for name, text in FILES.items():
+        file = upload / name.replace("models/fraud", "models/z")
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(text.replace('"shop.fraud"', '"shop." + "fraud"').replace("s=3,", "s=4,"))
+    (upload / "models/a").mkdir()
+    (upload / "models/a/model.py").write_text(FILES[MODEL_FILE].replace("shop.fraud", "shop.a"))
+    with platform.catalog_writer("a test") as catalog:
+        stored = catalog.get("ModelFamily", FAMILY)
+        spec = {k: v for k, v in stored.resource.spec.items() if k not in ("definition", "code")}
+        catalog.write([Put(replace(stored.resource, spec=spec, origin=""), stored.version)])
+    assert run_schedule(platform).lineage.parameters["rounds"] == 4
