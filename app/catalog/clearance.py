@@ -20,7 +20,8 @@ from tondo.app.catalog.specs import CHAMPION, parse_version_reference
 from tondo.app.catalog.store import Catalog
 from tondo.app.catalog.version_checks import (
     VersionCheck,
-    applied_criteria,
+    applied_definition,
+    check_runs,
     is_forced,
     latest_check_run,
     tensor_use,
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
     from tondo.training.artifacts import ArtifactStore
     from tondo.training.gates.objections import Interface, Objections
 
+_ABSOLUTE_GATES = frozenset({"min_primary", "max_calibration_error", "limits"})
 _RETRY_AFTER = MINUTE
 """How long a failed check holds a version, before the next request starts another."""
 
@@ -70,12 +72,26 @@ class Gatekeeper:
             if (spec["family"], parse_version_reference(spec["version"])) == (family, alias):
                 is_adapter = kind == "Adapter"
                 state = adapter_state(stored) if is_adapter else progress_from_status(stored.status)
-                served = self.served_version(family, state.serving)
+                served = self._served_version(family, state.serving)
                 version = served or (self.gallery.get(family, holder) if holder else None)
                 versions[_number(version)] = version
         return [*versions.values()]
 
-    def served_version(
+    def predecessor(
+        self, version: ModelVersion, serving: VersionCandidate | AdapterVersion | None
+    ) -> ModelVersion | None:
+        """Returns what a version must match at a deployment or an adapter, given its status.
+
+        A new one has no callers to keep. But it must not be a way around a hold, so a version
+        that has lost a comparison faces the champion there.
+        """
+        if served := self._served_version(version.family, serving):
+            return served
+        runs = self.catalog.find("Run", version.lineage.run_id), *check_runs(self.catalog, version)
+        has_lost = any(check and check.problem for check in map(VersionCheck.of, runs))
+        return self.predecessors(version.family, CHAMPION)[0] if has_lost else None
+
+    def _served_version(
         self, family: str, serving: VersionCandidate | AdapterVersion | None
     ) -> ModelVersion | None:
         """Returns the version in a resource's status, unless that was of another family."""
@@ -100,12 +116,12 @@ class Gatekeeper:
         predecessor: ModelVersion | None,
         targets: Sequence[str],
         *,
-        own: VersionCheck | None = None,
+        training: VersionCheck | None = None,
         since: int | None = None,
     ) -> Clearance:
         """Says whether a version may replace its predecessor at an alias or a resource.
 
-        ``targets`` name those, for ``is_forced``. ``own`` is the check of the training that
+        ``targets`` name those, for ``is_forced``. ``training`` is the check of the run that
         asks. An earlier check than ``since`` counts only if it had rows and came to a result.
         """
         if predecessor is not None and predecessor.version == version.version:
@@ -115,21 +131,27 @@ class Gatekeeper:
         if is_forced(self.catalog, version, targets):
             return Clearance("passed", "it was forced")
         run = None if version.lineage.origin else self.catalog.find("Run", version.lineage.run_id)
-        if own is None and run is not None and run.status.phase in ACTIVE_PHASES:
+        if training is None and run is not None and run.status.phase in ACTIVE_PHASES:
             why = f"the training run for {version.name} has not finished"
             return Clearance("running", why, run.resource.name)
-        own = own or VersionCheck.of(run)
-        if own is None and (reason := gate_failure_reason(self.catalog, version)):
+        training = training or VersionCheck.of(run)
+        if training is None and (reason := gate_failure_reason(self.catalog, version)):
             return Clearance("held", reason)
-        if own is not None and (problem := own.problem_against(predecessor)) is not None:
-            if applied_criteria(self.catalog, version.family) in ("", own.criteria):
-                return self._conclude(version, predecessor, problem, own)
-            if problem and not own.is_applied:  # its author's own gates were stricter
+        applied, provisional = applied_definition(self.catalog, version.family), None
+        if training is not None and (problem := training.problem_against(predecessor)) is not None:
+            if training.has_criteria_of(applied):
+                provisional = self._conclude(version, predecessor, problem, training)
+                has_bar = predecessor or _ABSOLUTE_GATES.intersection(applied.get("gates", ()))
+                if not has_bar or training.has_rows_of(applied):
+                    return provisional
+            elif problem and not training.is_applied:  # its author's own gates were stricter
                 return Clearance("held", problem)
-        if reason := self.objection(version, predecessor, own):
+        if reason := self.objection(version, predecessor, training):
             return Clearance("held", reason)
         if run or (version.lineage.origin and self._has_model(version.family)):
-            return self._measured(version, predecessor, own, since)
+            clearance = self._measured(version, predecessor, training, since)
+            # Other rows than the applied ones count only if those cannot judge the version.
+            return clearance if clearance.has_rows else provisional or clearance
         why = "no run or applied model says which rows to use"
         return self._conclude(
             version, predecessor, "", VersionCheck(None, "", why=why, has_rows=False)
@@ -143,7 +165,7 @@ class Gatekeeper:
         self,
         version: ModelVersion,
         predecessor: ModelVersion | None,
-        own: VersionCheck | None,
+        training: VersionCheck | None,
         since: int | None,
     ) -> Clearance:
         unchecked = Clearance("unchecked", "it has yet to be checked")
@@ -159,10 +181,11 @@ class Gatekeeper:
                 why = f"the check of {version.name} will be repeated: {run_message(run)}"
                 return Clearance("running", why, run.resource.name)
             return Clearance("held", f"it could not be checked: {run_message(run)}")
-        is_current = applied_criteria(self.catalog, version.family) in ("", check.criteria)
+        applied = applied_definition(self.catalog, version.family)
+        is_current = check.has_criteria_of(applied) and check.has_rows_of(applied)
         if not is_current or (is_earlier and not check.has_rows):
             return unchecked
-        return self._conclude(version, predecessor, check.problem, check, own)
+        return self._conclude(version, predecessor, check.problem, check, training)
 
     def _conclude(
         self,
@@ -170,10 +193,10 @@ class Gatekeeper:
         predecessor: ModelVersion | None,
         problem: str,
         check: VersionCheck,
-        own: VersionCheck | None = None,
+        training: VersionCheck | None = None,
     ) -> Clearance:
-        if reason := problem or self.objection(version, predecessor, check, own):
-            return Clearance("held", reason)
+        if reason := problem or self.objection(version, predecessor, check, training):
+            return Clearance("held", reason, has_rows=check.has_rows)
         if check.has_rows:
             return Clearance("passed", check.why if check.against == _number(predecessor) else "")
         why = f"no rows to judge it by: {check.why}"
@@ -191,7 +214,6 @@ class Gatekeeper:
         self, version: ModelVersion, predecessor: ModelVersion | None, *checks: VersionCheck | None
     ) -> str:
         """Returns what holds a version whatever its metrics, or ""."""
-        from tondo.training.gates.comparison import output_change
         from tondo.training.gates.objections import RELATIVE_CODES
 
         objections, known = self.objections(version.family), [*filter(None, checks)]
@@ -206,7 +228,7 @@ class Gatekeeper:
         ]
         if predecessor and len(pair := [*self._interfaces(predecessor, version)]) == 2:
             old, new = pair
-            if old.answer and new.answer and (change := output_change(old.answer, new.answer)):
+            if old.answer and new.answer and (change := old.answer.mismatch(new.answer)):
                 return f"the champion could not be compared: {change}"
             proofs += objections.interface_changes(old, new)
         return objections.reason(proofs, suspicions)

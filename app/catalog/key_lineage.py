@@ -168,7 +168,7 @@ class KeyLineage:
 
     def classify_location(
         self,
-        place: str,
+        location: str,
         uses: Sequence[ViewUse],
         projects: frozenset[str],
         copied: KeyOwnership | None = None,
@@ -179,7 +179,7 @@ class KeyLineage:
         """
         copied_keys = self._with_request_fields(copied or {}, uses)
         ownership = self._classify_columns(uses, projects, {}, copied_keys)
-        return self._build_verdict(place, projects, ownership)
+        return self._build_verdict(location, projects, ownership)
 
     def classify_plan_output(
         self,

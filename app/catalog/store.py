@@ -180,12 +180,14 @@ class Catalog:
             latest_event = self._db.execute(query, (PHASE_ACTION,)).fetchone()
             return "{}.{}".format(*latest_event) if latest_event else ""
 
-    def list_by_prefix(self, kind: str, prefix: str) -> tuple[StoredResource, ...]:
-        """Returns the resources of a kind whose names start with ``prefix``, sorted by name."""
+    def list_by_prefix(self, kind: str, prefix: str, since: int = 0) -> tuple[StoredResource, ...]:
+        """Returns the resources of a kind whose names start with ``prefix``, sorted by name.
+
+        Skips those that were created before ``since`` (UTC µs).
+        """
         upper_bound = prefix[:-1] + chr(ord(prefix[-1]) + 1)
-        return self._select(
-            "WHERE kind = $1 AND name >= $2 AND name < $3 ORDER BY name", kind, prefix, upper_bound
-        )
+        clauses = "WHERE kind = $1 AND name >= $2 AND name < $3 AND created >= $4 ORDER BY name"
+        return self._select(clauses, kind, prefix, upper_bound, since)
 
     def list_created_since(self, kind: str, since: int) -> tuple[StoredResource, ...]:
         """Returns resources of a kind created at or after ``since`` (UTC µs), sorted by name."""
@@ -291,14 +293,16 @@ class Catalog:
         after: int = 0,
         since: int = 0,
         limit: int | None = None,
+        action: str | None = None,
     ) -> tuple[CatalogEvent, ...]:
-        """Returns up to ``limit`` events, oldest first, optionally filtered by kind and name.
+        """Returns up to ``limit`` events, oldest first, of any or one kind, name and action.
 
         Skips events up to and including position ``after``, and events before ``since`` (UTC µs).
         """
         # The index is only faster for one resource: || keeps SQLite from using it for a whole kind.
         kind_clause = "kind || '' =" if name is None else "kind ="
         filters = {kind_clause: kind, "name =": name, "position >": after, "at >=": since}
+        filters["action ="] = action
         params = BindParameters()
         predicates = [
             f"{clause} {params.bind(v)}" for clause, v in filters.items() if v is not None

@@ -12,7 +12,7 @@ import pandas as pd
 import pytest
 
 from tests.support.app.bookshop import BY_TOWERS, FAMILY, TOWERS, Bookshop, day, tables
-from tondo.app.errors import BadInput, DamagedData, DefinitionError
+from tondo.app.errors import BadInput, Conflict, DamagedData, DefinitionError
 from tondo.app.models.service.rebuild import rebuild
 from tondo.features import count, days, ref
 from tondo.training import Candidates, CanvasModel, Label, Nearest, RollingSplit, Spine
@@ -222,3 +222,14 @@ def test_a_ranking_at_regular_times_has_one_list_for_each_time(shop):
     result = shop.store.train(model, local=True)
     shares = shop.store.test_predictions(result).groupby(["user_id", "ts"]).label.mean()
     assert result["metrics"]["precision_100"] == pytest.approx(shares[shares > 0].mean())
+
+
+def test_a_later_check_compares_recommenders_as_a_training_does(tmp_path):
+    """Both were trained without a champion, so only a check can compare them."""
+    shop = Bookshop.create(tmp_path)
+    runs = [shop.store.train(FAMILY, local=True, rounds=rounds) for rounds in (1, 30)]
+    poor, good = sorted(runs, key=lambda each: each["value"])
+    shop.store.promote(f"{FAMILY}:{good['version']}")
+    numbers = f"{poor['value']:.4f} is worse than the champion's {good['value']:.4f}"
+    with pytest.raises(Conflict, match=numbers):
+        shop.store.promote(f"{FAMILY}:{poor['version']}")

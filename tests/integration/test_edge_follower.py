@@ -23,6 +23,7 @@ from tests.support.app.follower_world import LOG, World
 from tests.support.app.replay_shop import FAMILY
 from tondo.app.alerts.service.follower_alerts import follower_alerts
 from tondo.app.catalog.changes import Put
+from tondo.app.catalog.version_checks import TENSOR_USE, tensor_use
 from tondo.app.edge.service.following import follower as follower_module
 from tondo.app.edge.service.following import record as record_module
 from tondo.app.edge.service.following.features import CopiedFeatures
@@ -31,6 +32,7 @@ from tondo.app.erasure.service.proof import read_proofs
 from tondo.app.erasure.service.requests import accept_request, list_erasures
 from tondo.app.erasure.service.scope import compute_scope
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
+from tondo.app.followers.service.heartbeats import record_followers_tensor_use
 from tondo.app.installation.follower_registry import FollowerRegistry
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.features.errors import Unavailable
@@ -475,3 +477,24 @@ def test_an_erasure_reaches_the_features_of_a_version_that_never_served(world, m
     follower.step()
     assert world.listed()["store-1"]["unconfirmedErasures"] == []
     assert key_bytes([0]) not in (follower.home.root / "features.db").read_bytes()
+
+
+def test_the_check_of_promotions_learns_of_a_followers_tensor_clients(world):
+    platform, follower = world.shop.platform, world.started()
+
+    def recorded_uses():
+        follower.step()
+        with platform.catalog_writer("a test") as catalog:
+            record_followers_tensor_use(platform, catalog)
+            events = catalog.events("ModelFamily", FAMILY, action=TENSOR_USE)
+            return tensor_use(catalog, FAMILY, platform.clock.now()), len(events)
+
+    assert recorded_uses() == ("", 0)
+    client, headers = TestClient(follower.replica.app), {"x-request-timeout-seconds": "60"}
+    headers["authorization"] = f"Bearer {world.shop.store.create_key('client')}"
+    follower.step()
+    width = client.get("/v2/models/returns", headers=headers).json()["inputs"][0]["shape"][1]
+    tensor = {"name": "features", "shape": [1, width], "datatype": "FP32", "data": [0] * width}
+    response = client.post("/v2/models/returns/infer", json={"inputs": [tensor]}, headers=headers)
+    assert response.status_code == 200, response.text
+    assert recorded_uses() == recorded_uses() == ("positional", 1)

@@ -99,9 +99,9 @@ def test_weekly_refits_get_the_same_decisions_as_plain_versions(open_shop, tmp_p
     """The refitted champion has learned every test row of the next week's candidate."""
     client = open_shop(f'{CHURN}, refit="all", segments=["history:n"]')
     first, second = (
-        client.train("shop.m", test_until=_day(day), promote=True) for day in (170, 177)
+        client.train("shop.m", test_until=_day(day), promote=day == 170) for day in (170, 177)
     )
-    assert second["promoted"], second["why"]
+    assert second["promotable"], second["why"]
     assert "its held-out model was compared" in format_training_result(second)
     assert "the rows of one user" in Path(second["page"]).read_text()
     learned_until = client.model("shop.m:1")["inputs"]["learned_until"] / 1e6

@@ -26,7 +26,6 @@ from tondo.training.gates.learned_rows import SeenRows
 from tondo.training.gates.parts import worse_part
 from tondo.training.gates.promotion import MarginFunction, MetricValues, no_margin
 from tondo.training.package import Package
-from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
 from tondo.training.package.own_code.process import CodeFailed
 from tondo.training.progress import Progress
@@ -148,7 +147,7 @@ def compare_with_champion(
     """
     package = champion.package.held_out()
     answer, champion_answer = dataset.answer, package.manifest.answer
-    if change := output_change(champion_answer, answer):
+    if change := champion_answer.mismatch(answer):
         return Comparison(problem=change)
     test, row_count = dataset.test, len(dataset.test.label)
     unseen_indexes, is_certain = unseen_rows(model, test, champion.learned)
@@ -315,17 +314,6 @@ def predict_test_rows(
     if answer != dataset.answer:  # the classes of other training rows
         test = replace(test, label=label_values(answer, test.table.column(LABEL)))
     return outcomes(test, scores)
-
-
-def output_change(answer: Answer, expected: Answer) -> str:
-    """Says how a version's output differs from the expected one, or "". Classes may differ."""
-    if answer == expected or answer.kind == expected.kind == "classes":
-        return ""
-    return f"it predicts {_describe_output(answer)}, not {_describe_output(expected)}"
-
-
-def _describe_output(answer: Answer) -> str:
-    return " ".join([answer.kind, ", ".join(answer.names)]).strip()
 
 
 def join_champion_features(

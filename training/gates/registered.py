@@ -8,7 +8,6 @@ from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, label_values
 from tondo.training.gates.comparison import (
     MIN_UNSEEN_ROWS,
-    output_change,
     predict_test_rows,
     unseen_rows,
 )
@@ -65,7 +64,7 @@ def judge_registered(
 def _mismatch(
     inputs: RunInputs, dataset: Dataset, answer: Answer, candidates: CandidatePlan | None
 ) -> str:
-    if change := output_change(answer, dataset.answer):
+    if change := answer.mismatch(dataset.answer):
         return f"{change} like the applied model"
     if inputs.recommender and candidates and _lists(candidates) != _lists(inputs.recommender.plan):
         return "it finds its candidates in another way than the applied model; train it again"

@@ -65,6 +65,13 @@ class Answer:
         """Returns the shape of the scores for the given number of rows."""
         return (rows,) if self.is_single else (rows, self.width or len(self.names))
 
+    def mismatch(self, expected: Answer) -> str:
+        """Says how this output differs from the expected one, or "". Classes may differ."""
+        if self == expected or self.kind == expected.kind == "classes":
+            return ""
+        texts = (f"{each.kind} {', '.join(each.names)}".strip() for each in (self, expected))
+        return "it predicts {}, not {}".format(*texts)
+
     def check(self, scores: Floats) -> None:
         """Raises DamagedData if the scores should be probabilities but are not."""
         invalid_score = self._first_invalid_score(scores)

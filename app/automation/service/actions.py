@@ -136,7 +136,7 @@ class RuleActions:
         version = self.gallery.get(firing.family, firing.version)
         for each in targets:
             serving = progress_from_status(self.catalog.get(each.kind, each.name).status).serving
-            predecessor = self.check.keeper.served_version(version.family, serving)
+            predecessor = self.check.keeper.predecessor(version, serving)
             hint = f"To deploy it anyway, pin it, and run: tondo rollout promote {each.name}"
             self._require_passed(rule, version, predecessor, each.address, hint)
         updated_deployments = [

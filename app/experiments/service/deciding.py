@@ -112,7 +112,7 @@ def _clear_for_pin(
     family, address = deployment.resource.spec["family"], deployment.resource.address
     with open_gatekeeper(platform) as keeper:
         version = keeper.gallery.get(family, number)
-        serving = keeper.served_version(family, progress_from_status(deployment.status).serving)
+        serving = keeper.predecessor(version, progress_from_status(deployment.status).serving)
     if forced_because:
         with control(platform, _COMMAND) as control_service:
             control_service.ask("force_version", force_arguments(version, address, forced_because))

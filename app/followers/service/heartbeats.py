@@ -10,6 +10,8 @@ from typing import Any
 from tondo.app.access.roles import ALL_PROJECTS, KEY_PREFIX, Identity, Role
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.specs import DeploymentSpec
+from tondo.app.catalog.store import Catalog
+from tondo.app.catalog.version_checks import record_tensor_use
 from tondo.app.erasure.service.followers import record_confirmation
 from tondo.app.errors import Conflict, DamagedData, NotFound, Unavailable
 from tondo.app.followers.results import FollowedView, FollowerState
@@ -20,7 +22,7 @@ from tondo.app.installation.audit_log.record import PLATFORM_KIND, try_record_ch
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.follower_registry import Follower, FollowerRegistry
 from tondo.app.installation.pending_erasures import PendingErasures, encode_pending, read_pending
-from tondo.features.durations import SECOND
+from tondo.features.durations import DAY, SECOND
 from tondo.serving.arms.split import CURRENT_ARM
 from tondo.serving.models.desired import DesiredState
 from tondo.serving.prediction_logs.buffer import table_name
@@ -83,6 +85,14 @@ def receive_heartbeat(
         "erasures": sorted(erasures),
         "lease": lease,
     }
+
+
+def record_followers_tensor_use(platform: Platform, catalog: Catalog) -> None:
+    """Tells the check of promotions about followers' /v2 clients. It needs the catalog's writer."""
+    now, followers = platform.clock.now(), FollowerRegistry(platform.home).followers()
+    reports = (each.report for each in followers if now - each.seen_at < DAY)
+    uses = (use for report in reports for use in report.get("tensor_use", {}).items())
+    record_tensor_use(catalog, uses, now)
 
 
 def _check_same_follower(
@@ -152,6 +162,8 @@ def _record_report(
     follower.report = heartbeat.model_dump(
         exclude={"confirmed", "digests", "watermarks", "lease_left"}
     )
+    # It holds promotions, so a follower may say it only about the models that it serves.
+    follower.report["tensor_use"] = {n: u for n, u in heartbeat.tensor_use.items() if n in versions}
     follower.behind_since = (follower.behind_since or now) if is_behind else None
     follower.failing_since = (follower.failing_since or now) if heartbeat.problems else None
 

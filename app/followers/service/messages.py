@@ -23,6 +23,10 @@ class Heartbeat(BaseModel):
     models: Annotated[dict[_Text, _Count], Field(description="The version of each model.")] = {}
     digests: Annotated[list[_Text], Field(description="The packages that it serves.")] = []
     watermarks: Annotated[dict[_Text, _Time], Field(description="How recent each view is.")] = {}
+    tensor_use: Annotated[
+        dict[_Text, Literal["named", "positional"]],
+        Field(description="How each model was called under /v2 in the last hour."),
+    ] = {}
     unsent_bytes: _Count = 0
     dropped_predictions: _Count = 0
     problems: Annotated[list[_Text], Field(max_length=20)] = []

@@ -42,7 +42,7 @@ from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
 from tondo.features.system.privacy import make_private
 from tondo.features.system.progress import ProgressCallback
-from tondo.training.gallery import AliasMove, ModelVersion, check_not_pruned, from_data, to_data
+from tondo.training.gallery import ModelVersion, check_not_pruned, from_data, to_data
 from tondo.training.package import load_package, validate_in_child
 from tondo.training.package.child import with_retries
 from tondo.training.package.runtimes import FILES
@@ -126,17 +126,10 @@ def import_file(
             "Remove all options except --trust and --promote.",
         )
     version = import_version(platform, request.family, request.file, trusted_keys, caller)
-    promotion = Promotion(
-        platform, version, CHAMPION, partial(check_in_process, platform, on_progress)
-    )
-
-    def move(holder: int | None, why: str) -> AliasMove:
-        with control(platform, "tondo models import") as commands:
-            return controlled_gallery(platform, commands).move_alias(
-                version.family, CHAMPION, version.version, holder, actor=whoami(), reason=why
-            )
-
-    clearance = promotion.carry_out(move)[0] if request.promote else promotion.check()
+    measure = partial(check_in_process, platform, on_progress)
+    connect = partial(control, platform, "tondo models import")
+    promotion = Promotion(platform, version, CHAMPION, measure, connect)
+    clearance = promotion.carry_out(lambda why: why)[0] if request.promote else promotion.check()
     result: ImportedModel = {
         "version": version.name,
         "digest": version.digest,

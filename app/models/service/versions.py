@@ -13,7 +13,7 @@ from tondo.app.catalog.model_versions import find_version, overall_test_metrics
 from tondo.app.catalog.production import is_draft
 from tondo.app.catalog.specs import CHAMPION
 from tondo.app.catalog.store import Catalog
-from tondo.app.control.client import control, controlled_gallery
+from tondo.app.control.client import control
 from tondo.app.errors import BadInput, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
@@ -37,7 +37,7 @@ from tondo.app.models.results import (
 from tondo.app.runs.service.check_jobs import check_and_wait
 from tondo.app.runs.service.costs import prediction_costs
 from tondo.app.runs.service.drafts import check_promotable
-from tondo.app.runs.service.promoting import Promotion, force_arguments, require_passed
+from tondo.app.runs.service.promoting import Promotion, require_passed
 from tondo.app.runs.service.run_search import parse_condition
 from tondo.app.runs.service.runs import evaluation_findings
 from tondo.app.times import format_time, parse_time
@@ -213,21 +213,13 @@ def move_alias(
         if alias == CHAMPION and not force and is_draft(catalog, gallery, version):
             check_promotable(platform, version.service, version.lineage.features.values())
     result: ModelPromotion = {"family": version.family, "alias": alias, "to": version.version}
-    promotion = Promotion(platform, version, alias, partial(check_and_wait, platform))
-    if (current_version := promotion.holder()) == version.version:
+    measure, connect = partial(check_and_wait, platform), partial(control, platform, who)
+    promotion = Promotion(platform, version, alias, measure, connect)
+    if promotion.holder() == version.version:
         return {**result, "nothingToDo": True}
-
-    def move(holder: int | None, why: str) -> AliasMove:
-        with control(platform, who) as commands:
-            if force:  # first, so that no deployment sees the alias without it
-                commands.ask("force_version", force_arguments(version, f"@{alias}", reason))
-            return controlled_gallery(platform, commands).move_alias(
-                version.family, alias, version.version, holder, actor=whoami(), reason=reason
-            )
-
     if force:
-        return cast(ModelPromotion, registry.to_data(move(current_version, "")))
-    clearance, alias_move = promotion.carry_out(move)
+        return cast(ModelPromotion, registry.to_data(promotion.force(reason)))
+    clearance, alias_move = promotion.carry_out(lambda why: reason)
     require_passed(version, clearance, "To promote it anyway, add --force and --reason.")
     if alias_move is None:
         return {**result, "nothingToDo": True}

@@ -120,7 +120,7 @@ def _held_version_warnings(platform: Platform, resources: Sequence[Resource]) ->
             keeper = Gatekeeper(catalog, registry, platform.artifacts(), platform.clock)
             with suppress(NotFound):  # the referenced version may not be trained yet
                 version = registry.get(family, parse_version_reference(new_spec["version"]))
-                old = keeper.served_version(family, progress_from_status(status).serving)
+                old = keeper.predecessor(version, progress_from_status(status).serving)
                 clearance = keeper.ask(version, old, pointer_targets(deployment))
                 if clearance.state == "held":
                     yield Finding(

@@ -62,6 +62,6 @@ class BackgroundChecks:
         self, resource: Resource, number: int, serving: VersionCandidate | AdapterVersion | None
     ) -> Clearance:
         """Answers for a deployment or an adapter, and the version that it serves."""
-        version = self.keeper.gallery.get(family := resource.spec["family"], number)
-        predecessor = self.keeper.served_version(family, serving)
+        version = self.keeper.gallery.get(resource.spec["family"], number)
+        predecessor = self.keeper.predecessor(version, serving)
         return self(version, predecessor, pointer_targets(resource))

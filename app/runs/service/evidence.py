@@ -8,12 +8,14 @@ from pathlib import Path
 
 from tondo.app.catalog.version_checks import (
     VersionCheck,
-    applied_criteria,
+    applied_definition,
     criteria_digest,
+    rows_digest,
     without_texts,
 )
 from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.promoting import open_gatekeeper
+from tondo.app.runs.service.request import RunRequest
 from tondo.features.findings import Finding
 from tondo.features.values.project_file import read_project_section
 from tondo.training.canvas import CanvasModel
@@ -55,6 +57,7 @@ def run_objections(platform: Platform, family: str, file: Path) -> Objections:
 
 def build_check(
     platform: Platform,
+    request: RunRequest,
     family: str,
     code: CodeState,
     against: ModelVersion | None,
@@ -64,12 +67,13 @@ def build_check(
     """Returns what a run's status keeps of its evidence."""
     criteria, alone, gates = criteria_digest(code.described), evidence.alone, evidence.gates
     with platform.catalog() as catalog:
-        is_applied = applied_criteria(catalog, family) == criteria
+        is_applied = criteria_digest(applied_definition(catalog, family)) == criteria
     return VersionCheck(
         against=against.version if against else None,
         criteria=criteria,
         is_applied=is_applied,
-        own_problem=alone.why if isinstance(alone, Hold) else "",
+        rows=rows_digest(code.described, request.settings.get("test_until", request.as_of)),
+        problem_alone=alone.why if isinstance(alone, Hold) else "",
         problem=gates.why if isinstance(gates, Hold) else "",
         why=gates.why if isinstance(gates, Promote) else "",
         defect=evidence.defect,

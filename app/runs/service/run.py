@@ -12,15 +12,13 @@ from typing import Any, Final
 
 import pyarrow as pa
 
+from tondo.app.catalog.clearance import Clearance
 from tondo.app.catalog.production import production_version
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.run_phases import CANCELLED, FAILED, RUNNING, SUCCEEDED, UNCHANGED
 from tondo.app.catalog.run_status import build_run_status, failure_detail
 from tondo.app.catalog.specs import CHAMPION
-from tondo.app.catalog.version_checks import (
-    CHECK_KEY,
-    VersionCheck,
-)
+from tondo.app.catalog.version_checks import CHECK_KEY, VersionCheck
 from tondo.app.control.client import Control, controlled_gallery
 from tondo.app.data.service.derived_state import derived_sources_of_table, derived_table_warnings
 from tondo.app.data.service.expired_rows import expired_join_warnings
@@ -41,13 +39,10 @@ from tondo.app.runs.service.costs import run_costs
 from tondo.app.runs.service.evidence import build_check, run_objections, seen_rows_of
 from tondo.app.runs.service.isolated_steps import IsolatedStepRunner
 from tondo.app.runs.service.project_edits import ProjectEdits, find_project_edits
-from tondo.app.runs.service.promoting import Measure, Promotion
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.rows import RowSource
 from tondo.app.runs.service.run_rights import check_run_rights
-from tondo.app.runs.service.run_sharing import (
-    run_exchange,
-)
+from tondo.app.runs.service.run_sharing import run_exchange
 from tondo.app.runs.service.runs import record_run
 from tondo.app.runs.service.signature_columns import with_signature_check, with_signature_order
 from tondo.app.runs.service.trainers import (
@@ -83,7 +78,7 @@ from tondo.training.checks.narrowed_rows import narrowed_row_remarks
 from tondo.training.definition.gpus import check_gpu_requests
 from tondo.training.definition.parameters import check_parameters
 from tondo.training.definition.spine_checks import spine_warnings
-from tondo.training.gallery import AliasMove, Gallery, ModelVersion, aliases_of
+from tondo.training.gallery import Gallery, ModelVersion, aliases_of
 from tondo.training.gates.comparison import frame_for_service
 from tondo.training.gates.import_leakage import IMPORTED_KEY
 from tondo.training.gates.label_change import VersionLabel, describe_label_change
@@ -170,8 +165,8 @@ class Run:
     champion: ModelVersion | None = None
     """The version whose lists ``recommender`` has."""
     rival_plans: Sequence[ServicePlan] = ()
-    measure: Measure = lambda version, predecessor, run: None
-    """Checks the new version again, if it is to be promoted under other conditions."""
+    promote: Callable[[ModelVersion, VersionCheck], Clearance] | None = None
+    """Is called with a new version that has passed the gates, if the request asks for that."""
     evidence: dict[str, Any] = field(default_factory=dict)
     """Status fields that later promotions read. Copies of the run share this dict."""
 
@@ -376,7 +371,7 @@ class Run:
         self, against: ModelVersion | None, evidence: Evidence, findings: Sequence[Finding]
     ) -> VersionCheck:
         check = build_check(
-            self.platform, self.model.family, self.code, against, evidence, findings
+            self.platform, self.request, self.model.family, self.code, against, evidence, findings
         )
         self.evidence[CHECK_KEY] = check.data()
         return check
@@ -558,23 +553,11 @@ class Run:
         self, version: ModelVersion, decision: Decision, check: VersionCheck
     ) -> tuple[Decision, bool]:
         """Returns the final decision, since the champion or the applied gates may be others."""
-        if not self.request.promote or not isinstance(decision, Promote):
+        if self.promote is None or not isinstance(decision, Promote):
             return decision, False
-        gallery, by = controlled_gallery(self.platform, self.commands), self.request.by or whoami()
-
-        def move(holder: int | None, why: str) -> AliasMove:
-            actor, reason = f"run {self.request.run_id}", f"{why}; requested by {by}"
-            return gallery.move_alias(
-                version.family, CHAMPION, version.version, holder, actor=actor, reason=reason
-            )
-
-        clearance, _ = Promotion(self.platform, version, CHAMPION, self.measure, check).carry_out(
-            move
-        )
-        is_promoted = clearance.state == "passed"
-        return Promote(clearance.why or decision.why) if is_promoted else Hold(
-            clearance.why
-        ), is_promoted
+        if (clearance := self.promote(version, check)).state != "passed":
+            return Hold(clearance.why), False
+        return Promote(clearance.why or decision.why), True
 
     def _report_progress(self, progress: Progress) -> None:
         step = self.format_progress(progress)

@@ -49,6 +49,7 @@ from tondo.app.runs.service.model_files import (
     uploaded_project,
 )
 from tondo.app.runs.service.project_edits import check_applied_definition
+from tondo.app.runs.service.promoting import promote_trained
 from tondo.app.runs.service.request import (
     RunRequest,
     TuningOptions,
@@ -284,16 +285,18 @@ def run_in_process(
             platform, request, model, file, cluster, control_service, advance, code, drafts=drafts
         )
         measure = partial(check_in_process, platform, advance, by=request.by, outer=control_service)
+        promote = partial(promote_trained, platform, request, control_service, measure)
         with run_folder.hold_run_lock(folder):
-            return replace(run, measure=measure).recorded()
+            return replace(run, promote=promote if request.promote else None).recorded()
 
 
 def check_request(
     platform: Platform, version: ModelVersion, predecessor: ModelVersion | None, by: str = ""
 ) -> RunRequest:
-    """Without an applied model, as for a notebook's drafts, a version is checked by its own."""
+    """Without an applied model, as for a notebook's drafts, a version's own upload is used."""
     request = new_check_request(version, predecessor, by)
-    if applied_model_file(platform, version.family) is not None:
+    family = version.family
+    if applied_model_file(platform, family) or latest_uploaded_project(platform, family):
         return request
     return replace(request, project=uploaded_project(platform.home, version.lineage.run_id))
 

@@ -39,7 +39,7 @@ _MODEL = """from datetime import UTC, datetime
 from definitions import *
 from tondo.training import *
 def day(month, number): return datetime(2026, month, number, tzinfo=UTC)
-spine = Spine(orders, time="ts", label={label!r}, label_delay={delay})
+spine = Spine(orders, time="ts", label={label!r}, label_delay={delay}, where={where})
 ends = day(1, 1), day(2, 10), day(2, 20), day(3, 2)
 split = {split}
 MODEL = CanvasModel(family="p.m", service="svc", spine=spine, split=split, rounds={rounds},
@@ -69,6 +69,7 @@ class Files:
     gates: str = ""
     options: str = ""
     delay: str = "0"
+    where: str = "None"
     split: str = "TimeSplit(*zip(ends, ends[1:]))"
     project: str = "{}"
     resources: str = ""

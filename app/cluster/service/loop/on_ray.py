@@ -57,6 +57,7 @@ from tondo.app.deployments.service.takeover import describe_input_drift
 from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.derived.service.table_run import source_project
 from tondo.app.errors import Unavailable
+from tondo.app.followers.service.heartbeats import record_followers_tensor_use
 from tondo.app.installation.actor_names import (
     CACHE_ACTOR_PREFIX,
     EVENT_WRITER_NAME,
@@ -222,6 +223,10 @@ def _build_chores(
             "MaintainLake": (maintenance_interval, partial(jobs.start, "maintain")),
             "TakeSnapshot": (10 * MINUTE, lambda: needs_snapshot() and jobs.start("snapshot")),
             "EndLostRun": (_CHORE_INTERVAL, partial(close_lost_runs, platform, catalog)),
+            "ReadFollowers": (
+                _CHORE_INTERVAL,
+                partial(record_followers_tensor_use, platform, catalog),
+            ),
             "CheckMonitor": (_CHORE_INTERVAL, monitor_scheduler),
             "CheckServed": (
                 MINUTE,

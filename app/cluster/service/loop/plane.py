@@ -17,7 +17,6 @@ from tondo.app.catalog.definitions import build_library
 from tondo.app.catalog.deployment_status import (
     PENDING,
     VALIDATING,
-    ReplicaReports,
     ValidationVerdict,
     VersionCandidate,
     progress_from_status,
@@ -27,7 +26,7 @@ from tondo.app.catalog.resources import DEFINITIONS, StoredResource
 from tondo.app.catalog.served_models import project_specs, served_models, serving_policies
 from tondo.app.catalog.specs import DeploymentSpec, ProjectSpec
 from tondo.app.catalog.store import Catalog
-from tondo.app.catalog.version_checks import TENSOR_USE
+from tondo.app.catalog.version_checks import record_tensor_use
 from tondo.app.cluster.policy.reconcile import (
     DesiredCluster,
     MoveOwn,
@@ -67,7 +66,7 @@ from tondo.app.runs.service.request import RunRequest
 from tondo.app.slo.policy.service_levels import ROLLOUT_FREEZE_TIERS
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.serial import to_canonical_json, to_data
-from tondo.features.durations import DAY, MILLISECOND
+from tondo.features.durations import MILLISECOND
 from tondo.features.system.clock import Clock
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import (
@@ -136,7 +135,6 @@ class ControlPlane:
         self._adapter_services = AdapterServices(self.catalog, self.gallery, self.artifacts)
         keeper = Gatekeeper(self.catalog, self.gallery, self.artifacts, self.clock)
         self._checks = BackgroundChecks(keeper, self.start_run)
-        self._tensor_use_times: dict[tuple[str, str], int] = {}
         self._load_tracker = LoadTracker()
         self._idle_tracker = IdleTracker()
         self._gpu_models: set[str] = set()
@@ -274,7 +272,8 @@ class ControlPlane:
         splits = {split.model: split for split in previous_state.splits}
         replicas = self.world.replicas()
         self._has_seen_replicas |= bool(replicas)
-        self._record_tensor_use(deployments, replicas or ())
+        uses = ((n, r.tensor_use) for each in replicas or () for n, r in each.items())
+        record_tensor_use(self.catalog, (use for use in uses if use[1]), self.clock.now())
         return ObservedCluster(
             progress={s.resource.name: progress_from_status(s.status) for s in stored_deployments},
             targets={
@@ -398,17 +397,6 @@ class ControlPlane:
         command = f"tondo rollout promote {resource.name} --force --reason accepted"
         hint = f"To deploy it anyway, run: {command}"
         return ValidationVerdict(f"held by its gates: {clearance.why}", hint)
-
-    def _record_tensor_use(
-        self, deployments: Sequence[Deployment], replicas: Sequence[ReplicaReports]
-    ) -> None:
-        """Keeps in each family's history that it has /v2 clients, once a day."""
-        uses = {(n, r.tensor_use) for each in replicas for n, r in each.items() if r.tensor_use}
-        families, now = {each.model: each.family for each in deployments if uses}, self.clock.now()
-        for family, use in {(families[name], use) for name, use in uses if name in families}:
-            if now >= self._tensor_use_times.get((family, use), now - DAY) + DAY:
-                self.catalog.note("ModelFamily", family, TENSOR_USE, "control", {"order": use})
-                self._tensor_use_times[family, use] = now
 
     def _check_consistency(
         self, spec: DeploymentSpec, current_version: VersionCandidate | None

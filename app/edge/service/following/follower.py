@@ -247,6 +247,7 @@ class Follower:
             problems.append("its log is full, so it refuses predictions")
         if problem := self._replica.log.counts().problem:
             problems.append(f"its log cannot be written: {problem}")
+        recent_use = self._replica.predictor.tensor_use.recent
         return {
             "name": self._record.record.name,
             "deployments": list(self._options.deployments),
@@ -255,6 +256,7 @@ class Follower:
             "alert_after": self._options.alert_after,
             "models": {name: m.version for name, m in models.items() if m.arm == CURRENT_ARM},
             "digests": sorted({model.digest for model in models.values()}),
+            "tensor_use": {m.name: use for m in models.values() if (use := recent_use(m.name))},
             "watermarks": self._result.watermarks,
             "unsent_bytes": max(self._outbox.used_bytes, 0),
             "dropped_predictions": self.dropped_predictions(),

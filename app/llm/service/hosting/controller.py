@@ -166,7 +166,7 @@ class HostingController:
     def _reconcile_adapter(
         self, stored: StoredResource, base: _Base, adapters: Sequence[StoredResource]
     ) -> tuple[AdapterState, Health]:
-        """Switches to the wanted version once a replica has loaded and tried it."""
+        """Switches to the target version once a replica has loaded and tried it."""
         spec, state = AdapterSpec.model_validate(stored.resource.spec), adapter_state(stored)
         is_checked = bool(state.serving and state.checked_on == self._check_id(state.serving, base))
         try:
@@ -174,11 +174,11 @@ class HostingController:
             check_not_pruned(version)
         except (Conflict, NotFound) as error:
             return state, Health(DEGRADED if is_checked else PENDING, error.what, error.hint)
-        wanted = AdapterVersion(version.version, version.digest)
-        if is_checked and state.serving == wanted:
-            return state, Health(READY, f"serving version {wanted.version} on {spec.base}")
-        if wanted not in (state.serving, state.previous) and (
-            health := self._check_promotion(stored, wanted, state, is_checked)
+        target = AdapterVersion(version.version, version.digest)
+        if is_checked and state.serving == target:
+            return state, Health(READY, f"serving version {target.version} on {spec.base}")
+        if target not in (state.serving, state.previous) and (
+            health := self._check_promotion(stored, target, state, is_checked)
         ):
             return state, health
         if base.health.phase not in (READY, DEGRADED) or not base.weights:
@@ -188,33 +188,33 @@ class HostingController:
             *(digest for each in siblings for digest in _wanted_digests(each, self._gallery)),
         )
         check = partial(
-            self._servers.check_adapter, spec.base, base.spec.model, wanted.digest, digests
+            self._servers.check_adapter, spec.base, base.spec.model, target.digest, digests
         )
-        check_id = self._check_id(wanted, base)
-        outcome = self._attempts.outcome((wanted, check_id), check)
+        check_id = self._check_id(target, base)
+        outcome = self._attempts.outcome((target, check_id), check)
         if outcome is None:
-            return state, Health(STARTING, f"loading version {wanted.version}")
+            return state, Health(STARTING, f"loading version {target.version}")
         if outcome.error is not None:
-            message = f"version {wanted.version} cannot be served: {outcome.error.what}"
+            message = f"version {target.version} cannot be served: {outcome.error.what}"
             return state, Health(DEGRADED if is_checked else FAILED, message, outcome.error.hint)
-        previous = state.previous if state.serving == wanted else state.serving
-        health = Health(READY, f"serving version {wanted.version} on {spec.base}")
-        return AdapterState(spec.family, wanted, previous, check_id), health
+        previous = state.previous if state.serving == target else state.serving
+        health = Health(READY, f"serving version {target.version} on {spec.base}")
+        return AdapterState(spec.family, target, previous, check_id), health
 
     def _check_promotion(
-        self, stored: StoredResource, wanted: AdapterVersion, state: AdapterState, is_serving: bool
+        self, stored: StoredResource, target: AdapterVersion, state: AdapterState, is_serving: bool
     ) -> Health | None:
         """Returns the adapter's health while a version may not get its callers."""
-        clearance = self._checks.for_resource(stored.resource, wanted.version, state.serving)
+        clearance = self._checks.for_resource(stored.resource, target.version, state.serving)
         if clearance.state == "passed":
             return None
         if clearance.state != "held":
-            message = f"version {wanted.version} is waiting, because {clearance.why}"
+            message = f"version {target.version} is waiting, because {clearance.why}"
             return Health(DEGRADED if is_serving else PENDING, message)
-        name = f"{stored.resource.spec['family']}:{wanted.version}"
+        name = f"{stored.resource.spec['family']}:{target.version}"
         return Health(
             DEGRADED if is_serving else FAILED,
-            f"version {wanted.version} was held by its gates: {clearance.why}",
+            f"version {target.version} was held by its gates: {clearance.why}",
             "To serve it anyway, let the adapter follow an alias, and run: tondo models promote "
             f"{name} --alias ALIAS --force --reason TEXT",
         )

@@ -37,7 +37,7 @@ class LanguageCheckRun(CheckRun):
         gallery, sets = controlled_gallery(platform, self.commands), platform.home.training_sets
         frame = source.build_frames(source.resolve_plans(), None, gallery)[model.service]
         if hold := self._label_hold(frame):
-            return self._conclude(hold, hold)
+            return self._conclude(hold, hold, has_rows=False)
         rows = split_rows(model, pq.read_table([*map(str, frame.paths)]))["test"]
         is_seen, _ = load_seen_rows(self._version, sets).seen_mask(model, rows)
         if (~is_seen).sum() < min(MIN_UNSEEN_ROWS, rows.num_rows):

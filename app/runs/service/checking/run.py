@@ -43,9 +43,10 @@ class CheckRun(Run):
             return replace(self, rival_plans=[self._plan()])._run_model(self._model_for_both())
         except (NoRows, NotFound) as error:
             lacks_table = not {*self.platform.tables()} >= {*self.model.spine.tables()}
-            if not (version.lineage.origin and (isinstance(error, NoRows) or lacks_table)):
+            if not (isinstance(error, NoRows) or lacks_table):
                 raise
-            decision = Promote(error.what)
+            is_import, why = version.lineage.origin, error.what
+            decision = Promote(why) if is_import else Hold(f"it could not be checked: {why}")
             return self._conclude(decision, decision, has_rows=False)
 
     @property
@@ -74,7 +75,7 @@ class CheckRun(Run):
             parameters = version.lineage.parameters
             if not version.lineage.origin and parameters.keys() >= ends[0].keys():
                 ends.append({name: parameters[name] for name in ends[0]})
-        latest = max(ends, key=lambda each: each["validate_until"])
+        latest = {name: max(each[name] for each in ends) for name in ends[0]}
         return replace(model, split=model.split.ending(**latest))
 
     def _plan(self) -> ServicePlan:
@@ -90,7 +91,7 @@ class CheckRun(Run):
         gallery = controlled_gallery(self.platform, self.commands)
         inputs = self._with_comparison_rows(self._build_inputs(gallery, self._predecessor))
         if hold := self._label_hold(frame_for_service(model.service, inputs.frames, inputs.plans)):
-            return self._conclude(hold, hold)
+            return self._conclude(hold, hold, has_rows=False)
         dataset = run_steps(model, inputs, self._build_ports(gallery), "prepare").outputs["prepare"]
         package, seen = (
             self._load_package(version),

@@ -323,7 +323,7 @@ def test_a_refused_action_does_not_count(bench: Ruled) -> None:
     """It uses up neither the cool-down nor the budget."""
     for run, problem in (("bad", "auc 0.5"), ("good", "")):
         put(bench, "Run", run, {"model": FAMILY})
-        detail = {"check": VersionCheck(None, "", own_problem=problem).data()}
+        detail = {"check": VersionCheck(None, "", problem_alone=problem).data()}
         bench.catalog.set_status("Run", run, build_run_status("Succeeded", "", 1, detail))
     bench.rule(when="version", then="promote", cool_down="1d", budget=1)
     bench.register(champion=False, run="bad")

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.support.app.promotion_lab import FAMILY, Lab, deployment, orders, resource
+from tests.support.app.promotion_lab import FAMILY, TEST_START, Lab, deployment, orders, resource
 from tests.support.training.trained import tried_here
 from tondo.app.errors import Conflict, TondoError, Unavailable
 
@@ -101,6 +101,83 @@ def test_a_relaxed_gate_frees_a_version_unless_its_own_was_never_applied(tmp_pat
     with pytest.raises(Conflict, match=r"fails the gate of 0\.95"):
         lab.store.promote("p.m:2")
     lab.store.promote("p.m:1")
+
+
+def test_an_unapplied_filter_cannot_hide_a_loss(tmp_path):
+    """In city b, only ``a`` decides, so a single stump is perfect there and poor elsewhere."""
+    rows = orders()
+    lab = Lab(tmp_path, rows.assign(bad=rows.bad.where(rows.city != "b", rows.a > 0)))
+    lab.train(rounds=30, promote=True)
+    lab.edit(where="f.col('city') == 'b'")
+    held = lab.train(promote=True)["held"]
+    assert f"auc {lab.auc(2):.4f} is worse than the champion's {lab.auc(1):.4f}" in held
+    with pytest.raises(Conflict, match="is worse"):
+        lab.store.promote("p.m:2")
+    lab.apply()
+    lab.store.promote("p.m:2")
+    assert checks(lab) == ["check of version 2 against version 1"]
+
+
+@pytest.mark.parametrize("is_setting", [False, True])
+def test_an_unapplied_split_cannot_hide_a_loss(tmp_path, is_setting):
+    """The champion's inputs b and c mislead on the first two test days."""
+    rows = orders()
+    is_early = (rows.ts >= TEST_START) & (rows.ts < "2026-02-22")
+    lab = Lab(tmp_path, rows.assign(**{n: rows[n].mask(is_early, -rows[n]) for n in "bc"}))
+    lab.train(rounds=30, promote=True)
+    lab.edit(options="columns={f'r__{n}': f.ref(f'r:{n}') * int(n == 'a') for n in 'abc'}")
+    if not is_setting:
+        lab.edit(split="TimeSplit(*zip(ends, (*ends[1:3], day(2, 22))))")
+    result = lab.train(promote=True, **{"test_until": "2026-02-22T00:00Z"} if is_setting else {})
+    assert result["value"] > result["champion"]["auc"]
+    assert f"worse than the champion's {lab.auc(1):.4f}" in result["held"]
+
+
+def test_a_limit_applies_to_the_applied_rows_even_for_a_first_version(tmp_path):
+    lab = Lab(tmp_path, gates="min_primary=0.9")
+    lab.edit(where="(f.col('a') > 1.5) | (f.col('a') < -1.5)")
+    result = lab.train(promote=True)
+    assert result["value"] > 0.9
+    assert "fails the gate of 0.9" in result["held"]
+    lab.edit(where="f.col('city') != 'b'")
+    assert lab.train(rounds=30, promote=True)["promoted"]
+
+
+@pytest.mark.parametrize(
+    ("applied", "edit"),
+    [
+        ({}, {"where": "f.col('city') != 'b'"}),
+        ({}, {"split": "TimeSplit(*zip(ends, (*ends[1:3], day(2, 27))))"}),
+        ({}, {"label": "late"}),
+        ({"where": "f.col('city') == 'nowhere'"}, {"where": "None"}),
+    ],
+)
+def test_good_versions_of_an_unapplied_edit_need_no_force(tmp_path, applied, edit):
+    lab = Lab(tmp_path, **applied)
+    lab.edit(**edit)
+    assert lab.train(rounds=1, promote=True)["promoted"]
+    assert checks(lab) == []
+    assert lab.train(rounds=30, promote=True)["promoted"]
+    assert not lab.train(rounds=2, promote=True)["promoted"]
+    with pytest.raises(Conflict, match="is worse"):
+        lab.store.promote("p.m:3")
+
+
+def test_a_new_deployment_is_no_way_around_a_hold(tmp_path):
+    lab, staging = Lab(tmp_path / "p"), Lab(tmp_path / "s")
+    lab.train(rounds=2), lab.train(rounds=30, promote=True)
+    assert not lab.train(rounds=3)["promotable"]
+    assert not lab.store.import_model(**export(staging, rounds=1))["promotable"]
+    lab.train(rounds=60, promote=True)
+    lab.apply(resources="".join(deployment(f"v{n}", n) for n in (1, 3, 4)))
+    lab.settle()
+    assert lab.progress("v1").serving.version == 1  # nothing has held it
+    for progress in map(lab.progress, ("v3", "v4")):
+        assert progress.serving is None
+        assert f"worse than the champion's {lab.auc(5):.4f}" in progress.message
+    lab.store.rollout("v3", "promote", reason="accepted", force=True)
+    lab.settle()
+    assert lab.progress("v3").serving.version == 3
 
 
 def test_new_request_fields_hold_a_version_only_where_it_has_a_predecessor(tmp_path):

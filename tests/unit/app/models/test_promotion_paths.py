@@ -150,14 +150,14 @@ class Simulation:
                 self.served_before.add((name, serving.version))
         self.minimums = self.minimums[-1:]
 
-    def require_fit(self, place, version, predecessors):
-        if version in self.champions or (place, version) in self.forced | self.served_before:
+    def require_fit(self, target, version, predecessors):
+        if version in self.champions or (target, version) in self.forced | self.served_before:
             return
         new = self.made_by[version]
         if new.label == "bad":
-            assert self.auc(version) >= min(self.minimums), (place, version)
-        assert any(self.may_replace(version, each) for each in predecessors), (place, version)
-        self.outcomes.add(f"passed for {place}")
+            assert self.auc(version) >= min(self.minimums), (target, version)
+        assert any(self.may_replace(version, each) for each in predecessors), (target, version)
+        self.outcomes.add(f"passed for {target}")
 
     def may_replace(self, version, predecessor):
         if predecessor is None:
