@@ -74,6 +74,12 @@ class FollowerRegistry:
         rows = self._query("SELECT record FROM followers WHERE name IS NOT NULL ORDER BY name")
         return [Follower(**orjson.loads(record)) for (record,) in rows]
 
+    def tensor_uses(self, now: int) -> Iterator[tuple[str, str]]:
+        """Yields the models that have /v2 clients at followers, each with how they call it."""
+        for follower in self.followers():
+            if follower.state(now) != "silent":
+                yield from follower.report.get("tensor_use", {}).items()
+
     def find(self, follower_id: str) -> Follower | None:
         """Returns a follower, even if it was removed."""
         rows = self._query("SELECT record FROM followers WHERE id = ?", follower_id)

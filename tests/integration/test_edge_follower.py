@@ -23,7 +23,7 @@ from tests.support.app.follower_world import LOG, World
 from tests.support.app.replay_shop import FAMILY
 from tondo.app.alerts.service.follower_alerts import follower_alerts
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.version_checks import TENSOR_USE, tensor_use
+from tondo.app.catalog.version_checks import TENSOR_USE, record_tensor_use, tensor_use
 from tondo.app.edge.service.following import follower as follower_module
 from tondo.app.edge.service.following import record as record_module
 from tondo.app.edge.service.following.features import CopiedFeatures
@@ -32,7 +32,6 @@ from tondo.app.erasure.service.proof import read_proofs
 from tondo.app.erasure.service.requests import accept_request, list_erasures
 from tondo.app.erasure.service.scope import compute_scope
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
-from tondo.app.followers.service.heartbeats import record_followers_tensor_use
 from tondo.app.installation.follower_registry import FollowerRegistry
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.features.errors import Unavailable
@@ -485,9 +484,10 @@ def test_the_check_of_promotions_learns_of_a_followers_tensor_clients(world):
     def recorded_uses():
         follower.step()
         with platform.catalog_writer("a test") as catalog:
-            record_followers_tensor_use(platform, catalog)
+            now = platform.clock.now()
+            record_tensor_use(catalog, FollowerRegistry(platform.home).tensor_uses(now), now)
             events = catalog.events("ModelFamily", FAMILY, action=TENSOR_USE)
-            return tensor_use(catalog, FAMILY, platform.clock.now()), len(events)
+            return tensor_use(catalog, FAMILY, now), len(events)
 
     assert recorded_uses() == ("", 0)
     client, headers = TestClient(follower.replica.app), {"x-request-timeout-seconds": "60"}

@@ -10,8 +10,6 @@ from typing import Any
 from tondo.app.access.roles import ALL_PROJECTS, KEY_PREFIX, Identity, Role
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.specs import DeploymentSpec
-from tondo.app.catalog.store import Catalog
-from tondo.app.catalog.version_checks import record_tensor_use
 from tondo.app.erasure.service.followers import record_confirmation
 from tondo.app.errors import Conflict, DamagedData, NotFound, Unavailable
 from tondo.app.followers.results import FollowedView, FollowerState
@@ -22,7 +20,7 @@ from tondo.app.installation.audit_log.record import PLATFORM_KIND, try_record_ch
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.follower_registry import Follower, FollowerRegistry
 from tondo.app.installation.pending_erasures import PendingErasures, encode_pending, read_pending
-from tondo.features.durations import DAY, SECOND
+from tondo.features.durations import SECOND
 from tondo.serving.arms.split import CURRENT_ARM
 from tondo.serving.models.desired import DesiredState
 from tondo.serving.prediction_logs.buffer import table_name
@@ -85,14 +83,6 @@ def receive_heartbeat(
         "erasures": sorted(erasures),
         "lease": lease,
     }
-
-
-def record_followers_tensor_use(platform: Platform, catalog: Catalog) -> None:
-    """Tells the check of promotions about followers' /v2 clients. It needs the catalog's writer."""
-    now, followers = platform.clock.now(), FollowerRegistry(platform.home).followers()
-    reports = (each.report for each in followers if now - each.seen_at < DAY)
-    uses = (use for report in reports for use in report.get("tensor_use", {}).items())
-    record_tensor_use(catalog, uses, now)
 
 
 def _check_same_follower(

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Any
 
 from tondo.app.catalog.clearance import Clearance, Gatekeeper
@@ -148,6 +147,8 @@ def promote_trained(
     check: VersionCheck,
 ) -> Clearance:
     """Makes a run's new version the champion, if it passes the check as things are now."""
-    connect, actor = partial(nullcontext, commands), f"run {request.run_id}"
-    promotion = Promotion(platform, version, CHAMPION, measure, connect, actor, check)
+    actor = f"run {request.run_id}"
+    promotion = Promotion(
+        platform, version, CHAMPION, measure, lambda: nullcontext(commands), actor, check
+    )
     return promotion.carry_out(lambda why: f"{why}; requested by {request.by or whoami()}")[0]

@@ -43,6 +43,7 @@ from tondo.app.backup.service.standby import (
 )
 from tondo.app.catalog.deployment_status import ReplicaModelReport, ReplicaReports
 from tondo.app.catalog.store import Catalog
+from tondo.app.catalog.version_checks import record_tensor_use
 from tondo.app.cluster.service.actor_factories import build_cache, open_predictions
 from tondo.app.cluster.service.loop.erasures import ErasureScheduler
 from tondo.app.cluster.service.loop.plane import ControlPlane
@@ -57,7 +58,6 @@ from tondo.app.deployments.service.takeover import describe_input_drift
 from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.derived.service.table_run import source_project
 from tondo.app.errors import Unavailable
-from tondo.app.followers.service.heartbeats import record_followers_tensor_use
 from tondo.app.installation.actor_names import (
     CACHE_ACTOR_PREFIX,
     EVENT_WRITER_NAME,
@@ -67,6 +67,7 @@ from tondo.app.installation.actor_names import (
 from tondo.app.installation.cluster import NAMESPACE, Cluster, actor_names, haproxy_binary
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.entry_point import BACKGROUND_FLAG
+from tondo.app.installation.follower_registry import FollowerRegistry
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.outcomes import JobOutcome, get_job_outcome
 from tondo.app.installation.jobs.ray_jobs import (
@@ -215,7 +216,7 @@ def _build_chores(
     start_erasure = partial(
         ray_jobs.start, "erase", "pending", ["features", "erasures", "--resume"]
     )
-    backlogs = Backlogs(platform, catalog, external)
+    backlogs, followers = Backlogs(platform, catalog, external), FollowerRegistry(platform.home)
     return PeriodicTasks(
         clock,
         {
@@ -225,7 +226,7 @@ def _build_chores(
             "EndLostRun": (_CHORE_INTERVAL, partial(close_lost_runs, platform, catalog)),
             "ReadFollowers": (
                 _CHORE_INTERVAL,
-                partial(record_followers_tensor_use, platform, catalog),
+                lambda: record_tensor_use(catalog, followers.tensor_uses(clock.now()), clock.now()),
             ),
             "CheckMonitor": (_CHORE_INTERVAL, monitor_scheduler),
             "CheckServed": (
