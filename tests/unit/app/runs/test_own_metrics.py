@@ -9,7 +9,7 @@ import pandas as pd
 import pytest
 
 from tests.support.app.backtest_shop import DELAYED, FAMILY, BacktestShop, sale_rows
-from tondo.app.catalog.version_checks import applied_criteria
+from tondo.app.catalog.version_checks import applied_definition, criteria_digest
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.runs.service.run_search import sort_runs
@@ -82,7 +82,7 @@ def test_an_edit_of_a_limited_metric_changes_what_versions_must_pass(shop):
         shop.define(DELAYED, f"metrics=[SAVED], {gates}", code=CODE.format(gain=gain))
         shop.client.apply(shop.project)
         with Platform(load_settings(environ={"TONDO_HOME": str(shop.home)})).catalog() as catalog:
-            return applied_criteria(catalog, FAMILY)
+            return criteria_digest(applied_definition(catalog, FAMILY))
 
     gates = 'gates=Gates(limits={"saved": -10})'
     assert criteria(gates, 2) != criteria(gates, 3)
