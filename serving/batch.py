@@ -15,13 +15,16 @@ from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from tondo.features.errors import BadInput, DamagedData
 from tondo.features.offline.joining.staged_join import StageRunner
 from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.shuffle.exchange import ExchangePath, read_partition, write_parts
+from tondo.features.online.freshness import Deadline
 from tondo.features.system.lake_files import resolve_file_system
+from tondo.serving.inputs.degradation import LEVEL_COLUMN, REASON_COLUMN
 from tondo.training.package import Package, Runtime, load_package
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, Answer
 from tondo.training.package.candidates.selection import QUERY, best_first
@@ -39,7 +42,8 @@ _log = logging.getLogger("tondo.serving")
 class BatchModel:
     """The model used by a batch run. ``find`` maps a digest to its package directory.
 
-    With ``k``, the rows are candidates, of which each user's best ``k`` are kept.
+    With ``k``, the rows are candidates, of which each user's best ``k`` are kept. With a
+    ``deadline``, the rows whose ``time_column`` is after it are marked as stale.
     """
 
     family: str
@@ -48,6 +52,8 @@ class BatchModel:
     find: Callable[[str], Path]
     run: str
     k: int | None = None
+    deadline: Deadline | None = None
+    time_column: str = ""
 
 
 @dataclass(slots=True)
@@ -122,7 +128,17 @@ def predict_table(model: BatchModel, table: pa.Table) -> pa.Table:
     }
     for name, column in {**predictions, **provenance}.items():
         rows = rows.append_column(name, column)
-    return rows
+    if model.deadline is None:
+        return rows
+    is_stale = rows_after(rows[model.time_column], model.deadline.time)
+    rows = rows.drop_columns([*{LEVEL_COLUMN, REASON_COLUMN}.intersection(rows.column_names)])
+    rows = rows.append_column(LEVEL_COLUMN, is_stale.cast(pa.int64()))
+    return rows.append_column(REASON_COLUMN, pc.if_else(is_stale, model.deadline.reason, None))
+
+
+def rows_after(times: pa.Array | pa.ChunkedArray, time: int) -> pa.Array | pa.ChunkedArray:
+    """Returns whether each timestamp is after ``time`` (UTC µs). A null is not."""
+    return pc.greater(times, pa.scalar(time, pa.timestamp("us", "UTC"))).fill_null(False)
 
 
 def _predict_row_group(task: _RowGroupTask) -> str:

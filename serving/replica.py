@@ -35,7 +35,7 @@ Body = bytes | dict[str, Any]
 """A JSON body, as bytes or already parsed."""
 Traffic = dict[str, tuple[int, int, dict[int, int]]]
 """Maps each model to its failure count, degraded response count and latency histogram."""
-_ERASURE_POLL_INTERVAL_S, _INDEX_POLL_INTERVAL_S = 0.5, 1.0
+_ERASURE_POLL_INTERVAL_S, _INDEX_POLL_INTERVAL_S, _FRESHNESS_POLL_INTERVAL_S = 0.5, 1.0, 0.5
 _ESTIMATED_ROW_BYTES = 128
 """The approximate size of a row as JSON."""
 
@@ -49,7 +49,7 @@ class Replica:
     The caller that owns the event loop must start the gRPC server. ``door`` is an optional ASGI
     wrapper around ``app``. ``refresh_erasures`` applies pending erasures; its argument is true if
     it must see the very latest. ``refresh_indexes`` loads newer indexes of items. ``changes``
-    invalidates its cached features.
+    invalidates its cached features, and ``refresh_freshness`` learns how current the views are.
     """
 
     predictor: Predictor
@@ -65,6 +65,7 @@ class Replica:
     refresh_erasures: Callable[[bool], None] | None = field(default=None, kw_only=True)
     refresh_indexes: Callable[[], None] | None = field(default=None, kw_only=True)
     changes: ChangeFeed | None = field(default=None, kw_only=True)
+    refresh_freshness: Callable[[], None] | None = field(default=None, kw_only=True)
     stop_functions: Callable[[], None] | None = field(default=None, kw_only=True)
     clear_caches: Callable[[], None] = field(default=lambda: None, kw_only=True)
 
@@ -85,6 +86,8 @@ class Replica:
             self._follow("indexes", self.refresh_indexes, _INDEX_POLL_INTERVAL_S)
         if self.changes is not None:
             self.changes.follow(self._stop_metrics)
+        if self.refresh_freshness is not None:
+            self._follow("freshness", self.refresh_freshness, _FRESHNESS_POLL_INTERVAL_S)
         self.catch_up()
 
     def _follow(self, name: str, refresh: Callable[[], None], interval_s: float) -> None:

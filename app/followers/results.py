@@ -47,12 +47,13 @@ class FollowedView(TypedDict):
     """A view's state on the platform. ``stamp`` changes whenever a copy of it must be updated.
 
     ``cut`` is the current version's cutoff time, and all events before ``watermark`` are included.
-    Both are UTC µs, or null if there is no version.
+    Both are UTC µs, or null if there is no version. ``freshness`` tells when its values are stale.
     """
 
     stamp: str
     cut: int | None
     watermark: int | None
+    freshness: NotRequired[dict[str, Any]]
 
 
 class FollowerState(TypedDict):

@@ -117,6 +117,8 @@ class Home:
     """Connection details for the cluster that ``tondo up`` started or joined."""
     serving_state = _HomePath("run/serving.json")
     """The models that the control loop last sent to the replicas."""
+    freshness = _HomePath("run/freshness.json")
+    """How current each online view is. It is measured again if it is missing."""
     alert_checks = _HomePath("run/alert-checks.json")
     """The timestamp of the last alert evaluation, and the checks that produced no result."""
     jobs = _HomePath("run/jobs")

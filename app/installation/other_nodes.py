@@ -53,6 +53,7 @@ def _replicated_files(home: Home) -> dict[str, Path]:
         home.installation_id,
         home.services,
         home.serving_state,
+        home.freshness,
         home.pending_erasures,
         job_secret_file(home),
         *_gateway_files(home),

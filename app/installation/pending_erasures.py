@@ -168,7 +168,7 @@ class PendingErasureCache:
     def get(self) -> PendingErasures:
         """Returns the current state, which is the same object until the file changes."""
         with self._lock:
-            signature = _file_signature(self._home.pending_erasures)
+            signature = file_signature(self._home.pending_erasures)
             if signature != self._signature:
                 self._pending, self._signature = read_pending(self._home), signature
             return self._pending
@@ -227,7 +227,8 @@ def retry_after_erasures(home: Home, action: Callable[[], T]) -> T:
         wait_for_erasures(home)
 
 
-def _file_signature(path: Path) -> tuple[int, ...]:
+def file_signature(path: Path) -> tuple[int, ...]:
+    """Returns a value that changes whenever the file is replaced."""
     try:
         stat = path.stat()
     except FileNotFoundError:

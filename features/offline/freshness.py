@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
-from itertools import pairwise
+from itertools import dropwhile, pairwise
 from typing import Any, NamedTuple
 
 from tondo.features.algebra.state import NEVER
@@ -17,6 +17,7 @@ from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.planning import with_input_schema
 from tondo.features.derived.state import ExternalVersion, InputState, read_state
+from tondo.features.durations import FOREVER
 from tondo.features.errors import NotFound
 from tondo.features.labels.timeline import Timeline
 from tondo.features.lineage.columns import event_inputs
@@ -59,16 +60,33 @@ def copy_caught_up_at(lake: Lake, source: Source, snapshot: int, cut: int, now: 
             is_same = open_event_table(source, lake).latest() == snapshot
         else:
             is_same = not open_external(source).has_new_data(snapshot)
-        return now if is_same and newest_row(lake, source, now) < cut else cut
+        return min(now, _first_row_from(lake, source, cut)) if is_same else cut
     rows = next(
         (each.rows for each in table_snapshots(lake, source.table) if each.id == snapshot), 0
     )
-    spans = _spans(lake, source, None)
-    times = [max(cut, first) for first, last, _ in spans if last >= cut]
+    times = [_first_row_from(lake, source, cut)]
     times += [caught_up_at(lake, each, now) for each in with_joined_sources([source])]
-    if has_changed(lake, source, InputState(source.table, snapshot, rows)):
+    is_changed = has_changed(lake, source, InputState(source.table, snapshot, rows))
+    if is_changed and not _has_only_expired(lake, source, snapshot):
         times.append(_missed_since(lake, source, snapshot, cut))
     return min(times)
+
+
+def _first_row_from(lake: Lake, source: Source, time: int) -> int:
+    """Returns when the first row became or becomes available from ``time`` on, or ``FOREVER``."""
+    table, column = open_event_table(with_input_schema(lake, source), lake), source.available_at
+    batches = table.pieces(table.latest(), [column], [Condition(column, ">=", time)])
+    return min((int(to_micros_array(b[column]).min()) for b in batches if len(b)), default=FOREVER)
+
+
+def _has_only_expired(lake: Lake, source: Source, snapshot: int) -> bool:
+    """Whether all commits since a snapshot only applied ``keep=``, which no window outlasts."""
+    snapshots = table_snapshots(lake, source.table)
+    since = [*dropwhile(lambda each: each.id != snapshot, snapshots)]
+    return bool(source.keep and since and not source.derived) and all(
+        not after.digest and after.rows == before.rows - after.removed_rows
+        for before, after in _row_changes(since)
+    )
 
 
 def complete_until(

@@ -75,6 +75,7 @@ class FeatureReader:
     cached cells within the service's ``max_staleness`` (one hour if unset), marked ``stale``, and
     then to the ``snapshot``. Failing that, the value is an ``error``, or its default if the service
     has one. ``tiers`` counts the entities that each tier served. ``budget`` limits the cache.
+    With ``is_checked``, a ``FreshnessCheck`` judges the age of views without a stream.
     ``functions`` are the Python functions that a read can call.
     """
 
@@ -89,6 +90,7 @@ class FeatureReader:
         tiers: Counter[str] | None = None,
         budget: CacheBudget | None = None,
         changes: ChangeFeed | None = None,
+        is_checked: bool = False,
     ) -> None:
         self._store = store
         self._snapshot = snapshot
@@ -114,7 +116,11 @@ class FeatureReader:
         shortest_windows = (min(view.windows.values(), default=FOREVER) for view in self._views)
         self._max_idle_times = [max(span, MIN_IDLE_TIME_US) for span in shortest_windows]
         max_staleness = FOREVER if plan.max_staleness is None else plan.max_staleness
-        self._freshness_limits = [min(span, max_staleness) for span in self._max_idle_times]
+        self._max_ages = [
+            FOREVER if is_checked and view.view.source.stream is None else span
+            for view, span in zip(plan.views, self._max_idle_times, strict=True)
+        ]
+        self._freshness_limits = [min(span, max_staleness) for span in self._max_ages]
         self._fallback_policy = FallbackPolicy(plan, [view.windows for view in self._views])
         self._no_substitutes = ["none"] * len(plan.outputs)
         self._cache_limits = [(cache_us, limit) for limit in self._freshness_limits]
@@ -529,7 +535,7 @@ class FeatureReader:
             age = effective_time - entry.through
             if age > self._freshness_limits[view_index]:
                 late_mask |= self._exceeds_max_staleness(entry, effective_time) << view_index
-                if age > self._max_idle_times[view_index]:
+                if age > self._max_ages[view_index]:
                     idle_times[view_index] = age
         append_derived_values(values, self._derived_features, row, effective_time)
         outputs, states = self._split_outputs(values)

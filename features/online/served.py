@@ -38,6 +38,7 @@ class Served:
         tiers: The cache or store that served each role, and the data's age in µs.
         is_plain: True guarantees that no value failed or was substituted. False means unknown.
         is_overdue: Whether an expired cache entry stood in for a store that did not respond.
+        reason: Why values are stale, if their data is behind.
     """
 
     values: list[Any]
@@ -48,3 +49,4 @@ class Served:
     tiers: Mapping[str, tuple[str, int]] = field(default_factory=dict)
     is_plain: bool = False
     is_overdue: bool = False
+    reason: str = ""

@@ -16,6 +16,8 @@ from tondo.serving.inputs.plan import format_rfc3339
 from tondo.serving.results import PredictionDegradation
 
 _LEVEL_BY_PROBLEM = {"stale": 1, "ambiguous": 1, "default": 2, "missing": 2, "snapshot": 3}
+LEVEL_COLUMN, REASON_COLUMN = "degradation_level", "degradation_reason"
+"""The columns that a batch or a frame gets if the data of any row is behind."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +25,8 @@ class Degradation:
     """A prediction's degradation level, and the problem with each affected feature.
 
     At level 4, ``fallback`` identifies the fallback that served the request, and ``reason`` is why
-    the model failed. ``snapshot`` is the timestamp (UTC µs) of the oldest snapshot used.
+    the model failed. Below that, it is why the data is behind, if it is.
+    ``snapshot`` is the timestamp (UTC µs) of the oldest snapshot used.
     """
 
     level: int = 0
@@ -39,7 +42,8 @@ class Degradation:
         problems = [*self.features.items(), *other.features.items()]
         features = dict(sorted(problems, key=lambda pair: _LEVEL_BY_PROBLEM[pair[1]]))
         snapshot = min(filter(None, (self.snapshot, other.snapshot)), default=0)
-        return Degradation(max(self.level, other.level), features, snapshot=snapshot)
+        level, reason = max(self.level, other.level), self.reason or other.reason
+        return Degradation(level, features, reason=reason, snapshot=snapshot)
 
     def data(self) -> PredictionDegradation:
         """Returns the ``degradation`` object of a response."""
@@ -47,7 +51,9 @@ class Degradation:
         if self.snapshot:
             data["snapshot"] = format_rfc3339(self.snapshot)
         if self.fallback:
-            data |= {"fallback": self.fallback, "reason": self.reason}
+            data["fallback"] = self.fallback
+        if self.reason:
+            data["reason"] = self.reason
         return data
 
 
@@ -65,9 +71,9 @@ def compute_degradation(outputs: Sequence[str], rows: Sequence[Served]) -> Degra
     for row in degraded_rows:
         _collect_problems(outputs, row, features)
     level = max(_LEVEL_BY_PROBLEM[problem] for problem in features.values())
-    return Degradation(
-        level, features, snapshot=_oldest_snapshot_time(degraded_rows) if level == 3 else 0
-    )
+    reason = next((row.reason for row in degraded_rows if row.reason), "")
+    snapshot = _oldest_snapshot_time(degraded_rows) if level == 3 else 0
+    return Degradation(level, features, reason=reason, snapshot=snapshot)
 
 
 def _oldest_snapshot_time(rows: Sequence[Served]) -> int:

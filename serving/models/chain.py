@@ -143,7 +143,8 @@ class ChainRun:
             for part, entry in self.degradations.items()
             for name, problem in entry["features"].items()
         }
-        return Degradation(level, features)
+        reasons = (each.get("reason") for each in self.degradations.values() if each["level"] < 4)
+        return Degradation(level, features, reason=next(filter(None, reasons), ""))
 
     def shape(self, name: str) -> RequestShape:
         """Returns the combined request shape. The parts' outputs are logged as features."""

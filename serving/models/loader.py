@@ -12,12 +12,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.online.copying.aging import AgingReader
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.cache import CacheBudget
 from tondo.features.online.reads.erasure_mask import ErasureMask
 from tondo.features.online.reads.grid import GridReader
 from tondo.features.online.reads.invalidation import ChangeFeed
+from tondo.features.online.reads.staleness import FreshnessCheck, LatestFreshness
 from tondo.features.online.store import OnlineReads
 from tondo.features.system.clock import Clock
 from tondo.serving.arms.split import strip_arm_suffix
@@ -82,7 +82,7 @@ class ReplicaLoader:
     ``gpu_model`` is the model that this replica's GPU is reserved for, if any.
     ``create_function_host`` is called for the first feature with a Python function. Unless
     ``warms_services`` is set, a feature service's functions start with its first request.
-    If ``store`` is a copy, ``is_outdated`` tells whether its values must be reported as stale.
+    ``freshness`` tells when values must be reported as stale.
     ``indexes`` has the indexes of items; by default, they are private to this loader.
     """
 
@@ -102,7 +102,7 @@ class ReplicaLoader:
     batch_ms: float = 0
     create_function_host: Callable[[], FunctionHost] | None = None
     warms_services: bool = True
-    is_outdated: Callable[[], bool] | None = None
+    freshness: LatestFreshness | None = None
     indexes: NodeIndexes | None = None
     _function_host: FunctionHost | None = None
     _shapes: dict[int, tuple[ServicePlan, RequestShape]] = field(default_factory=dict)
@@ -174,6 +174,9 @@ class ReplicaLoader:
             loaded_model = _load_functions(
                 replace(loaded_model, reader=functions, read_ready=None), functions
             )
+        if checked := self._with_check(package.plan, loaded_model.reader, desired.digest):
+            read_ready = loaded_model.read_ready and checked.read_ready
+            loaded_model = replace(loaded_model, reader=checked, read_ready=read_ready)
         if manifest.candidates is None:
             return loaded_model
         return self._with_recommender(loaded_model, package, manifest.candidates)
@@ -195,10 +198,12 @@ class ReplicaLoader:
         self, model: LoadedModel, package: Package, plan: CandidatePlan
     ) -> LoadedModel:
         layout, readers = PairLayout(plan, package.plan), list[FeatureRowReader]()
-        for reader in self._candidate_readers(query_plan(plan), layout.plan):
+        plans = query_plan(plan), layout.plan
+        for service, reader in zip(plans, self._candidate_readers(*plans), strict=True):
             if functions := self._with_functions(reader, f"ModelFamily/{model.version.family}"):
                 model = _load_functions(model, functions)
-            readers.append(functions or reader)
+            checked = self._with_check(service, functions or reader, model.digest)
+            readers.append(checked or functions or reader)
         index = None
         if plan.nearest:
             with self._lock:
@@ -230,11 +235,12 @@ class ReplicaLoader:
 
     def service(self, data: dict[str, Any]) -> OnlineFeatures:
         """Builds a feature service from its serialized plan."""
-        shape, reader = self._get_online_features(parse_stored_plan(data))
+        shape, reader = self._get_online_features(plan := parse_stored_plan(data))
         functions = self._with_functions(reader, f"FeatureService/{shape.service}")
         if functions and self.warms_services:
             functions.start()  # without waiting, so that a slow install delays no rollout
-        return OnlineFeatures(shape, functions or reader)
+        checked = self._with_check(plan, functions or reader)
+        return OnlineFeatures(shape, checked or functions or reader)
 
     def flush_function_metrics(self) -> None:
         """Exports the metrics of Python functions, if there are any."""
@@ -255,6 +261,14 @@ class ReplicaLoader:
         with self._lock:
             self._function_host = self._function_host or self.create_function_host()
         return FunctionReader(reader, self._function_host, resource, lambda: bool(self._mask))
+
+    def _with_check(
+        self, plan: ServicePlan, reader: FeatureRowReader, digest: str = ""
+    ) -> FreshnessCheck | None:
+        """Makes a reader report stale values. Returns None if there can be none."""
+        if self.freshness is None or not plan.views:
+            return None
+        return FreshnessCheck(plan, reader, self.freshness, self.clock, digest)
 
     def _get_online_features(self, plan: ServicePlan) -> tuple[RequestShape, FeatureReader]:
         """Returns the cached request shape and feature reader for a service plan.
@@ -288,8 +302,6 @@ class ReplicaLoader:
         if shares_reads:
             online_reads = SharedReads(online_reads, lambda: self._generation)
         create: Callable[..., FeatureReader] = GridReader if plan.grid else FeatureReader
-        if self.is_outdated is not None:
-            create = partial(GridReader if plan.grid else AgingReader, is_outdated=self.is_outdated)
         return create(
             plan,
             online_reads,
@@ -299,6 +311,7 @@ class ReplicaLoader:
             tiers=self.tiers,
             budget=self.cache_budget,
             changes=self.changes,
+            is_checked=self.freshness is not None and self.freshness.knows_sources,
         )
 
 

@@ -135,6 +135,7 @@ def test_an_old_file_reports_its_stored_features_as_stale(shop, file):
         for rows in (ROWS[:1], ROWS * 2, ROWS * 2):  # the last one is a cached batch
             response = model.predict_raw({"rows": rows})
             stale = {"buying__orders": "stale", "buying__spent": "stale"}
+            assert "last current at" in response["degradation"].pop("reason")
             assert response["degradation"] == {"level": 1, "features": stale}
             assert response["predictions"] == shop.answers(rows)[0]
 

@@ -16,6 +16,7 @@ from tondo.app.installation.audit_log.from_nodes import create_read_counter, rec
 from tondo.app.installation.audit_log.record import record_refusals
 from tondo.app.installation.cluster import NAMESPACE
 from tondo.app.installation.compose import Platform, platform_at
+from tondo.app.installation.freshness_file import FreshnessFollower
 from tondo.app.installation.settings import Settings
 from tondo.app.installation.tls import open_certificate
 from tondo.app.streams.service.event_sources import ValidatingEventSink
@@ -23,6 +24,7 @@ from tondo.features.durations import SECOND
 from tondo.features.errors import FeatureError
 from tondo.features.online.reads.cache import CacheBudget
 from tondo.features.online.reads.invalidation import ChangeFeed
+from tondo.features.online.reads.staleness import LatestFreshness
 from tondo.features.online.store import OnlineReads
 from tondo.features.system.operating_system import release_memory
 from tondo.serving.capacity.autoscaling import UTILIZATION_METRIC
@@ -69,7 +71,8 @@ class ReplicaStores:
     changes: ChangeFeed | None
     outage: OnlineReads | None = None
     locate: Callable[[DesiredModel], Path] = shared_package_path
-    is_outdated: Callable[[], bool] | None = None
+    freshness: LatestFreshness | None = None
+    refresh_freshness: Callable[[], None] | None = None
     keys_file: Path
     spool: SpoolSink
     write_refusals: RefusalWriter
@@ -78,6 +81,7 @@ class ReplicaStores:
 
 def _platform_stores(platform: Platform) -> ReplicaStores:
     changes = platform.change_feed(store := platform.store_reads())
+    freshness = FreshnessFollower(platform.home)
     return ReplicaStores(
         store=store,
         reads=platform.cached_reads(store, changes),
@@ -86,6 +90,8 @@ def _platform_stores(platform: Platform) -> ReplicaStores:
         locate=_package_locator(platform.artifacts())
         if platform.settings.storage.url
         else shared_package_path,
+        freshness=freshness.latest,
+        refresh_freshness=freshness.refresh,
         keys_file=platform.home.keys,
         spool=SpoolSink(platform.home.spool),
         write_refusals=partial(record_on_home_node, record_refusals, platform),
@@ -153,7 +159,7 @@ def create_replica(
         warms_services=not isinstance(pool, str),
         gpu_model=str(pool) if has_gpu else "",
         locate=stores.locate,
-        is_outdated=stores.is_outdated,
+        freshness=stores.freshness,
         indexes=indexes,
     )
     traces = _create_traces(platform)
@@ -212,6 +218,7 @@ def create_replica(
         clear_caches=clear_caches,
         refresh_indexes=indexes.refresh,
         changes=stores.changes,
+        refresh_freshness=stores.refresh_freshness,
         refresh_erasures=ReplicaErasures(
             home, loader.set_mask, prediction_log, loader.outage
         ).refresh,

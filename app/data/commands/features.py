@@ -228,9 +228,12 @@ def check(
 def _format_values(data: OnlineValues) -> str:
     if "provenance" in data:
         return format_yaml(data)
-    states = data["states"]
+    states, notes = data["states"], list[str]()
+    if degradation := data.get("degradation"):
+        states = states | {n: f"{states[n]} ({s})" for n, s in degradation["features"].items()}
+        notes += [f"Stale: {degradation['reason']}"] if "reason" in degradation else []
     cells = [[n, json.dumps(v, default=str), states[n]] for n, v in data["values"].items()]
-    return "\n".join(align_columns([["FEATURE", "VALUE", "STATE"], *cells]))
+    return "\n".join([*align_columns([["FEATURE", "VALUE", "STATE"], *cells]), *notes])
 
 
 def _format_materialize_result(result: MaterializeResult) -> str:

@@ -5,7 +5,7 @@ from typing import Any, NotRequired
 from typing_extensions import TypedDict
 
 from tondo.features.findings.finding import FindingData
-from tondo.serving.results import ServedProvenance
+from tondo.serving.results import PredictionDegradation, ServedProvenance
 
 
 class MaterializedVersion(TypedDict):
@@ -57,11 +57,13 @@ class OfflineRead(TypedDict):
 class OnlineValues(TypedDict):
     """One entity's feature values and states, keyed by column name.
 
-    ``provenance`` and ``offline`` are only included if the request set ``explain``.
+    ``provenance`` and ``offline`` are only included if the request set ``explain``, and
+    ``degradation`` if a value is stale or was replaced.
     """
 
     values: dict[str, Any]
     states: dict[str, str]
+    degradation: NotRequired[PredictionDegradation]
     provenance: NotRequired[dict[str, ServedProvenance]]
     offline: NotRequired[OfflineRead]
     remarks: NotRequired[list[str]]

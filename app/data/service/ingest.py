@@ -19,6 +19,7 @@ from tondo.app.data.service.online import land_stream, outdated_views, views_to_
 from tondo.app.data.service.shared_tables import other_column_readers
 from tondo.app.data.service.stream_ingest import ingest_stream
 from tondo.app.data.service.syncing import plan_sync
+from tondo.app.data.service.view_freshness import publish_load
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import wait_for_erasures
@@ -117,6 +118,8 @@ def ingest_source(
         if files:
             quota.check_ingest(source, files, span, again, format=format, needed=required_columns)
         report = _write_rows(platform, source, files, span, again, options)
+    if report.rows or report.replaced:
+        publish_load(platform, source, bypassed_stream=source.stream is not None)
     result = with_findings(_ingest_result(report, source), sync_warnings)
     if sync:
         result["replacedAll"] = span == ALL_TIME

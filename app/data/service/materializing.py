@@ -19,6 +19,7 @@ from tondo.app.data.service.newest_events import NewestEvents
 from tondo.app.data.service.online import land_stream, materialize, stale_view_warnings
 from tondo.app.data.service.online_records import record_skipped, record_version
 from tondo.app.data.service.placement import unknown_placed_views
+from tondo.app.data.service.view_freshness import forget_event_times, publish_freshness
 from tondo.app.errors import Conflict, NotFound, TondoError
 from tondo.app.installation import entry_point
 from tondo.app.installation.compose import Platform
@@ -147,6 +148,9 @@ def load_view(
         grids = grids_in_use(catalog, gallery).get(view.fingerprint, ())
     for grid in grids:
         load_grid_copy(platform, view, grid, until, on_progress, full=full, may_empty=True)
+    if "updatedKeys" not in result:
+        forget_event_times(platform, locate_views(platform.lake(), [view])[0].source)
+    publish_freshness(platform, lambda each: view_id(each) == view_id(view))
     return result
 
 

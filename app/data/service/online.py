@@ -26,6 +26,7 @@ from tondo.app.installation.actor_names import (
 )
 from tondo.app.installation.cluster import Cluster, actor_names, connect
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.freshness_file import read_freshness
 from tondo.app.installation.pending_erasures import read_pending, wait_for_erasures
 from tondo.app.installation.store_owner import check_online_stores
 from tondo.app.streams.service.processors import open_local_processors
@@ -41,13 +42,16 @@ from tondo.features.offline.join import resolve_snapshots
 from tondo.features.offline.joining.staged_join import StageRunner
 from tondo.features.offline.lake import Lake
 from tondo.features.online import Served
+from tondo.features.online.freshness import Freshness
 from tondo.features.online.materialize import materialize as materialize_view
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.lake_reads import LakeReads
+from tondo.features.online.reads.staleness import FreshnessCheck, LatestFreshness
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback
+from tondo.serving.inputs.degradation import compute_degradation
 from tondo.serving.inputs.plan import RequestShape, provenance, request_shape
 from tondo.training.gallery.lock import WriterLock
 
@@ -235,16 +239,22 @@ def read_online_features(
     check_online_stores(platform)
     read_plan = plan if query_time is None else replace(plan, clock="replay")
     timestamp = platform.clock.now() if query_time is None else query_time
-    reader = FeatureReader(read_plan, platform.online().reads, cache_us=0, clock=platform.clock)
+    clock, freshness = platform.clock, Freshness(read_freshness(platform.home))
+    is_known = all(view_id(each.view) in freshness.views for each in plan.views)
+    store = platform.online().reads
+    reader = FeatureReader(read_plan, store, cache_us=0, clock=clock, is_checked=is_known)
     reader.set_mask(read_pending(platform.home).mask())
     shape = request_shape(plan)
     full_row = {
         name: row.get(name)
         for name in (*plan.key_columns, *plan.request_columns, *plan.optional_columns)
     }
-    (served_row,) = reader.read([full_row], [timestamp])
+    check = FreshnessCheck(read_plan, reader, LatestFreshness(freshness), clock)
+    (served_row,) = check.read([full_row], [timestamp])
     if query_time is not None and (
-        not _has_all_views(plan, served_row) or _is_superseded(platform, plan, query_time)
+        served_row.reason
+        or not _has_all_views(plan, served_row)
+        or _is_superseded(platform, plan, query_time)
     ):
         wait_for_erasures(platform.home)
         return _read_offline(
@@ -258,7 +268,10 @@ def read_online_features(
 
 def _online_values(shape: RequestShape, served_row: Served) -> OnlineValues:
     states = dict(zip(shape.outputs, served_row.states, strict=True))
-    return {"values": shape.named(served_row.values), "states": states}
+    result: OnlineValues = {"values": shape.named(served_row.values), "states": states}
+    if {*served_row.substitutes} - {"none"}:
+        result["degradation"] = compute_degradation(shape.outputs, [served_row]).data()
+    return result
 
 
 def unmaterialized_views(online_store: OnlineStore, plan: ServicePlan) -> list[str]:

@@ -9,6 +9,7 @@ from tondo.app.catalog.derivations import derived_sources
 from tondo.app.data.service.derived_state import behind_reason, stored_source
 from tondo.app.data.service.kept_tables import kept_tables, release_side_tables
 from tondo.app.data.service.online import land_stream, outdated_views
+from tondo.app.data.service.view_freshness import publish_load
 from tondo.app.derived.results import DerivedTable, DeriveResult
 from tondo.app.derived.service.ray_job import derive_in_job
 from tondo.app.derived.service.table_run import (
@@ -144,6 +145,7 @@ def _update(
             return run_table(platform, run, on_progress)
 
     result = retry_after_erasures(platform.home, refresh)
+    publish_load(platform, source)
     if run.side_table:
         return result
     release_side_tables(platform, source, kept_tables(platform.active_definitions()))

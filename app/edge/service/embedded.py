@@ -68,14 +68,14 @@ class LocalModel:
         self.exported_at = format_time(file.exported_at) if file.features else None
         self._file, self._refusal = file, ("", "")
         self._id_prefix, self._request_numbers = token_hex(10), itertools.count()
-        store, stale_from = file.features or MemoryStore(), file.exported_at + max_age
+        store = file.features or MemoryStore()
         self._loader = ReplicaLoader(
             store,
             store,
             clock,
             cache_us=_CACHE_US,
             shared_us=0,
-            is_outdated=lambda: clock.now() > stale_from,
+            freshness=file.freshness(max_age),
         )
         self._cache = ModelCache(self._loader.model, FOREVER, clock)
         self._loader.create_function_host = partial(_create_function_host, self._cache)
@@ -150,21 +150,22 @@ class LocalModel:
 
     @boundary
     def predict_frame(
-        self, frame: Any, *, request: Any = None, at: TimestampLike | None = None
+        self, frame: Any, *, request: Any = None, at: TimestampLike | None = None, times: str = ""
     ) -> Any:
         """Returns a copy of a pandas, Polars or Arrow frame with the column ``prediction``.
 
-        The arguments are those of ``predict``. Every row gets the current features, whatever times
-        it contains. Stale or missing features cause a warning.
+        ``times`` is the zone of times without one, and the other arguments are those of
+        ``predict``. Degraded features cause a warning. If they are stale, or not those of the rows'
+        own times, the frame also gets ``degradation_level`` and ``degradation_reason``.
         """
         from tondo.app.edge.service.frames import collect_frame, with_predictions
 
         frame = collect_frame(frame)
-        response = self._predict_rows(frame, request, at, explain=False)
+        response = self._predict_rows(frame, request, at, explain=False, times=times)
         if states := response["degradation"]["features"]:
             examples = ", ".join(f"{name} ({states[name]})" for name in [*states][:3])
-            hint = "predict(frame, explain=True) shows all. If they are stale, export again."
-            warnings.warn(f"features are degraded, such as {examples}. {hint}", stacklevel=3)
+            reason = response["degradation"].get("reason", "predict(frame, explain=True) shows all")
+            warnings.warn(f"features are degraded, such as {examples}: {reason}", stacklevel=3)
         return with_predictions(frame, response, self._predictor.model(self.family).answer)
 
     @boundary
@@ -189,24 +190,41 @@ class LocalModel:
         self._release()
 
     def _predict_rows(
-        self, entities: Any, request: Any, at: TimestampLike | None, explain: bool
+        self, entities: Any, request: Any, at: TimestampLike | None, explain: bool, times: str = ""
     ) -> PredictionResponse:
-        from tondo.app.edge.service.frames import merge_responses, request_rows
+        from tondo.app.edge.service.frames import is_frame, merge_responses, request_rows
 
         self._require_open()
         model = self._predictor.model(self.family)
-        rows = request_rows(model.plan, entities, request)
+        rows = request_rows(model.plan, entities, request, times)
         time = {} if at is None else {"at": format_time_arg(at)}
         responses = [
             self._predict({"rows": rows[start : start + _BATCH_ROWS], **time}, explain)
             for start in range(0, len(rows), _BATCH_ROWS)
         ]
         if responses:
-            return merge_responses(responses)
+            response = merge_responses(responses)
+            if at is None and self._file.views:
+                self._check_times(response, entities if is_frame(entities) else request, times)
+            return response
         empty: dict[str, Any] = {"predictions": [], "model": model.version.data()}
         empty |= {"degradation": {"level": 0, "features": {}}, "request_id": ""}
         empty |= {"predicted_classes": []} if model.answer.kind == "classes" else {}
         return cast("PredictionResponse", empty | ({"provenance": []} if explain else {}))
+
+    def _check_times(self, response: PredictionResponse, frame: Any, times: str) -> None:
+        """Degrades a response whose rows were meant for other times than the present."""
+        from tondo.app.edge.service.frames import other_times_reason
+
+        names, now = {self._file.time_column, "event_time"}, self._predictor.clock.now()
+        if reason := other_times_reason(frame, names, times, now):
+            old, outputs = response["degradation"], self._predictor.model(self.family).plan.outputs
+            features = dict.fromkeys(outputs, "stale") | old["features"]
+            response["degradation"] = {
+                "level": max(old["level"], 1),
+                "features": features,
+                "reason": reason,
+            }
 
     def _predict(self, body: object, explain: bool) -> PredictionResponse:
         self._require_open()
@@ -263,7 +281,7 @@ def load(
         file: The path of the file.
         trust: The signing keys to accept. Without one, the file is only checked to be intact, and
             must not contain Python code.
-        max_age: How long after its features were last current they are reported as stale.
+        max_age: The longest time after its features were last current until they are stale.
         part: The tower of a retrieval model to load: ``query`` or ``item``.
     """
     age_limit = parse_duration(format_duration_arg(max_age) or DEFAULT_MAX_AGE)

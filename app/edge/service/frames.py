@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, cast
 
@@ -11,16 +12,26 @@ import pyarrow as pa
 
 from tondo.app.client.arguments import to_json_row
 from tondo.app.errors import BadInput
+from tondo.features.algebra.view import to_micros_array
+from tondo.features.durations import HOUR, MINUTE
 from tondo.features.frames.frame import is_table, read_frame, read_rows
 from tondo.features.frames.values import is_library_instance
+from tondo.features.reading.casts import cast_column
+from tondo.features.reading.column import ColumnContext
+from tondo.features.reading.format import Format
 from tondo.features.reading.names import match_columns
 from tondo.features.values.naming import did_you_mean
+from tondo.serving.inputs.degradation import LEVEL_COLUMN, REASON_COLUMN
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, Answer
 
 if TYPE_CHECKING:
     from tondo.serving.inputs.fields import Field
     from tondo.serving.inputs.plan import RequestShape
     from tondo.serving.results import PredictionResponse
+
+
+_SAME_TIME, _MAX_UTC_OFFSET = 5 * MINUTE, 14 * HOUR
+"""How far from the present a row's time may be, with and without a time zone."""
 
 
 def is_frame(rows: Any) -> bool:
@@ -30,13 +41,20 @@ def is_frame(rows: Any) -> bool:
     return is_table(rows)
 
 
-def request_rows(plan: RequestShape, entities: Any, request: Any) -> list[dict[str, Any]]:
+def request_rows(
+    plan: RequestShape, entities: Any, request: Any, times: str
+) -> list[dict[str, Any]]:
     """Returns a request's rows. One argument is a frame; a mapping applies to all of its rows."""
     if is_frame(request) and not is_frame(entities):
         keys = to_json_row("entities", entities)
-        return [{"entities": keys, "request": row} for row in _read_fields(request, plan.fields)]
+        return [
+            {"entities": keys, "request": row} for row in _read_fields(request, plan.fields, times)
+        ]
     if is_frame(request):
-        key_rows, field_rows = _read_fields(entities, plan.keys), _read_fields(request, plan.fields)
+        key_rows, field_rows = (
+            _read_fields(entities, plan.keys, times),
+            _read_fields(request, plan.fields, times),
+        )
         if len(key_rows) != len(field_rows) or _indexes_differ(entities, request):
             hint = "Pass one frame with both the keys and the request fields."
             raise BadInput("entities and request differ in their length or index", hint)
@@ -52,8 +70,28 @@ def request_rows(plan: RequestShape, entities: Any, request: Any) -> list[dict[s
             "entities": {name: row[name] for name in key_names if name in row},
             "request": {f.name: row[f.name] for f in fields if f.name in row} | constants,
         }
-        for row in _read_fields(entities, [*plan.keys, *fields])
+        for row in _read_fields(entities, [*plan.keys, *fields], times)
     ]
+
+
+def _to_times(name: str, values: Any, times: str) -> pa.Array:
+    return cast_column(ColumnContext("the table", name, format=Format(times=times)), values, "time")
+
+
+def other_times_reason(rows: Any, names: Collection[str], times: str, now: int) -> str:
+    """Says so if a frame's rows have times of their own, for which a file has no features."""
+    for column in read_frame(rows).columns if is_frame(rows) else ():
+        if column.name in names:
+            is_naive = pa.types.is_timestamp(kind := column.stored.type) and not kind.tz
+            tolerance = _MAX_UTC_OFFSET if is_naive and not times else _SAME_TIME
+            with suppress(BadInput):  # the column holds something else
+                values = _to_times(column.name, column.stored, times or "UTC").drop_null()
+                if count := int((abs(to_micros_array(values) - now) > tolerance).sum()):
+                    return (
+                        f"{count:,} of the rows have another time in {column.name!r}, but all get "
+                        "the current features; for past rows, use store.predict_rows"
+                    )
+    return ""
 
 
 def _indexes_differ(a: Any, b: Any) -> bool:
@@ -61,7 +99,7 @@ def _indexes_differ(a: Any, b: Any) -> bool:
     return is_pandas and len(a) > 1 and not a.index.equals(b.index)
 
 
-def _read_fields(rows: Any, fields: Sequence[Field]) -> list[dict[str, Any]]:
+def _read_fields(rows: Any, fields: Sequence[Field], times: str) -> list[dict[str, Any]]:
     """Returns the fields of each row as JSON data, ignoring other columns."""
     frame = read_frame(rows)
     columns = {column.name: column for column in frame.columns}
@@ -70,6 +108,11 @@ def _read_fields(rows: Any, fields: Sequence[Field]) -> list[dict[str, Any]]:
         if field.name not in headers and not field.is_optional:
             hint = did_you_mean(field.name, columns, "columns")
             raise BadInput(f"the table has no column {field.name!r}", hint)
+    for header in (
+        headers[f.name] for f in fields if times and f.dtype == "time" and f.name in headers
+    ):
+        values = _to_times(header, columns[header].stored, times)
+        columns[header] = replace(columns[header], values=values, stored=values)
     frame = replace(frame, columns=[replace(columns[h], name=n) for n, h in headers.items()])
     json_rows = [to_json_row("the table", row) for row in read_rows(frame)]
     for name in (field.name for field in fields if field.dtype.startswith("map<")):
@@ -112,6 +155,11 @@ def with_predictions(frame: Any, response: PredictionResponse, answer: Answer) -
     columns = {PREDICTION: pa.array(response["predictions"], dtype)}
     if answer.kind == "classes":
         columns[PREDICTED_CLASS] = pa.array(response.get("predicted_classes", []), pa.string())
+    if "degradation" in response and (reason := response["degradation"].get("reason")):
+        columns[LEVEL_COLUMN] = pa.repeat(
+            response["degradation"]["level"], len(columns[PREDICTION])
+        )
+        columns[REASON_COLUMN] = pa.repeat(reason, len(columns[PREDICTION]))
     if is_library_instance("pandas", frame, "DataFrame"):
         return frame.assign(**{n: c.to_numpy(zero_copy_only=False) for n, c in columns.items()})
     if is_library_instance("polars", frame, "DataFrame"):

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from tondo.app.access.signing import validate_public_key
 from tondo.app.errors import BadInput, NotFound
+from tondo.app.installation.freshness_file import parse_freshness
 from tondo.app.models.service.bundle import (
     CODE_FOLDER,
     FEATURES_FILE,
@@ -22,6 +23,8 @@ from tondo.app.models.service.bundle import (
 )
 from tondo.app.models.service.package_plans import package_plans, stored_views
 from tondo.features.online.copying.store import FeatureCopy
+from tondo.features.online.freshness import Freshness
+from tondo.features.online.reads.staleness import LatestFreshness
 from tondo.features.system.scratch_folder import scratch_folder
 from tondo.features.user_code.locations import register_store
 from tondo.serving.inputs.policy import ServingPolicy
@@ -39,6 +42,7 @@ class ModelFile:
     Attributes:
         features: The online features, unless the file was exported without them.
         exported_at: When they were last current (UTC µs).
+        time_column: The name of the time in the training rows, if it is known.
         views: The names of the online views that the model needs.
         has_code: Whether it has Python functions or a Python model.
         scratch_folder: A temporary folder that the file cannot put anything into.
@@ -85,6 +89,13 @@ class ModelFile:
         path, digest = self.folder / "package" / part, "/".join(filter(None, (self._digest, part)))
         return with_memory_estimate(DesiredModel(name, self.version, str(path), digest, tier=1))
 
+    def freshness(self, max_age: int) -> LatestFreshness | None:
+        """Returns what tells when the file's features are stale, if it has any."""
+        if self.features is None:
+            return None
+        freshness = Freshness(self._freshness, self.exported_at, max_age)
+        return LatestFreshness(freshness, knows_sources=bool(self._freshness))
+
     def close(self) -> None:
         """Removes the unpacked files."""
         if self.features is not None:
@@ -107,6 +118,8 @@ class ModelFile:
         by_family: ServedAs = {"name": self.family, "part": "", "policy": policy, "project": ""}
         self._served = serving["models"] if serving else [by_family]
         self.exported_at = serving["exported_at"] if serving else 0
+        self.time_column = serving.get("time_column", "") if serving else ""
+        self._freshness = parse_freshness(serving.get("freshness", {})) if serving else {}
         views = stored_views(package_plans(self.folder / "package")).values()
         self.views = sorted({view.name for view in views})
         self.features = (

@@ -67,7 +67,7 @@ def serve_file(file: ModelFile, name: str, options: ServeOptions) -> None:
             settings.model_copy(update={"serving": serving}), file.scratch_folder
         )
         store: OnlineReads = file.features or MemoryStore()
-        reads, changes, stale_from = store, None, file.exported_at + options.max_age
+        reads, changes = store, None
         if file.features is None and file.views:
             if not settings.online.servers:
                 raise file.missing_features_error()
@@ -78,7 +78,7 @@ def serve_file(file: ModelFile, name: str, options: ServeOptions) -> None:
             store=store,
             reads=reads,
             changes=changes,
-            is_outdated=(lambda: platform.clock.now() > stale_from) if file.features else None,
+            freshness=file.freshness(options.max_age),
             keys_file=home.keys,
             spool=SpoolSink(platform.home.spool),
             write_refusals=_log_refusals,

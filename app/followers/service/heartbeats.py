@@ -60,6 +60,9 @@ def receive_heartbeat(
     }
     view_ids = served.views(follower.digests)
     views = _describe_views(served, view_ids)
+    for view, record in served.freshness(follower.digests).items():
+        if view in views:
+            views[view]["freshness"] = record
 
     follower.actor, now = caller.name, platform.clock.now()
     lease = int(platform.settings.followers.lease_s * SECOND)

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from functools import cached_property, lru_cache
 from pathlib import Path
+from typing import Any
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.data_rights import DataRights
 from tondo.app.followers.results import FollowedView
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.follower_registry import FollowerRegistry
+from tondo.app.installation.freshness_file import FreshnessFollower
 from tondo.app.models.service.package_plans import served_views
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import SECOND
@@ -44,6 +46,7 @@ class ServedState:
     def __init__(self, platform: Platform) -> None:
         self.platform = platform
         self.package = lru_cache(_MAX_PACKAGES)(self._read_package)
+        self._freshness = FreshnessFollower(platform.home)
         self._probes: dict[str, tuple[int, EntityCells]] = {}
 
     @cached_property
@@ -69,6 +72,17 @@ class ServedState:
     def views(self, digests: Collection[str]) -> dict[str, FeatureView]:
         """Returns the online views that these packages read, by id."""
         return {name: view for each in digests for name, view in self.package(each).views.items()}
+
+    def freshness(self, digests: Collection[str]) -> dict[str, dict[str, Any]]:
+        """Returns how current the views of these packages are, as JSON data by id."""
+        self._freshness.refresh()
+        records, roots = self._freshness.latest.value.views, {d.partition("/")[0] for d in digests}
+        result = {}
+        for view in self.views(digests).keys() & records.keys():
+            silences = records[view].trained_silences
+            own = {digest: silences[digest] for digest in roots & silences.keys()}
+            result[view] = asdict(replace(records[view], trained_silences=own))
+        return result
 
     def rights(self, projects: tuple[str, ...]) -> DataRights:
         """Returns what a viewer of these projects may read now."""

@@ -12,20 +12,26 @@ import pyarrow.parquet as pq
 
 from tondo.app.catalog.kept_views import frozen_reason, frozen_view_finding
 from tondo.app.data.service.expired_rows import expired_join_warnings
+from tondo.app.data.service.view_freshness import measure_source
 from tondo.app.installation.compose import Platform
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.bad_value_remarks import bad_value_remarks
 from tondo.features.batch.join import spine_column
 from tondo.features.definitions.grid import Grid
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.views import FeatureView
 from tondo.features.derived.side_tables import locate_plan
+from tondo.features.durations import FOREVER
 from tondo.features.findings import Finding
 from tondo.features.offline.checks.empty_features import empty_feature_remarks
 from tondo.features.offline.checks.stored_review import stored_data_remarks
 from tondo.features.offline.checks.text_constants import join_constant_remarks
+from tondo.features.offline.freshness import caught_up_at
 from tondo.features.offline.join import Join, JoinReport
 from tondo.features.offline.joining.external_events import external_ranges
 from tondo.features.offline.outputs import write_tables
+from tondo.features.online.freshness import Deadline, Freshness
+from tondo.features.online.view_ids import view_id
 from tondo.training.gallery import ModelVersion
 from tondo.training.package.candidates.plan import EXCLUDE_COUNT
 
@@ -88,13 +94,34 @@ def frozen_view_warnings(
     platform: Platform, version: ModelVersion, plan: ServicePlan
 ) -> Iterator[Finding]:
     """Warns about a version's views that no longer get new rows."""
-    library = platform.library()
-    applied = {view.name: view.fingerprint for view in library.views()}
     for view in (each.view for each in plan.views):
-        if applied.get(view.name, view.fingerprint) != view.fingerprint and (
-            reason := frozen_reason(view, library)
-        ):
+        if reason := frozen_view_reason(platform, view):
             yield frozen_view_finding(version, view, reason)
+
+
+def frozen_view_reason(platform: Platform, view: FeatureView) -> str:
+    """Returns why a view that was redefined no longer gets new rows, or "" if it does."""
+    library = platform.library()
+    applied = {each.name: each.fingerprint for each in library.views()}
+    is_redefined = applied.get(view.name, view.fingerprint) != view.fingerprint
+    return frozen_reason(view, library) if is_redefined else ""
+
+
+def batch_deadline(platform: Platform, version: ModelVersion, plan: ServicePlan) -> Deadline | None:
+    """Returns the time after which the lake is too far behind for a version's rows, if any."""
+    lake, views = platform.lake(), {}
+    for each in locate_plan(lake, plan).views:
+        source = each.view.source
+        record = measure_source(platform, lake, source, [version])
+        if frozen_view_reason(platform, each.view) and record.newest is not None:
+            record = replace(record, behind_since=record.newest + 1, cause="frozen")
+        elif (time := caught_up_at(lake, source, FOREVER)) < FOREVER:
+            record = replace(record, behind_since=time)
+        views[view_id(each.view)] = record
+    deadlines = Freshness(views).deadlines(replace(plan, clock="wall"), version.digest)
+    if deadlines and plan.grid:  # a row is read as of the grid time before it
+        return deadlines[0]._replace(time=plan.grid.around(deadlines[0].time)[2] - 1)
+    return deadlines[0] if deadlines else None
 
 
 def read_row_groups(path: Path) -> Iterator[pa.Table]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -39,13 +40,14 @@ from tondo.app.models.service.batch_candidates import (
     missing_user_warnings,
     user_plan,
 )
-from tondo.app.models.service.batch_features import BatchJoin, frozen_view_warnings
+from tondo.app.models.service.batch_features import BatchJoin, batch_deadline, frozen_view_warnings
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.side_tables import locate_plan
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
 from tondo.features.offline.checks.empty_features import read_result_batches
+from tondo.features.offline.checks.load_review import format_row_count
 from tondo.features.offline.join import pin_snapshots, resolve_snapshots
 from tondo.features.offline.lake import Lake, TableSpec
 from tondo.features.offline.outputs import (
@@ -60,7 +62,15 @@ from tondo.features.reading.format import Format
 from tondo.features.system.file_locks import file_lock
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.storage import open_storage
-from tondo.serving.batch import OUTPUT_COLUMNS, BatchCounts, BatchModel, check_columns, predict_file
+from tondo.serving.batch import (
+    OUTPUT_COLUMNS,
+    BatchCounts,
+    BatchModel,
+    check_columns,
+    predict_file,
+    rows_after,
+)
+from tondo.serving.inputs.degradation import LEVEL_COLUMN
 from tondo.training.definition.metric_names import DEFAULT_TOP_K
 from tondo.training.gallery import ModelVersion, check_not_pruned
 from tondo.training.package import Package, load_package
@@ -216,6 +226,17 @@ def _write_predictions(
             *join.findings,
             *derived_table_warnings(platform, sources, snapshots),
         ]
+        deadline = batch_deadline(platform, version, trained_plan)
+        if deadline and (count := _count_rows_after(inputs_path, time_column, deadline.time)):
+            model = replace(model, deadline=deadline, time_column=time_column)
+            value_remarks.append(
+                Finding(
+                    "old-data",
+                    f"features are stale in {format_row_count(count)}: {deadline.reason}",
+                    f"See the column {LEVEL_COLUMN}. Load newer rows, or score earlier times.",
+                    subject=version.family,
+                )
+            )
         predictions_path = folder / "predicted.parquet" if is_table else path
         counts = _predict(platform, model, joined_path, predictions_path, on_progress)
         if candidates:
@@ -233,6 +254,11 @@ def _write_predictions(
         "remarks": [],
     }
     return with_findings(result, [*remarks.messages(), *value_remarks])
+
+
+def _count_rows_after(path: Path, time_column: str, time: int) -> int:
+    batches = read_result_batches(path, [time_column])
+    return sum(rows_after(rows[time_column], time).true_count for rows in batches)
 
 
 @contextmanager

@@ -48,10 +48,16 @@ class ServedAs(TypedDict):
 
 
 class ServingRecord(TypedDict):
-    """How to serve a file with features, which were current at ``exported_at`` (UTC µs)."""
+    """How to serve a file with features, which were current at ``exported_at`` (UTC µs).
+
+    ``freshness`` has each view's ``ViewFreshness``, and ``time_column`` is that of the training
+    rows. Earlier releases omit both.
+    """
 
     exported_at: int
     models: list[ServedAs]
+    freshness: NotRequired[dict[str, Any]]
+    time_column: NotRequired[str]
 
 
 class BundleRecord(TypedDict):

@@ -28,7 +28,11 @@ from tondo.app.models.service.bundle import (
     open_bundle,
     write_bundle,
 )
-from tondo.app.models.service.export_freshness import features_current_at
+from tondo.app.models.service.export_freshness import (
+    exported_freshness,
+    features_current_at,
+    training_time_column,
+)
 from tondo.app.models.service.exported_code import export_code, importing_code
 from tondo.app.models.service.exported_features import FeatureChoice, export_features, served_as
 from tondo.app.operations.code_permission import authorize_code_upload
@@ -82,6 +86,8 @@ def export_version(
             record["serving"] = {
                 "exported_at": min(times.values(), default=platform.clock.now()),
                 "models": served_as(platform, version.family),
+                "freshness": exported_freshness(platform, version),
+                "time_column": training_time_column(platform, version),
             }
             paths[FEATURES_FILE] = Path(folder, FEATURES_FILE)
             views = export_features(platform, version, features, paths[FEATURES_FILE])

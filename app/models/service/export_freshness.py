@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import asdict
+from typing import Any
 
 from tondo.app.catalog.kept_views import trained_plan
 from tondo.app.data.service.derived_state import derived_table_warnings
 from tondo.app.data.service.materializing import load_grid_copy, view_lock
 from tondo.app.data.service.online_records import read_online_records
+from tondo.app.data.service.view_freshness import measure_view, with_loaded_files
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
-from tondo.app.models.service.batch_features import frozen_view_warnings
+from tondo.app.installation.freshness_file import read_freshness
+from tondo.app.models.service.batch_features import frozen_view_reason, frozen_view_warnings
 from tondo.app.times import format_time
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.derived.side_tables import locate_plan
 from tondo.features.durations import DAY
 from tondo.features.findings import Finding
 from tondo.features.offline.freshness import caught_up_at, copy_caught_up_at
+from tondo.features.offline.training_set import load_training_set
 from tondo.features.online.scanning import probe, watermark
 from tondo.features.online.view_ids import view_id
 from tondo.features.system.progress import ProgressCallback
@@ -35,6 +40,28 @@ def load_missing_grid_copies(
                 time = watermark(versions[0], store.head_positions(versions[0]))
                 if not copies or copies[0].cut < grid.floor(time):
                     load_grid_copy(platform, view, grid, time, on_progress)
+
+
+def exported_freshness(platform: Platform, version: ModelVersion) -> dict[str, Any]:
+    """Returns the JSON data from which a version's file tells when its values are stale."""
+    plan, records = trained_plan(platform.artifacts().path(version.digest)), {}
+    published = read_freshness(platform.home)
+    for view in (each.view for each in plan.views):
+        is_frozen, record = bool(frozen_view_reason(platform, view)), published.get(view_id(view))
+        with suppress(TondoError):  # an external table may be out of reach
+            if new := measure_view(platform, platform.lake(), view, [version], is_frozen=is_frozen):
+                record = with_loaded_files(view, new, record)
+        if record is not None:
+            records[view_id(view)] = asdict(record)
+    return records
+
+
+def training_time_column(platform: Platform, version: ModelVersion) -> str:
+    """Returns the name of the time in a version's training rows, or "" if they are not here."""
+    with suppress(TondoError):
+        folder = platform.home.training_sets / version.lineage.training_set
+        return load_training_set(folder).time_column
+    return ""
 
 
 def features_current_at(

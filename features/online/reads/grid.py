@@ -5,12 +5,13 @@ Cells cannot forget events, so a view that is newer than that time has a second 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.online.copying.aging import AgingReader
+from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.derived import Row
+from tondo.features.online.reads.staleness import StaleMarker
 from tondo.features.online.scanning import watermark
 from tondo.features.online.served import Served
 from tondo.features.online.store import EntityCells, EntityKey, OnlineReads, Version
@@ -49,18 +50,12 @@ def _reach(cells: EntityCells | None, at: int) -> float:
     return watermark(cells.version, cells.positions)
 
 
-class GridReader(AgingReader):
+class GridReader(FeatureReader):
     """Rounds query times down to the plan's grid. Values that lack a whole step are ``stale``."""
 
-    def __init__(
-        self,
-        plan: ServicePlan,
-        store: OnlineReads,
-        *,
-        is_outdated: Callable[[], bool] = bool,
-        **options: Any,
-    ) -> None:
-        super().__init__(plan, GridReads(plan, store), is_outdated=is_outdated, **options)
+    def __init__(self, plan: ServicePlan, store: OnlineReads, **options: Any) -> None:
+        super().__init__(plan, GridReads(plan, store), **options)
+        self._marker = StaleMarker(plan)
         assert plan.grid is not None
         self._grid, self._times = plan.grid, plan.grid.around(self._clock.now())
 
@@ -87,4 +82,6 @@ class GridReader(AgingReader):
         lags = any(
             each.cut <= self._times[0] and not each.offsets for each in row.positions.values()
         )
-        return self._mark_stale(row) if lags and not self._is_replay else row
+        if not lags or self._is_replay:
+            return row
+        return self._marker.mark(row, self._roles, "a view lacks a whole step of the forecast")

@@ -94,7 +94,7 @@ class FallbackPolicy:
 
     def __init__(self, plan: ServicePlan, windows: Sequence[Mapping[str, int]]) -> None:
         self._default_when_stale = plan.on_stale == "default"
-        view_masks, window_spans = _view_dependencies(plan, windows)
+        view_masks, window_spans = view_dependencies(plan, windows)
         self._outputs = [(output.default, view_masks[output.ref]) for output in plan.outputs]
         self._window_spans = [window_spans.get(output.ref, {}) for output in plan.outputs]
 
@@ -135,10 +135,6 @@ class FallbackPolicy:
             if view_mask & views and states[index] != "error" and substitutes[index] == "none":
                 substitutes[index] = "ambiguous"
 
-    def stored_outputs(self) -> list[bool]:
-        """Returns, for each output, whether it depends on the online store."""
-        return [bool(view_mask) for _, view_mask in self._outputs]
-
     def _has_missed_window(self, index: int, idle_times: Mapping[int, int]) -> bool:
         """Whether an output's source has had no updates for longer than the output's window."""
         return any(idle_times.get(j, 0) > span for j, span in self._window_spans[index].items())
@@ -155,7 +151,7 @@ class FallbackPolicy:
         return "default"
 
 
-def _view_dependencies(
+def view_dependencies(
     plan: ServicePlan, windows: Sequence[Mapping[str, int]]
 ) -> tuple[dict[str, int], dict[str, dict[int, int]]]:
     """Maps each ``role:feature`` to the views that it, or its entity key, depends on.

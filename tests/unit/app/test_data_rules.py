@@ -82,15 +82,15 @@ def test_a_champion_keeps_the_options_of_its_source(tmp_path):
     )
 
 
-@pytest.mark.parametrize(("since", "level"), [(30, 1), (60, 0)], ids=["stalled", "late row"])
-def test_values_are_as_old_as_the_rows_that_their_table_lacks(tmp_path, since, level):
+@pytest.mark.parametrize(("since", "by_limit"), [(30, "stale"), (60, "none")], ids=["stalled", "late row"])
+def test_values_are_as_old_as_the_rows_that_their_table_lacks(tmp_path, since, by_limit):
     shop = LineageShop(tmp_path, ("[v])", "[v], max_staleness=days(2))"))
     shop.train()
     shop.load(since, since - 1)
     shop.store.materialize("v")
-    assert shop.online()[0].substitutes == ["stale" if level else "none"]
+    assert shop.online()[0].substitutes == [by_limit]
     model = shop.export()
-    assert model.predict({"cid": KEYS[0]})["degradation"]["level"] == level
+    assert "lacks rows" in model.predict({"cid": KEYS[0]})["degradation"]["reason"]
     folder = model._file.folder
     del model
     gc.collect()

@@ -23,6 +23,7 @@ from tondo.app.alerts.service.outages import OutageDetector
 from tondo.app.automation.service.background_jobs import BackgroundJobs, check_for_stuck_jobs
 from tondo.app.automation.service.backlogs import Backlogs
 from tondo.app.automation.service.external_changes import ExternalChanges
+from tondo.app.automation.service.freshness_watch import FreshnessWatch
 from tondo.app.automation.service.periodic_tasks import (
     AdaptationScheduler,
     MonitorScheduler,
@@ -245,6 +246,7 @@ def _build_chores(
                     platform, partial(jobs.start, "online-repair"), alerting.record_repairs
                 ),
             ),
+            "MeasureFreshness": (SECOND, FreshnessWatch(platform)),
             "RetryJob": (_CHORE_INTERVAL, jobs),
             "WatchJobs": (5 * MINUTE, partial(check_for_stuck_jobs, platform)),
             "BeginRun": (_CHORE_INTERVAL, training_scheduler),

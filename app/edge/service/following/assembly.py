@@ -20,10 +20,13 @@ from tondo.app.edge.service.serving import ServeOptions, announce, export_age, s
 from tondo.app.errors import Conflict, Usage
 from tondo.app.followers.service.messages import NAME_PATTERN
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.freshness_file import read_freshness
 from tondo.app.installation.home import Home
 from tondo.app.installation.tls import open_certificate
 from tondo.features.durations import SECOND
 from tondo.features.online.copying.store import FeatureCopy
+from tondo.features.online.freshness import Freshness
+from tondo.features.online.reads.staleness import LatestFreshness
 from tondo.features.online.store import OnlineReads
 from tondo.serving.logs import log_as_json
 from tondo.serving.monitoring.prometheus import PrometheusExporter
@@ -87,12 +90,15 @@ def create_follower(
     else:
         reads = store = copy = FeatureCopy(copy_file)
         changes, features = platform.change_feed(copy), CopiedFeatures(copy, connection, clock)
+    freshness = LatestFreshness(
+        Freshness(read_freshness(home), record.record.updated_at, options.max_age)
+    )
     stores = ReplicaStores(
         store=store,
         reads=reads,
         changes=changes,
         locate=lambda model: packages.artifacts.path(model.digest),
-        is_outdated=lambda: clock.now() - follower.updated_at > options.max_age,
+        freshness=freshness,
         keys_file=home.keys,
         spool=outbox,
         write_refusals=connection.report_refusals,
@@ -107,6 +113,7 @@ def create_follower(
         replica=replica,
         updater=Updater(replica, packages, features),
         outbox=outbox,
+        freshness=freshness,
     )
 
     def export_metrics() -> None:

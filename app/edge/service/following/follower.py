@@ -13,7 +13,7 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Literal
 
 import orjson
@@ -24,8 +24,10 @@ from tondo.app.edge.service.following.updates import Updater, UpdateResult
 from tondo.app.errors import Conflict, NotFound, TondoError, Unavailable
 from tondo.app.followers.results import FollowerState
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.freshness_file import edit_freshness, parse_freshness
 from tondo.app.installation.pending_erasures import decode_pending, edit_pending, encode_pending
 from tondo.features.durations import MINUTE, SECOND
+from tondo.features.online.reads.staleness import LatestFreshness
 from tondo.features.system.boundary import wrap_error
 from tondo.features.system.files import write_private_file
 from tondo.serving.arms.split import CURRENT_ARM
@@ -84,10 +86,11 @@ class Follower:
         replica: Replica,
         updater: Updater,
         outbox: Outbox,
+        freshness: LatestFreshness,
     ) -> None:
         self._home, self._clock, self._options = platform.home, platform.clock, options
         self._record, self._connection, self._replica = record, connection, replica
-        self._updater, self._outbox = updater, outbox
+        self._updater, self._outbox, self._freshness = updater, outbox, freshness
         self._features: Literal["copy", "store"] = (
             "store" if platform.settings.online.servers else "copy"
         )
@@ -209,6 +212,22 @@ class Follower:
                 self._wake["deliver"].set()
             self._purged = erasures
             self._renew_lease()
+            self._update_freshness(state)
+
+    def _update_freshness(self, state: FollowerState) -> None:
+        """Takes over what the platform knew about the views that have just been copied."""
+        views = parse_freshness(
+            {
+                name: view["freshness"]
+                for name, view in state["views"].items()
+                if "freshness" in view
+            }
+        )
+        old = self._freshness.value
+        self._freshness.value = replace(old, views=views, confirmed_at=self.updated_at)
+        with edit_freshness(self._home) as saved:  # for a restart without the platform
+            saved.clear()
+            saved.update(views)
 
     def deliver(self) -> None:
         """Sends the log, and then confirms the erasures whose features were already gone."""

@@ -1,0 +1,36 @@
+"""Notices the views that fall behind without a command: by a stream, another tool or an apply."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from tondo.app.alerts.service.background_check import BackgroundCheck, CheckTiming, refresh
+from tondo.app.data.service.view_freshness import input_sources, publish_freshness
+from tondo.app.installation.compose import Platform
+from tondo.features.definitions.views import FeatureView
+from tondo.features.durations import HOUR, MINUTE, SECOND
+
+_LAKE_TIMING = CheckTiming(shortest=5 * SECOND, longest=MINUTE, timeout=10 * MINUTE)
+_EXTERNAL_TIMING = CheckTiming(shortest=MINUTE, longest=HOUR, timeout=10 * MINUTE)
+
+
+class FreshnessWatch:
+    """A periodic task. External tables may be slow or charge for reads, so they have their own."""
+
+    def __init__(self, platform: Platform) -> None:
+        publish = partial(publish_freshness, platform, running_since=platform.clock.now())
+        self._checks = (
+            BackgroundCheck(
+                partial(publish, lambda view: not _is_external(view)), platform.clock, _LAKE_TIMING
+            ),
+            BackgroundCheck(partial(publish, _is_external), platform.clock, _EXTERNAL_TIMING),
+        )
+
+    def __call__(self) -> bool:
+        """Starts the measurements that are due, beside the control loop."""
+        refresh(*self._checks, wait=0)
+        return False
+
+
+def _is_external(view: FeatureView) -> bool:
+    return any(source.at is not None for source in input_sources(view))

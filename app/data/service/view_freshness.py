@@ -1,0 +1,206 @@
+"""Measures how current the online views are, and publishes that for their readers."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from dataclasses import replace
+from functools import lru_cache
+from pathlib import Path
+
+import numpy as np
+import pyarrow.parquet as pq
+
+from tondo.app.catalog.kept_views import frozen_reason, superseded_views
+from tondo.app.catalog.view_versions import versions_in_use
+from tondo.app.errors import TondoError
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.freshness_file import edit_freshness, read_freshness
+from tondo.features.algebra.state import NEVER
+from tondo.features.algebra.view import to_micros_array
+from tondo.features.batch.queries import Ints
+from tondo.features.definitions.derivations import upstream_sources
+from tondo.features.definitions.joined import with_joined_sources
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView
+from tondo.features.derived.side_tables import locate_views
+from tondo.features.durations import FOREVER, MINUTE
+from tondo.features.offline.freshness import copy_caught_up_at
+from tondo.features.offline.lake import Lake, with_manifest_cache
+from tondo.features.offline.silences import extend_event_times, usual_silence
+from tondo.features.offline.training_set import load_training_set
+from tondo.features.online.freshness import LOAD_DELAY, ViewFreshness
+from tondo.features.online.scanning import probe, watermark
+from tondo.features.online.view_ids import view_id
+from tondo.features.outside.table import short_digest
+from tondo.features.system.files import atomic_write, unique_temp_path
+from tondo.training.gallery import ModelVersion
+
+_STREAM_TIMEOUT = MINUTE
+"""After this long without progress a stream is behind. Quiet ones report every 10–20 s."""
+
+
+def input_sources(view: FeatureView) -> list[Source]:
+    """Returns the sources whose rows reach a view, also through joins and derived tables."""
+    return [
+        s for each in with_joined_sources([view.source]) for s in (each, *upstream_sources(each))
+    ]
+
+
+def publish_freshness(
+    platform: Platform,
+    is_wanted: Callable[[FeatureView], bool],
+    *,
+    running_since: int = FOREVER,
+) -> None:
+    """Measures the wanted views. One whose store or table is out of reach keeps its last record.
+
+    The streams have had workers ``running_since`` then. Without any, no stream can be behind.
+    """
+    if not platform.has_online_store:
+        return
+    definitions, lake = platform.active_definitions(), with_manifest_cache(platform.lake())
+    library, readers = definitions.library, defaultdict[str, list[ModelVersion]](list)
+    with platform.catalog() as catalog, platform.gallery() as gallery:
+        versions = [version for _, version in versions_in_use(catalog, gallery)]
+    for version in versions:
+        for fingerprint in version.lineage.features.values():
+            readers[fingerprint].append(version)
+    applied = {view_id(view): view for view in library.views() if not view.source.is_open}
+    retained = {view_id(view): view for view in definitions.retained_views()}
+    trained = superseded_views(library, versions, platform.artifacts().path)
+    records = {}
+    for name, view in ({view_id(view): view for view in trained} | retained | applied).items():
+        is_frozen = name not in applied and (name not in retained or frozen_reason(view, library))
+        with suppress(TondoError):
+            if is_wanted(view) and (
+                record := measure_view(
+                    platform,
+                    lake,
+                    view,
+                    readers[view.fingerprint],
+                    is_frozen=bool(is_frozen),
+                    running_since=running_since,
+                )
+            ):
+                records[name] = view, record
+    with edit_freshness(platform.home) as published:
+        for name, (view, record) in records.items():
+            published[name] = with_loaded_files(view, record, published.get(name))
+
+
+def publish_load(platform: Platform, source: Source, *, bypassed_stream: bool = False) -> None:
+    """Measures the views that a source's new rows reach. A stream's heads lack rows from files."""
+    if not (published := read_freshness(platform.home)):
+        return
+    if bypassed_stream:
+        names = {*map(view_id, platform.active_definitions().views_for_source(source))}
+        with edit_freshness(platform.home) as views:
+            for name in (n for n in names & views.keys() if views[n].behind_since is None):
+                views[name] = replace(views[name], behind_since=platform.clock.now(), cause="rows")
+    publish_freshness(
+        platform,
+        lambda view: (
+            view_id(view) in published
+            and view.source.at is None
+            and any(each.name == source.name for each in input_sources(view))
+        ),
+    )
+
+
+def with_loaded_files(
+    view: FeatureView, record: ViewFreshness, old: ViewFreshness | None
+) -> ViewFreshness:
+    """Keeps what ``publish_load`` noted for a streamed view, until that is materialized."""
+    if (
+        view.source.stream
+        and old
+        and old.behind_since
+        and (old.cut, old.cause) == (record.cut, "rows")
+    ):
+        return replace(record, behind_since=old.behind_since, cause="rows")
+    return record
+
+
+def measure_view(
+    platform: Platform,
+    lake: Lake,
+    view: FeatureView,
+    readers: Collection[ModelVersion],
+    *,
+    is_frozen: bool = False,
+    running_since: int = FOREVER,
+) -> ViewFreshness | None:
+    """Returns how current a view is for these model versions, or None if it is not online."""
+    cells, now = probe(platform.online(), view_id(view)), platform.clock.now()
+    if (online := cells.version) is None:
+        return None
+    if is_frozen:
+        return ViewFreshness(online.cut, online.cut, "frozen")
+    (view,) = locate_views(lake, [view])
+    record = replace(measure_source(platform, lake, view.source, readers), cut=online.cut)
+    if not online.partitions:
+        time = copy_caught_up_at(lake, view.source, online.snapshot, online.cut, FOREVER)
+        return replace(record, behind_since=time if time < FOREVER else None)
+    newest = max(
+        filter(None, [record.newest, *(head.newest for head in cells.positions)]), default=now
+    )
+    time = watermark(online, cells.positions)
+    is_stalled = now - max(time, running_since) > _STREAM_TIMEOUT
+    return replace(
+        record,
+        behind_since=time if is_stalled else None,
+        cause="stream",
+        newest=newest if now - newest > LOAD_DELAY else None,  # or each event would change it
+    )
+
+
+def measure_source(
+    platform: Platform, lake: Lake, source: Source, readers: Collection[ModelVersion]
+) -> ViewFreshness:
+    """Returns the record of a view that has all rows of a source."""
+    if source.has_facts or not len(times := _event_times(platform, lake, source)):
+        return ViewFreshness(FOREVER)
+    silence, trained_silences = usual_silence(times), {}
+    for version in readers:
+        with suppress(TondoError, OSError):  # an imported version has no training set
+            period = _training_period(platform.home.training_sets / version.lineage.training_set)
+            trained_silences[version.digest] = usual_silence(times, period)
+    return ViewFreshness(
+        FOREVER, newest=int(times[-1]), silence=silence, trained_silences=trained_silences
+    )
+
+
+def forget_event_times(platform: Platform, source: Source) -> None:
+    """Makes the next measurement read all rows, which may have been replaced or filled in."""
+    _event_times_path(platform, source).unlink(missing_ok=True)
+
+
+def _event_times(platform: Platform, lake: Lake, source: Source) -> Ints:
+    path, old_times = _event_times_path(platform, source), np.zeros(0, np.int64)
+    with suppress(OSError, ValueError):
+        old_times = np.frombuffer(path.read_bytes(), np.int64)
+    times = extend_event_times(lake, source, old_times, platform.clock.now())
+    if not np.array_equal(times, old_times):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        with atomic_write(path, unique_temp_path(path)) as temp_path:
+            temp_path.write_bytes(times.tobytes())
+    return times
+
+
+def _event_times_path(platform: Platform, source: Source) -> Path:
+    name = short_digest([source.table, str(source.at), source.available_at])
+    return platform.home.run / "event-times" / name
+
+
+@lru_cache(16_384)
+def _training_period(folder: Path) -> tuple[int, int] | None:
+    """Returns the times of a training set's first and last rows."""
+    rows = load_training_set(folder)
+    first, last = rows.created_at, NEVER
+    with pq.ParquetFile(rows.spine) as file:
+        for batch in file.iter_batches(columns=[rows.time_column]):
+            times = to_micros_array(batch.column(0).drop_null())
+            first, last = int(times.min(initial=first)), int(times.max(initial=last))
+    return (first, min(last, rows.created_at)) if first <= last else None
