@@ -47,7 +47,7 @@ def serve(
         str | None,
         typer.Option(
             metavar="TIME",
-            help="Report stored features as stale after this long without an update. "
+            help="Report stored features as stale after at most this long without an update. "
             "Default: 1d for a file, 1h for a follower.",
         ),
     ] = None,

@@ -18,7 +18,7 @@ _MIN_PERIOD, _DEFAULT_PERIOD = 35 * DAY, 366 * DAY
 _MARGIN, _SMALL_SAMPLE_MARGIN = 1.5, 20
 """The next gap exceeds the longest of n with probability 1 / (n + 1), so few need more margin.
 
-With random arrivals, fewer than one gap in 400 exceeds the limit, whatever n is.
+With random arrivals and n of at least three, fewer than one gap in 100 exceeds the limit.
 """
 
 

@@ -97,7 +97,7 @@ def publish_load(platform: Platform, source: Source, *, bypassed_stream: bool = 
     if bypassed_stream:
         names = {*map(view_id, platform.active_definitions().views_for_source(source))}
         with edit_freshness(platform.home) as views:
-            for name in (n for n in names & views.keys() if views[n].behind_since is None):
+            for name in (n for n in names & views.keys() if views[n].cause != "rows"):
                 views[name] = replace(views[name], behind_since=platform.clock.now(), cause="rows")
     publish_freshness(
         platform,

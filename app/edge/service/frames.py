@@ -99,7 +99,7 @@ def _indexes_differ(a: Any, b: Any) -> bool:
     return is_pandas and len(a) > 1 and not a.index.equals(b.index)
 
 
-def _read_fields(rows: Any, fields: Sequence[Field], times: str) -> list[dict[str, Any]]:
+def _read_fields(rows: Any, fields: Sequence[Field], times: str = "") -> list[dict[str, Any]]:
     """Returns the fields of each row as JSON data, ignoring other columns."""
     frame = read_frame(rows)
     columns = {column.name: column for column in frame.columns}

@@ -24,12 +24,13 @@ def write_orders(folder: Path) -> None:
     amount = random.gamma(2.0, 20.0, 3_000).round(2)
     chance = np.where(country[customer] == "IT", 0.5, 0.1) + amount / 200
     days = np.sort(random.uniform(0, 200, 3_000))
+    start = datetime.now(UTC).replace(microsecond=0) - timedelta(days=200)
     orders = {
         "order_id": [f"o{number}" for number in range(3_000)],
         "customer_id": [f"c{number}" for number in customer],
         "amount": amount,
         "items": random.integers(1, 6, 3_000),
-        "ordered_at": [datetime(2026, 1, 1, tzinfo=UTC) + timedelta(days=day) for day in days],
+        "ordered_at": [start + timedelta(days=day) for day in days],
         "returned": random.random(3_000) < chance,
     }
     customers = {"customer_id": [f"c{number}" for number in range(200)], "country": country}

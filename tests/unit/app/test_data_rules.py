@@ -82,7 +82,9 @@ def test_a_champion_keeps_the_options_of_its_source(tmp_path):
     )
 
 
-@pytest.mark.parametrize(("since", "by_limit"), [(30, "stale"), (60, "none")], ids=["stalled", "late row"])
+@pytest.mark.parametrize(
+    ("since", "by_limit"), [(30, "stale"), (60, "none")], ids=["stalled", "late row"]
+)
 def test_values_are_as_old_as_the_rows_that_their_table_lacks(tmp_path, since, by_limit):
     shop = LineageShop(tmp_path, ("[v])", "[v], max_staleness=days(2))"))
     shop.train()
