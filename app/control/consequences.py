@@ -65,11 +65,6 @@ class ImpactAnalyzer:
                 "no event time: rows in the first load apply to all past timestamps, and later "
                 "rows apply from their arrival time",
             )
-        if isinstance(view, Source) and view.topic and view.lateness is not None:
-            return (
-                "lateness= includes the time that a message waits in the topic: to limit only the "
-                "producer's delay, compare kafka.time with the event time in expect=",
-            )
         if not isinstance(view, FeatureView):
             return ()
         location = str(view.source.at or view.source.table)

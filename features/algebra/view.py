@@ -157,10 +157,11 @@ def late_event_mask(events: pa.Table, source: Source) -> Mask:
     """Returns a mask of the events that exceed the source's allowed lateness."""
     if source.lateness is None:
         return np.zeros(events.num_rows, dtype=bool)
-    lateness_us = to_micros_array(events.column(source.available_at)) - to_micros_array(
-        events.column(source.event_time)
-    )
-    return np.asarray(lateness_us > source.lateness)
+    received_at = events.column(source.available_at)
+    for name in {*source.lateness_columns}.intersection(events.column_names):  # files have none
+        received_at = pc.coalesce(events.column(name), received_at)
+    delays = to_micros_array(received_at) - to_micros_array(events.column(source.event_time))
+    return np.asarray(delays > source.lateness)
 
 
 def duplicate_mask(events: pa.Table, source: Source) -> Mask | None:

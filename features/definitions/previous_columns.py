@@ -113,6 +113,7 @@ def chain_lifetime(view: FeatureView) -> int | None:
     limits = [
         node_within(n) or 0 for n in previous_nodes(*view.aggregations.values()) if n.args[1:]
     ]
-    if view.source.lateness is None or not limits or not all(limits):
+    # After an outage, a topic's punctual events can be of any age.
+    if view.source.lateness is None or view.source.topic or not limits or not all(limits):
         return None
     return max(limits) + int(view.source.lateness)

@@ -43,7 +43,11 @@ DEAD_LETTERS_SUFFIX = "_dead_letters"
 """The name suffix of the table that holds a source's rejected rows."""
 APPENDED_AT_COLUMN = "__appended_at"
 """The log append timestamp column, which is a streamed source's default ``available_at``."""
-_SYSTEM_COLUMNS = frozenset({APPENDED_AT_COLUMN, VALID_FROM_COLUMN, ARRIVAL_COLUMN})
+RECEIVED_AT_COLUMN = "__received_at"
+"""When the brokers had a topic's message, which decides if it is late. Null for other rows."""
+_SYSTEM_COLUMNS = frozenset(
+    {APPENDED_AT_COLUMN, RECEIVED_AT_COLUMN, VALID_FROM_COLUMN, ARRIVAL_COLUMN}
+)
 """Columns that Tondo adds, which input rows do not contain."""
 _EVENT_ONLY_OPTIONS = ("at", "stream", "event_id", "before_image", "lateness", "keep", "joins")
 
@@ -127,6 +131,7 @@ class Source(ByValue, SuggestsAttributes):
         sequence: A column that breaks ties between events with equal timestamps.
         event_id: The column or columns that identify an event. Duplicates count once.
         lateness: An event is late if ``available_at - event_time`` exceeds this duration (µs).
+            For a topic, the time at which the brokers had the message replaces ``available_at``.
         before_image: A bool column that is true for a row that retracts an earlier row, that is,
             the old row of an update or delete.
         keep: How long the lake retains rows after their event time (µs). None means forever.
@@ -550,6 +555,19 @@ class Source(ByValue, SuggestsAttributes):
         )
 
     @property
+    def lateness_columns(self) -> tuple[str, ...]:
+        """The columns that decide if a row is late, besides its event time and ``available_at``.
+
+        They are in ``columns`` but not in ``schema``, so they do not affect fingerprints.
+        """
+        return (RECEIVED_AT_COLUMN,) if self.topic and self.lateness is not None else ()
+
+    @property
+    def time_columns(self) -> tuple[str, ...]:
+        """The distinct columns that decide if a row is well-formed and on time."""
+        return tuple(dict.fromkeys((self.event_time, self.available_at, *self.lateness_columns)))
+
+    @property
     def id_columns(self) -> tuple[str, ...]:
         """The event id columns, or an empty tuple if ``event_id`` is not set."""
         return () if self.event_id is None else as_name_tuple(self.event_id)
@@ -597,7 +615,7 @@ class Source(ByValue, SuggestsAttributes):
             raise DefinitionError(
                 f"source {self.name!r} has no schema", f"Declare schema={{…}}, {hint}."
             )
-        return dict(self.schema)
+        return {**self.schema, **dict.fromkeys(self.lateness_columns, "time")}
 
     @property
     def is_open(self) -> bool:
@@ -633,12 +651,12 @@ class Source(ByValue, SuggestsAttributes):
         """Returns the columns that break ties between rows with the same event id, in order.
 
         For facts, they break ties between rows with the same key. Other sources without an event id
-        have none. All scalar columns are included, because a subset could leave ties. List columns
-        can be large, so they are included only if ``read`` contains one; otherwise the tie has no
-        effect.
+        need only ``lateness_columns``. All scalar columns are included, because a subset could
+        leave ties. List columns can be large, so they are included only if ``read`` contains one;
+        otherwise the tie has no effect.
         """
         if self.event_id is None and not self.has_facts:
-            return ()
+            return self.lateness_columns
         columns = sorted(self.columns.items())
         scalar_columns = [name for name, dtype in columns if "<" not in dtype]
         list_columns = [name for name, dtype in columns if is_list(dtype)]

@@ -73,7 +73,8 @@ def select_rows(rows: RowFiles, *, with_positions: bool = False) -> str:
     if rows.cut is not None:
         conditions.append(f"{available_at} <= {time_literal(rows.cut)}")
     if source.lateness is not None:
-        delay = f"epoch_us({available_at}) - epoch_us({event_time})"
+        received_at = column_list([*source.lateness_columns, source.available_at])
+        delay = f"epoch_us(coalesce({received_at})) - epoch_us({event_time})"
         conditions.append(f"{delay} <= {int(source.lateness)}")
     return f"SELECT * FROM (SELECT {columns} FROM ({scan})) WHERE {' AND '.join(conditions)}"
 

@@ -171,7 +171,7 @@ def settings_digest(source: Source, versions: Mapping[str, InputVersion]) -> str
         "lookback": lookback_of(source),
         "rules": {name: strip_metadata(to_data(rule)) for name, rule in rules.items()},
         "keeps_unexpected": bool(source.keeps_unexpected),
-        "inputs": {name: version.source.columns for name, version in versions.items()},
+        "inputs": {name: dict(version.source.schema or {}) for name, version in versions.items()},
     }
     return hashlib.sha256(to_canonical_json(data)).hexdigest()[:12]
 

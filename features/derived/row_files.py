@@ -9,6 +9,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from tondo.features.algebra.view import late_event_mask
 from tondo.features.derived.ranges import Ranges
 from tondo.features.derived.recomputation import RowFiles
 from tondo.features.offline.events import escape_name
@@ -52,8 +53,7 @@ def select_from(rows: pa.Table, selection: RowFiles) -> pa.Table:
     mask = range_mask(event_times, selection.ranges)
     if selection.cut is not None:
         mask &= available_times <= selection.cut
-    if source.lateness is not None:
-        mask &= available_times - event_times <= int(source.lateness)
+    mask &= ~late_event_mask(rows, source)
     return rows if mask.all() else rows.filter(mask)
 
 

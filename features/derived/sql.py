@@ -91,9 +91,14 @@ class SqlEngine:
         output: Mapping[str, Any] | None = None,
         shuffle: int | None = None,
     ) -> Any:
-        views = {name: select_rows(rows) for name, rows in inputs.items()}
+        views = {
+            name: f"SELECT {column_list(rows.source.schema or ())} FROM ({select_rows(rows)})"
+            for name, rows in inputs.items()
+        }
         for name, rows in () if shuffle is None else inputs.items():
-            views[name] += f" ORDER BY hash(hash({shuffle}, {column_list(rows.source.columns)}))"
+            views[name] += (
+                f" ORDER BY hash(hash({shuffle}, {column_list(rows.source.schema or ())}))"
+            )
         reserved = RESERVED.get()
         with TemporaryDirectory(prefix="tondo-sql-") as spill_folder:
             request = {

@@ -14,7 +14,7 @@ import pyarrow.parquet as pq
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import NotFound
-from tondo.features.offline.lake import Condition, Lake
+from tondo.features.offline.lake import Condition, Lake, add_lateness_columns
 from tondo.features.offline.shuffle.exchange import open_partition
 from tondo.features.outside.table import ExternalTable, open_external
 from tondo.features.reading.piece import row_ranges
@@ -244,6 +244,7 @@ def open_event_table(
     replaces that of a hybrid source.
     """
     table: LakeEvents | ExternalTable | HybridEvents
+    add_lateness_columns(source, lake)
     if source.is_hybrid:
         from tondo.features.offline.hybrid import events as hybrid
 

@@ -396,6 +396,16 @@ def source_table_spec(source: Source, buckets: int = DEFAULT_BUCKETS) -> TableSp
     return TableSpec(source.table, pa.schema(fields), key, buckets if key else 0, sort_columns)
 
 
+def add_lateness_columns(source: Source, lake: Lake) -> None:
+    """Adds ``lateness_columns`` to a table that release 1.0 created, which no apply would do."""
+    if source.lateness_columns and source.table in lake.tables():
+        from tondo.features.values.dtypes import to_arrow
+
+        spec = lake.describe(source.table).spec
+        for name in {*source.lateness_columns}.difference(spec.schema.names):
+            lake.create(replace(spec, schema=spec.schema.append(pa.field(name, to_arrow("time")))))
+
+
 def with_table_schema(source: Source, lake: Lake) -> Source:
     """Returns the source, using its table's schema if it does not declare one."""
     if source.schema is not None:

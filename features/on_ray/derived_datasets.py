@@ -55,7 +55,7 @@ class InputDatasource(ray.data.Datasource):  # type: ignore[misc]
                 BlockMetadata(
                     num_rows=None, size_bytes=sum(sizes[part]), exec_stats=None, input_files=None
                 ),
-                schema=arrow_schema(self._selection.source.columns),
+                schema=arrow_schema(self._selection.source.schema or {}),
             )
             for part in parts
         ]
@@ -69,12 +69,12 @@ def _row_group_sizes(location: str) -> list[tuple[int, int]]:
 
 
 def _read(selection: RowFiles, groups: Sequence[tuple[str, int]]) -> Iterator[pa.Table]:
-    columns = selection.source.columns
+    source = selection.source
     if not groups:
-        yield arrow_schema(columns).empty_table()
+        yield arrow_schema(source.schema or {}).empty_table()
     for path, group in groups:
-        for rows in read_row_groups(path, columns, [group]):
-            yield select_from(rows, selection)
+        for rows in read_row_groups(path, source.columns, [group]):
+            yield select_from(rows, selection).drop_columns([*source.lateness_columns])
 
 
 class OutputDatasink(ray.data.Datasink):  # type: ignore[misc]

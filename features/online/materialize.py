@@ -196,7 +196,7 @@ def _publish(view: FeatureView, store: OnlineStore, version: Version, summary: T
 def _count_file_only_events(view: FeatureView, lake: Lake, snapshot: int, cut: int) -> int:
     """Counts the events available at or after the cut (UTC µs) that were never streamed."""
     source = view.source
-    names = (source.event_time, source.available_at, *source.id_columns, OFFSET_COLUMN)
+    names = (*source.time_columns, *source.id_columns, OFFSET_COLUMN)
     columns = tuple(dict.fromkeys(names))
     cut_filter = [Condition(source.available_at, ">=", cut)]
 

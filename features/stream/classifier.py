@@ -210,7 +210,11 @@ class EventClassifier:
         future_reason = future_event_reason(source, self._future_tolerance)
         reasons |= dict.fromkeys(np.flatnonzero(is_future).tolist(), future_reason)
         if source.lateness is not None:
-            is_late = (append_times - times > source.lateness) & (outcomes == ACCEPTED)
+            received_times = append_times
+            for name in source.lateness_columns:
+                broker_times, is_known = _to_micros_and_mask(columns[name])
+                received_times = np.where(is_known, broker_times, received_times)
+            is_late = (received_times - times > source.lateness) & (outcomes == ACCEPTED)
             outcomes[is_late] = LATE
             reason = f"known more than {duration(source.lateness)} after {source.event_time}"
             reasons |= dict.fromkeys(np.flatnonzero(is_late).tolist(), reason)

@@ -24,7 +24,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY, FOREVER
 from tondo.features.errors import NotFound, TondoError, Unavailable
-from tondo.features.offline.lake import Lake
+from tondo.features.offline.lake import Lake, add_lateness_columns
 from tondo.features.online.function_use import event_functions
 from tondo.features.online.store import OnlineStore, Version
 from tondo.features.online.view_ids import view_id
@@ -101,6 +101,7 @@ class StreamProcessor:
         functions_in_background: bool = True,
         on_close: Callable[[], None] = lambda: None,
     ) -> None:
+        add_lateness_columns(source, lake)
         self._on_close = on_close
         self._lock = FairLock()
         self._source = source

@@ -241,7 +241,7 @@ def _to_records(
 
 
 def _columns(source: Source) -> list[str]:
-    return [*dict.fromkeys([*source.id_columns, source.event_time, source.available_at])]
+    return [*dict.fromkeys([*source.id_columns, *source.time_columns])]
 
 
 def _index_name(source: Source) -> str:

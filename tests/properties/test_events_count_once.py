@@ -5,21 +5,27 @@ import random
 from contextlib import closing, suppress
 from dataclasses import replace
 
+import pyarrow as pa
 import pytest
 
 import tondo.features as f
-from tests.support.features.hybrid_world import START, HybridWorld, event
-from tests.support.features.memory_topic import AT, SOURCE, Pipeline
+from tests.support.features.hybrid_world import KEYS, START, HybridWorld, event, totals
+from tests.support.features.memory_topic import AT, SOURCE, MemoryReader, Pipeline, Topic
+from tests.support.features.outside_tables import plan as service_plan
 from tondo.app.catalog.resources import StoredResource, resource_from_definition
 from tondo.app.control.plan import plan
 from tondo.features.batch.view_test import events_table
 from tondo.features.durations import HOUR, MINUTE, SECOND
 from tondo.features.errors import DefinitionError, Unavailable
+from tondo.features.offline.tables.table_scans import scan_source
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.request_events import create_view_reader
 from tondo.features.online.store import EntityCells, Version
 from tondo.features.stream.intake import assign_partitions
-from tondo.features.stream.topics.conversion import KafkaMessage
+from tondo.features.stream.topics.conversion import KafkaMessage, MessageConverter
+from tondo.features.stream.topics.decoding import decoder
+from tondo.features.stream.topics.feed import TopicFeed
+from tondo.features.stream.topics.history import TopicHistory
 from tondo.serving.inputs.degradation import compute_degradation
 
 SCHEMA = {"id": str, "k": str, "x": int, "t": "time"}
@@ -183,3 +189,64 @@ def test_debeziums_redeliveries_count_once_without_an_id(connector, seed):
     assert len(values) > len(changes)
     assert sorted(pipeline.events()) == sorted(n % 20 for n in range(len(changes)))
     assert (report["messages"], report["events"]) == (len(values), len(changes))
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize("event_id", [None, "id"])
+@pytest.mark.parametrize("seed", range(3))
+def test_an_outage_makes_no_message_late(tmp_path, seed, event_id):
+    """Only a producer's delay counts, and an event is available once Tondo has read it."""
+    options = {"event_time": "t", "schema": SCHEMA, "lateness": f.minutes(5), "event_id": event_id}
+    source = f.Source("s", table="lake.s", stream="kafka://b/s", **options)
+    rng, topic, messages, counted = random.Random(seed), Topic(1, False), [], []
+    topic.message = lambda _, offset: messages[offset]
+    with closing(HybridWorld(tmp_path, source, on_disk=seed != 1)) as world:
+
+        def start_feed():
+            history = TopicHistory(source, 0, world.lake, world.clock)
+            converter = MessageConverter(source, decoder(None))
+            return TopicFeed(world.log, 0, MemoryReader(topic), converter, history)
+
+        def produce(delay, is_backdated=False):
+            now = world.clock.now()
+            row = event(now - delay, rng.choice(KEYS), rng.randrange(100))
+            time, value = row["t"] if is_backdated else now, json.dumps(row).encode()
+            messages.append(KafkaMessage(0, len(messages), time, False, b"", value))
+            topic.produce("good", 1)
+            counted.extend([row] * (delay <= 5 * MINUTE))
+
+        feed = start_feed()
+        feed.step()
+        feed.step()
+        world.materialize()
+        for _ in range(6):
+            known = totals(counted)
+            produce(HOUR, is_backdated=True)  # the feed has seen the topic without it
+            feed.step()
+            for _ in range(2):
+                produce(rng.choice([0, 4 * MINUTE, 6 * MINUTE]))
+                if event_id and rng.random() < 0.5:
+                    messages.append(messages[-1]._replace(offset=len(messages)))
+                    topic.produce("good", 1)
+                world.clock.advance(rng.choice([SECOND, HOUR]))
+            outage_end, feed = world.clock.now(), rng.choice([feed, start_feed()])
+            for _ in range(3):
+                feed.step()
+            world.send()
+            if rng.random() < 0.5:
+                world.materialize()
+            assert world.online() == world.offline() == totals(counted)
+            assert world.offline(outage_end) == known
+        snapshot = world.lake.describe("lake.s").snapshot
+        rows = pa.concat_tables(scan_source(source, world.lake, snapshot).tables())
+        assert (rows.num_rows, rows.column_names) == (len(counted), [*SCHEMA, "__appended_at"])
+
+
+def test_a_topics_table_without_receive_times_keeps_its_meaning(tmp_path):
+    """Release 1.0 had no such column, and judged rows by their append time."""
+    old = f.Source("s", table="lake.s", stream="s", event_time="t", schema=SCHEMA)
+    with closing(HybridWorld(tmp_path, old, on_disk=True)) as world:
+        world.send(punctual := event(START), event(START - HOUR))
+        source = replace(old, stream="kafka://b/s", lateness=f.minutes(5))
+        world.plan = service_plan(replace(world.view, source=source))
+        assert world.offline() == totals([punctual])

@@ -83,7 +83,7 @@ class Script:
 
     def expected(self, state, time):
         (boundary, stored), source = state, self.world.source
-        events = [each | {"known": each["t"]} for each in stored if each["t"] < boundary]
+        events = [each | {"known": self._known(each)} for each in stored if each["t"] < boundary]
         events += [each for each in self.streamed if each["t"] >= boundary]
         counted, last_seen = [], {}
         for each in sorted(events, key=lambda each: each["known"]):
@@ -92,6 +92,13 @@ class Script:
                 counted.append(each)
             last_seen[each["id"]] = each["known"]
         return totals([each for each in counted if each["known"] < time])
+
+    def _known(self, row):
+        """A row is known when its event first arrived, if the table did not cover it by then."""
+        names = ("id", "t") if self.world.source.event_id else ("id", "t", "k", "x")
+        copies = [each for each in self.streamed if all(each[n] == row[n] for n in names)]
+        is_late = copies and copies[0]["was_served"] and copies[0]["known"] > row["t"] + MINUTE / 6
+        return copies[0]["known"] if is_late else row["t"]
 
     def _find_boundary(self):
         if self.world.source.boundary == "until":
@@ -121,7 +128,9 @@ class Script:
             if source.duplicates_within:
                 copies = [other for other in copies if other["known"] == now]
             if not (source.event_id and copies):
-                self.streamed.append(each | {"known": now})
+                self.streamed.append(
+                    each | {"known": now, "was_served": each["t"] >= self._boundary}
+                )
         self.world.send(*events)
 
 

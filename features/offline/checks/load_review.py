@@ -269,7 +269,7 @@ def read_on_time_rows(
     read: LoadReader, source: Source, columns: Sequence[str]
 ) -> Iterator[pa.Table]:
     """Reads ``columns`` and the time columns, skipping malformed and late rows."""
-    time_columns = (source.event_time, source.available_at)
+    time_columns = source.time_columns
     return (
         on_time_events(rows, source) for rows in read([*dict.fromkeys([*columns, *time_columns])])
     )

@@ -6,7 +6,8 @@ It is a mark of the lake table that has the streamed events, so one snapshot id 
 from __future__ import annotations
 
 import hashlib
-from dataclasses import dataclass, field
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 
 import orjson
@@ -22,6 +23,7 @@ START = -719_162 * DAY
 """The start of the year 1 (UTC µs), which is the boundary of an empty table."""
 OVERLAP = 7 * DAY
 """How far before the boundary streamed events are kept, and compared with the table."""
+_MAX_MOVES = 50
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +36,7 @@ class Boundary:
         hole: The start of a recent period that the table lacks although it has later ones.
         longest_pause: The longest time (µs) between the table's recent events.
         recorded_at: When the table was read, in UTC µs.
+        moves: The ``recorded_at`` and ``time`` of the first boundary and of the recent ones.
     """
 
     time: int
@@ -42,6 +45,16 @@ class Boundary:
     hole: int | None = field(default=None, compare=False)
     longest_pause: int = field(default=0, compare=False)
     recorded_at: int = field(default=0, compare=False)
+    moves: Sequence[Sequence[int]] = field(default=(), compare=False, repr=False)
+
+    def after(self, previous: Boundary | None) -> Boundary:
+        """Returns this boundary with the moves that led to it."""
+        moves = [*(previous.moves or [(previous.recorded_at, previous.time)])] if previous else []
+        if not moves or moves[-1][1] != self.time:
+            moves.append((self.recorded_at, self.time))
+        # By then, expiry has used the older ones.
+        recent = [move for move in moves[1:] if move[0] >= self.recorded_at - 2 * OVERLAP]
+        return replace(self, moves=[moves[0], *recent[-_MAX_MOVES:]])
 
 
 def boundary_key(source: Source) -> str:

@@ -10,11 +10,13 @@ from typing import cast
 
 import orjson
 import pyarrow as pa
+import pyarrow.compute as pc
 
-from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Source
+from tondo.features.definitions.sources import APPENDED_AT_COLUMN, RECEIVED_AT_COLUMN, Source
 from tondo.features.durations import DAY
 from tondo.features.errors import Conflict, NotFound
 from tondo.features.offline.events import LakeEvents
+from tondo.features.offline.hybrid.arrivals import LateArrivals, read_late_arrivals
 from tondo.features.offline.hybrid.boundary import (
     OVERLAP,
     START,
@@ -26,46 +28,62 @@ from tondo.features.offline.hybrid.boundary import (
     streamed_from,
 )
 from tondo.features.offline.hybrid.completeness import EventCounts, infer_boundary, longest_pause
-from tondo.features.offline.lake import Condition, Lake, source_table_spec
+from tondo.features.offline.lake import Condition, Lake, filter_rows, source_table_spec
 from tondo.features.offline.tables.added_rows import AddedRows, snapshot_rows
 from tondo.features.offline.tables.maintenance import MaintainedLake
 from tondo.features.outside.changes import Changes, ReadSnapshot, UnknownChanges
 from tondo.features.outside.places import Query
 from tondo.features.outside.table import open_external
+from tondo.features.values.dtypes import as_dtype
 
 
 @dataclass(frozen=True, slots=True)
 class ExternalSelection:
     """Translates a read of a hybrid source into one of its external table.
 
-    That has no append times, so its rows are available from their event time.
+    That has no append times, so its rows are available from their event time, unless they are
+    among the ``late`` ones.
     """
 
     event_time: str
     schema: pa.Schema
     conditions: Sequence[Condition]
+    late: LateArrivals | None = None
 
     @property
     def columns(self) -> list[str]:
         """The columns to read from the external table."""
-        return [*dict.fromkeys(map(self._name, self.schema.names))]
+        names = map(self._name, self.schema.names)
+        return [*dict.fromkeys([*names, *(self.late.columns if self.late else ())])]
 
     @property
     def where(self) -> list[Condition]:
-        """The conditions for the external table."""
-        return [replace(each, column=self._name(each.column)) for each in self.conditions]
+        """The conditions for the external table, which may select more rows."""
+        return [*map(self._translate, self.conditions)]
 
     def convert(self, rows: pa.Table) -> pa.Table:
         """Gives external rows the columns and types of streamed ones."""
-        columns = [rows[self._name(each.name)].cast(each.type) for each in self.schema]
-        return pa.Table.from_arrays(columns, schema=self.schema)
+        columns = {name: rows[self._name(name)] for name in self.schema.names}
+        if self.late:
+            event_times = as_dtype(rows[self.event_time], "time")
+            columns[APPENDED_AT_COLUMN] = pc.coalesce(self.late.find(rows), event_times)
+            conditions = [each for each in self.conditions if each.column == APPENDED_AT_COLUMN]
+            rows = filter_rows(pa.table(columns), conditions)
+            columns = {name: rows[name] for name in self.schema.names}
+        arrays = [columns[each.name].cast(each.type) for each in self.schema]
+        return pa.Table.from_arrays(arrays, schema=self.schema)
 
     def read(self, read_external: ReadSnapshot) -> Iterator[pa.Table]:
         """Yields the converted rows."""
         return map(self.convert, read_external(self.columns, self.where))
 
+    def _translate(self, condition: Condition) -> Condition:
+        if self.late and condition.column == APPENDED_AT_COLUMN and ">" in condition.operator:
+            condition = replace(condition, value=condition.value - self.late.max_delay)
+        return replace(condition, column=self._name(condition.column))
+
     def _name(self, column: str) -> str:
-        return self.event_time if column == APPENDED_AT_COLUMN else column
+        return self.event_time if column in (APPENDED_AT_COLUMN, RECEIVED_AT_COLUMN) else column
 
 
 class HybridEvents:
@@ -107,7 +125,8 @@ class HybridEvents:
                 f"events that the stream of source {source.name!r} cannot replace",
                 "Wait for the job that writes the table, or restore its rows.",
             )
-        return lake.append(source.table, [], summary={key: orjson.dumps(boundary).decode()})
+        mark = orjson.dumps(boundary.after(previous)).decode()
+        return lake.append(source.table, [], summary={key: mark})
 
     def as_of(self, timestamp: int) -> int:
         """Returns the snapshot that was current at ``timestamp``. Raises NotFound if none was."""
@@ -152,14 +171,22 @@ class HybridEvents:
             return self.streamed.pieces(0, columns)
         boundary = self.boundary(snapshot)
         read_external = partial(self.external.pieces, boundary.snapshot)
-        return self._read(snapshot, boundary.time, read_external, columns, where)
+        return self._read(snapshot, boundary, read_external, columns, where)
 
     def select_external(
-        self, end: int, columns: Sequence[str], where: Sequence[Condition] = ()
+        self,
+        snapshot: int,
+        boundary: Boundary,
+        columns: Sequence[str],
+        where: Sequence[Condition] = (),
     ) -> ExternalSelection:
-        """Returns how to read the external table's events before ``end`` (UTC µs)."""
+        """Returns how to read the external table's events before a snapshot's boundary."""
         time, schema = self._source.event_time, self.streamed.scan(0, columns).schema
-        return ExternalSelection(time, schema, [*where, Condition(time, "<", end)])
+        conditions, late = [*where, Condition(time, "<", boundary.time)], None
+        if APPENDED_AT_COLUMN in (*columns, *(each.column for each in where)):
+            period = [each for each in conditions if each.column == time]
+            late = read_late_arrivals(self._source, self.streamed, snapshot, boundary, period)
+        return ExternalSelection(time, schema, conditions, late)
 
     def since(self, start: int) -> Condition:
         """Returns the condition for events from ``start`` (UTC µs) on."""
@@ -195,14 +222,14 @@ class HybridEvents:
         if streamed_rows != str(snapshot_rows(self._lake, source.table, old)):
             raise UnknownChanges(f"rows were erased from table {source.table}")
         low, high = sorted((first.time, second.time))
-        selection = self.select_external(low, columns, where)
+        selection = self.select_external(new, replace(second, time=low), columns, where)
         external = self.external.changes(
             first.snapshot, second.snapshot, bookmark, selection.columns, selection.where
         )
         with ExitStack() as pins:  # the caller pins both snapshots
             recent = [*where, self.since(high)]
             streamed = AddedRows(self._lake, source.table, columns, recent, pins).changes(old, new)
-        before = partial(self._read, old, first.time, external.before)
+        before = partial(self._read, old, first, external.before)
         passed = [*where, self.since(low), Condition(source.event_time, "<", high)]
 
         def removed() -> Iterator[pa.Table]:
@@ -220,12 +247,12 @@ class HybridEvents:
     def _read(
         self,
         snapshot: int,
-        time: int,
+        boundary: Boundary,
         read_external: ReadSnapshot,
         columns: Sequence[str],
         where: Sequence[Condition],
     ) -> Iterator[pa.Table]:
-        selection = self.select_external(time, columns, where)
+        time, selection = boundary.time, self.select_external(snapshot, boundary, columns, where)
         starts = (
             each.value
             for each in selection.where

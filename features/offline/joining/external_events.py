@@ -119,6 +119,7 @@ def _narrow_by_ids(
     task: ExternalCopyTask, views: Sequence[ViewPlan], span: TimeSpan
 ) -> ExternalCopyTask:
     used = {n for v in views for n in (*v.view.columns_read(v.aggregations), *v.matching_columns)}
+    used.update(task.source.lateness_columns)
     has_start = any(each.operator == ">=" for each in task.where)
     return replace(
         task,

@@ -50,13 +50,12 @@ class DuplicateChecker:
         self._seen_times = _SeenRows(table, [source.event_time], hash_words=1)
         # A row from a file and one from the stream differ in when they became available. Without
         # an id they still count twice.
-        self._rows = _SeenRows(
-            table, [*(source.columns if source.event_id else source.given_columns)]
-        )
+        columns = [name for name in source.columns if name not in source.lateness_columns]
+        self._rows = _SeenRows(table, columns if source.event_id else [*source.given_columns])
         has_availability_column = source.available_at != source.event_time
         content_columns = [
             name
-            for name in source.columns
+            for name in columns
             if not (has_availability_column and name == source.available_at)
         ]
         self._seen_contents = _SeenRows(table, content_columns)
@@ -322,9 +321,7 @@ class _SeenIds(_SeenRows):
 
     def _read_stored_rows(self, files: Sequence[int]) -> Iterator[pa.Table]:
         source = self._table.source
-        columns = dict.fromkeys(
-            [*self._columns, source.event_time, source.available_at, OFFSET_COLUMN]
-        )
+        columns = dict.fromkeys([*self._columns, *source.time_columns, OFFSET_COLUMN])
         return (
             self._keep(on_time_events(rows, source)) for rows in self._table.read(files, [*columns])
         )

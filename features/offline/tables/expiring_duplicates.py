@@ -45,8 +45,8 @@ def remove_duplicates_of_expiring(lake: IcebergLake, source: Source, cutoff: int
     def identities(rows: pa.Table) -> pa.Array:
         return composite_ids([*typed_columns(rows, source, names).values()])
 
-    is_kept = [Condition(time, ">=", cutoff)]
-    if not len(survivors := on_time_events(with_ids(ids, names, is_kept), source)):
+    is_kept, time_names = [Condition(time, ">=", cutoff)], [*names, *source.lateness_columns]
+    if not len(survivors := on_time_events(with_ids(ids, time_names, is_kept), source)):
         return 0
     copies = with_ids(event_ids(survivors, source), source.deciding_columns(()), ())
     candidates = identities(survivors)

@@ -91,8 +91,10 @@ def scan_source(
     ``where`` applies after deduplication, so a copy does not count if it excludes the original.
     """
     schema = pa.schema([(name, to_arrow(dtype)) for name, dtype in source.columns.items()])
-    result = _select_columns(f"source {source.name!r}", schema, columns)
-    names = [*result.names, source.event_time, source.available_at, *(c.column for c in where)]
+    result = _select_columns(
+        f"source {source.name!r}", _project(schema, source.schema or ()), columns
+    )
+    names = [*result.names, *source.time_columns, *(c.column for c in where)]
     pushdown = where
     if source.id_columns:
         names += source.deciding_columns(result.names)
@@ -180,7 +182,7 @@ def _hybrid_parts(
 ) -> list[ScanPart]:
     events = HybridEvents(source, lake)
     boundary = events.boundary(snapshot)
-    selection = events.select_external(boundary.time, schema.names, where)
+    selection = events.select_external(snapshot, boundary, schema.names, where)
     parts = [
         ScanPart(partial(selection.read, partial(table.pieces, boundary.snapshot)), rows)
         for table, rows in events.external.split(boundary.snapshot, selection.where, PART_ROWS)

@@ -136,7 +136,8 @@ class _Shuffle:
     @property
     def event_columns(self) -> Sequence[str] | None:
         """The columns that cells depend on. Ties between facts are broken by all columns."""
-        return None if self.view.source.has_facts else without_event_ids(self.view).columns_read()
+        source, columns = self.view.source, without_event_ids(self.view).columns_read()
+        return None if source.has_facts else (*columns, *source.lateness_columns)
 
     @property
     def first_rows(self) -> Ints:

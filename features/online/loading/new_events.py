@@ -132,7 +132,7 @@ class NewEvents:
             return events
         # The earliest copy of an event wins, so only a backfilled copy can displace a stored one.
         backfills = filter_rows(repeats, self._before_base)
-        key_columns = dict.fromkeys((*source.id_columns, source.event_time, source.available_at))
+        key_columns = dict.fromkeys((*source.id_columns, *source.time_columns))
         columns = self._columns if backfills.num_rows else tuple(key_columns)
         counted_events = on_time_events(
             self._find_stored(repeats, columns, self._before_base), source

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from itertools import compress
 from typing import Any
 
-from tondo.features.definitions.sources import APPENDED_AT_COLUMN
+from tondo.features.definitions.sources import APPENDED_AT_COLUMN, RECEIVED_AT_COLUMN
 from tondo.features.reading.json_rows import column_values
 from tondo.features.reading.table import with_keys
 from tondo.features.stream.classifier import ACCEPTED, LATE, OUTCOME_FIELD, PROBLEM_FIELD
@@ -40,6 +40,8 @@ class MessageAccounting:
     def __init__(self, converter: MessageConverter, history: TopicHistory) -> None:
         self._conversion, self._history, self._source = converter, history, history.source
         self.changes = RecentChanges()
+        self.caught_up_at = 0
+        """A time (UTC µs) at which the topic had none of the messages that are still unread."""
 
     def convert(
         self, messages: Sequence[KafkaMessage], *, is_history: bool, is_replay: bool = False
@@ -54,6 +56,10 @@ class MessageAccounting:
             if change and not is_replay and self.changes.is_redelivered(change, message):
                 images.clear()
         self._drop_erased_rows(messages, rows_by_message)
+        if source.lateness_columns and not is_history:
+            self._add_receive_times(
+                messages, rows_by_message, 0 if is_replay else self.caught_up_at
+            )
         has_limits = source.lateness is not None or source.available_at != APPENDED_AT_COLUMN
         # The two images of an update are judged separately later, and cannot be replayed alone.
         if source.before_image is None and (has_limits or source.expect is not None):
@@ -206,6 +212,15 @@ class MessageAccounting:
         if not cursor.misfits:
             cursor.first_misfit = dead_letter_number
         cursor.misfits += 1
+
+    def _add_receive_times(
+        self, messages: Sequence[KafkaMessage], rows_by_message: list[list[Row]], earliest: int
+    ) -> None:
+        """Records when the brokers had each message. A producer's own timestamp can be any time."""
+        now = self._history.clock.now()
+        for message, rows in zip(messages, rows_by_message, strict=True):
+            for row in rows if message.time > 0 else ():
+                row[RECEIVED_AT_COLUMN] = min(max(message.time, earliest), now)
 
     def _drop_erased_rows(
         self, messages: Sequence[KafkaMessage], rows_by_message: list[list[Row]]

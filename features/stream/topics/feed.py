@@ -15,6 +15,7 @@ from copy import deepcopy
 from dataclasses import asdict, replace
 from typing import Any, Protocol
 
+from tondo.features.durations import SECOND
 from tondo.features.errors import Conflict, Unavailable
 from tondo.features.stream.classifier import POSITIONS_FIELD, PROBLEM_FIELD
 from tondo.features.stream.log import EventLog
@@ -101,6 +102,7 @@ class TopicFeed:
                 else:
                     self._replay_from(start_number)
                 return 0
+            read_at = self._history.clock.now()
             messages = self._reader.read(_BATCH_SIZE, _POLL_TIMEOUT_S)
             if self._has_topic_changed(is_idle=not messages):  # they may be from another topic
                 self._connect()
@@ -112,7 +114,11 @@ class TopicFeed:
                 self._copy(self._buffered_messages, {}, ends_history=True)
                 if not self._is_connected:
                     return 0
-            return self._copy(messages, self._reader.reached())
+            row_count = self._copy(messages, self._reader.reached())
+            if self._has_caught_up():
+                # A dead connection looks like an idle topic until the next check.
+                self._accounting.caught_up_at = read_at - int(_CHECK_INTERVAL_S * SECOND)
+            return row_count
 
     def replay(self, first: int = 0) -> dict[str, Any]:
         """Retries the dead letters in the lake, starting at sequence number ``first``.
@@ -279,6 +285,11 @@ class TopicFeed:
             raise Conflict("another process has copied messages into this partition", "Try again.")
         self._progress = progress
 
+    def _has_caught_up(self) -> bool:
+        """Whether no message has followed the end that the reader last saw in each partition."""
+        ends, positions = self._reader.reached(), self._progress.positions
+        return self._reader.is_at_end() and all(positions[p] <= end for p, end in ends.items())
+
     def _has_topic_changed(self, *, is_idle: bool) -> bool:
         """Returns whether the topic was recreated or its partition count changed."""
         now = time.monotonic()
@@ -297,6 +308,7 @@ class TopicFeed:
         offsets.require_continuity(self._source, progress, self._topic_info[0])
         start_positions, changes = progress.positions, self._accounting.changes
         changes.restart(len(start_positions))
+        self._accounting.caught_up_at = 0  # the connection may have been dead for a while
         for partition, cursor in progress.cursors.items():
             if cursor.last and cursor.last[0] >= (first_offset := offset_ranges[partition][0]):
                 start_positions[partition] = max(first_offset, cursor.last[0] - changes.lookback)

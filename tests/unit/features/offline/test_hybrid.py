@@ -29,9 +29,10 @@ from tondo.features.online.recomputing.boundaries import served_boundaries
 def create(tmp_path):
     with ExitStack() as worlds:
 
-        def create(kind="parquet", extra=(), **options):
+        def create(kind="parquet", extra=(), on_disk=False, **options):
             table = CHANGING_TABLES[kind](tmp_path / "table", SCHEMA)
-            world = HybridWorld(tmp_path, hybrid_source(table.at, **options), extra=extra)
+            source = hybrid_source(table.at, **options)
+            world = HybridWorld(tmp_path, source, extra=extra, on_disk=on_disk)
             return worlds.enter_context(closing(world)), table
 
         yield create
@@ -84,6 +85,30 @@ def test_a_served_snapshot_expires_once_its_rows_are_gone(create, kind):
     table.delete("id", history[0]["id"])
     table.expire()
     assert not is_readable()
+
+
+@pytest.mark.parametrize("event_id", [None, "id"])
+def test_a_late_event_keeps_its_arrival_in_the_table_and_after_expiry(create, event_id):
+    world, table = create(boundary="until", event_id=event_id, on_disk=event_id is None)
+    table.append(rows(history := days(-1, 0), START))
+    world.materialize()
+    events = stream(world, days(0, 1))
+    world.send(late := event(START + HOUR, "b"), history[0])
+    arrival = world.clock.now()
+
+    def check():
+        assert world.offline(arrival - 1) == totals(history + events[:4])
+        assert world.offline(arrival) == totals([*history, *events[:4], late])
+        assert world.online() == totals([*history, *events, late])
+
+    check()
+    events += stream(world, days(1, 10)[::4])
+    table.append(rows([*events, late], START + 9 * DAY))
+    world.materialize()
+    check()
+    assert expire_replaced_events(world.source, world.lake, FOREVER) == 4 + 1 + 1
+    assert expire_replaced_events(world.source, world.lake, FOREVER) == 0
+    check()
 
 
 def test_previous_skips_a_late_event_that_the_table_has(create):

@@ -340,10 +340,11 @@ def test_losses_around_a_recreated_topic_are_counted():
 
 
 def test_a_run_of_late_messages_raises_an_alert():
-    """An outage alone can cause it."""
+    """Their timestamps claim to be older than the last time that the topic was empty."""
     pipeline = Pipeline(source=replace(SOURCE, lateness=days(1)))
-    pipeline.topic.produce("good", 100)
     pipeline.clock.advance(days(2))
+    pipeline.drain()
+    pipeline.topic.produce("good", 100)
     assert "consecutive messages were late" in pipeline.drain().report()["alert"]
 
 
