@@ -10,11 +10,10 @@ from tondo.app.errors import BadInput
 from tondo.features.durations import (
     CALENDAR_SPAN,
     DAY,
-    HOUR,
     MILLISECOND,
-    MINUTE,
     SECOND,
     is_duration,
+    parse_length,
 )
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -23,10 +22,8 @@ _DATE_PATTERN = re.compile(r"([0-9]{4}-[0-9]{2}-[0-9]{2})Z?")
 _UTC_DATE_PATTERN = re.compile(r"^([0-9]{4}-[0-9]{2}-[0-9]{2})Z$")
 _INTEGER_PATTERN = re.compile(r"-?[0-9]{1,20}")
 _DURATION_HINT = "Use a duration such as 7d, 6h, 30min, 90s or 250ms."
-_DURATION_PATTERN = re.compile(r"([0-9]{1,18})\s*(ms|s|m|min|h|d)")
 _PLAUSIBLE_TIMESTAMPS = range(10**15, 4 * 10**15)
 """The years 2001 to 2096, in µs."""
-_DURATION_UNITS = {"ms": MILLISECOND, "s": SECOND, "m": MINUTE, "min": MINUTE, "h": HOUR, "d": DAY}
 
 
 def format_time(timestamp: int) -> str:
@@ -149,9 +146,8 @@ def parse_duration(text: str) -> int:
 
 def parse_duration_or_zero(text: str) -> int:
     """Parses a duration such as ``7d`` into µs, allowing zero (``0s``)."""
-    match = _DURATION_PATTERN.fullmatch(text.strip())
-    if match is None:
+    if (micros := parse_length(text)) is None:
         raise BadInput(f"invalid duration {text!r}", _DURATION_HINT)
-    if (micros := int(match[1]) * _DURATION_UNITS[match[2]]) > CALENDAR_SPAN:
+    if micros > CALENDAR_SPAN:
         raise BadInput(f"invalid duration {text!r}: must not exceed 10,000 years", _DURATION_HINT)
     return micros

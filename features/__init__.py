@@ -8,6 +8,7 @@ TYPE_CHECKING = False  # importing `typing` would take longer than this module
 if TYPE_CHECKING:
     from tondo.features.definitions.derivations import RayData, Select
     from tondo.features.definitions.expectations import Expect
+    from tondo.features.definitions.horizon import Horizon, forecast_time
     from tondo.features.definitions.labels import Label
     from tondo.features.definitions.library import Library, resolve
     from tondo.features.definitions.plan import ServicePlan
@@ -83,6 +84,7 @@ __all__ = [
     "FeatureError",
     "FeatureService",
     "FeatureView",
+    "Horizon",
     "Iceberg",
     "Label",
     "Library",
@@ -115,6 +117,7 @@ __all__ = [
     "dot",
     "events",
     "first",
+    "forecast_time",
     "function",
     "geo_distance",
     "greatest",
@@ -172,6 +175,7 @@ if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
             "language.functions.choices": "coalesce greatest least",
             "language.functions.lists": "concat_list",
             "language.functions.numbers": "atan2",
+            "definitions.horizon": "Horizon forecast_time",
             "definitions.labels": "Label",
             "definitions.library": "Library resolve",
             "outside.places": "Delta Iceberg Orc Parquet Query",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import operator
+import re
 from collections.abc import Callable
 from datetime import date, timedelta
 from functools import cache
@@ -22,6 +23,8 @@ CALENDAR_SPAN = 3_652_059 * DAY
 """The maximum duration, which spans the years 1 to 9999."""
 _MIN_TIMESTAMP = 10**14
 """A number at least this large (1973 in µs) is treated as a timestamp in sums."""
+_LENGTH_PATTERN = re.compile(r"([0-9]{1,18})\s*(ms|s|m|min|h|d)")
+_UNITS = {"ms": MILLISECOND, "s": SECOND, "m": MINUTE, "min": MINUTE, "h": HOUR, "d": DAY}
 
 _Operation = Callable[[Any, Any], Any]
 
@@ -355,6 +358,12 @@ def _register_with_yaml() -> None:
             dumper.add_representer(
                 kind, lambda representer, value: representer.represent_data(to_plain_number(value))
             )
+
+
+def parse_length(text: str) -> int | None:
+    """Parses a duration such as ``7d`` into µs. Returns None for any other text."""
+    match = _LENGTH_PATTERN.fullmatch(text.strip())
+    return int(match[1]) * _UNITS[match[2]] if match else None
 
 
 def duration(us: int) -> str:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from tondo.features.durations import MINUTE
 from tondo.serving.errors import Unavailable
-from tondo.serving.inputs.plan import format_rfc3339
+from tondo.serving.inputs.fields import format_rfc3339
 
 _CLOCK_TOLERANCE = 5 * MINUTE
 

@@ -38,6 +38,13 @@ def exact_object_schema(**properties: Schema) -> Schema:
     return _object_schema(properties, required=list(properties))
 
 
+_EVENT_ID_DESCRIPTION = "The id of the request's event, so that it counts once if already stored."
+_OPTIONAL_FIELDS = {
+    "horizon": "How far ahead to forecast, such as 7d. Defaults to the longest horizon.",
+    "forecast_time": "The time to forecast, instead of a horizon.",
+}
+
+
 def type_schema(dtype: str) -> Schema:
     """Returns the JSON schema for a feature type."""
     if dtype.startswith("list<"):
@@ -63,6 +70,8 @@ def native_request_schema(shape: RequestShape | None = None) -> Schema:
             required_sections,
         )
         time_property = {"at": _DATE_TIME} if shape.replay else {}
+    if shape is None or shape.forecast:
+        time_property["horizons"] = {"type": "array", "items": _STRING, "minItems": 1}
     rows = {"type": "array", "items": row, "minItems": 1, "maxItems": MAX_ROWS}
     single_row_schema = {**row, "properties": {**row["properties"], **time_property}}
     return {"anyOf": [single_row_schema, _object_schema({"rows": rows, **time_property}, ["rows"])]}
@@ -82,7 +91,7 @@ def predict_request_schema(model: LoadedModel | None = None) -> Schema:
 def _fields_schema(fields: Sequence[Field]) -> Schema:
     properties = {field.name: type_schema(field.dtype) for field in fields}
     for name in (field.name for field in fields if field.is_optional):
-        description = "The id of the request's event, so that it counts once if already stored."
+        description = _OPTIONAL_FIELDS.get(name, _EVENT_ID_DESCRIPTION)
         properties[name] = {**properties[name], "description": description}
     return _object_schema(properties, _required_names(fields))
 
@@ -164,6 +173,8 @@ def prediction_schema(output_spec: Answer | None = None, item_dtype: str = "") -
             "degradation": _DEGRADATION_SCHEMA,
             "request_id": _STRING,
             **({"predicted_classes": _CLASSES_SCHEMA} if has_classes else {}),
+            "made_at": _DATE_TIME,
+            "forecast_times": {"type": "array", "items": type_schema("time")},
             **_PROVENANCE_PROPERTY,
             **(
                 _PARTS_PROPERTY if output_spec is None else {}

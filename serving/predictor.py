@@ -251,7 +251,8 @@ class Predictor:
         self._log.record(
             PredictionEntry(request_id, version, shape, rows, now, score_result, latency_us)
         )
-        return {**_build_response(version, score_result, request_id), "parts": run.versions}
+        response = _build_response(version, score_result, request_id)
+        return {**response, **run.response_times(), "parts": run.versions}
 
     def scores(
         self, name: str, model: LoadedModel, matrix: NDArray[np.float32]
@@ -390,9 +391,12 @@ class Predictor:
         explain = explain and (explain is True or explain(model.plan))
         if explain and arm != SHADOW:
             self._count_read(model.plan, now)
-        return _build_response(
+        response = _build_response(
             version, score_result, request_id, model.plan if explain else None, query_time
         )
+        if shape.grid or shape.forecast:
+            response |= shape.response_times(rows, query_time)
+        return response
 
     def _count_read(self, plan: RequestShape, now: int) -> None:
         if self.reads is not None:
@@ -447,9 +451,12 @@ class Predictor:
         explain = version.arm != CONSTANT_ARM and explain and (explain is True or explain(plan))
         if explain:
             self._count_read(plan, now)
-        return _build_response(
+        response = _build_response(
             version, score_result, request_id, plan if explain else None, fallback.q
         )
+        if plan.grid or plan.forecast:
+            response |= plan.response_times(fallback.rows, fallback.q)
+        return response
 
     def features(
         self, name: str, body: object, request_id: str, *, explain: bool = False

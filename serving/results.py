@@ -49,6 +49,7 @@ class ServedProvenance(TypedDict):
 class PredictionResponse(TypedDict):
     """One prediction per row, with ``provenance`` if it was requested and ``parts`` for a chain.
 
+    A forecast has the time at which it was ``made_at``, and each row's time in ``forecast_times``.
     For a request with ``k``, the rows are the ``items``, best first.
     """
 
@@ -58,5 +59,7 @@ class PredictionResponse(TypedDict):
     degradation: PredictionDegradation
     request_id: str
     predicted_classes: NotRequired[list[str | None]]
+    made_at: NotRequired[str]
+    forecast_times: NotRequired[list[str | None]]
     provenance: NotRequired[list[dict[str, ServedProvenance]]]
     parts: NotRequired[dict[str, AnsweringModel]]

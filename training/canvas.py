@@ -501,6 +501,11 @@ class CanvasModel:
                 f"{self.family} splits its rows by time, but its spine has no time column",
                 "Set the timestamp column with Spine(time=…), or use a RandomSplit.",
             )
+        if self.spine.horizon and self.answer_kind in ("ranking", "retrieval", "text"):
+            raise DefinitionError(
+                f"{self.family}: a forecast predicts numbers, probabilities or classes",
+                "Remove horizon= from the spine.",
+            )
         if self.answer_kind == "ranking" and not self.group_columns:
             raise DefinitionError(
                 f"{self.family} is a ranking model, but its spine has no group column",

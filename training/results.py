@@ -49,6 +49,7 @@ class ModelInputs(TypedDict, total=False):
     learned_until: int
     refit: ModelRefit
     population: Population
+    horizon: dict[str, Any]  # a forecast's Horizon, as stored in its package
     definition: dict[str, str]
     described: dict[str, Any]  # the definition as a ModelFamily stores it, before any --set
     bundle: str  # the digest of the applied code, if the version was trained from that

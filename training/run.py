@@ -515,8 +515,8 @@ def _build_draft(
         framework=package.manifest.framework,
         runtime=package.manifest.parity.served,
         inputs={
-            "entities": dict(plan.key_columns),
-            "request": dict(plan.request_columns),
+            "entities": plan.required_columns[0],
+            "request": plan.required_columns[1],
             "features": [column.name for column in dataset.columns],
             **(ModelInputs(label=inputs.label) if inputs.label else ModelInputs()),
             **(ModelInputs(definition=definition) if definition else ModelInputs()),

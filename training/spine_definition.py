@@ -9,6 +9,7 @@ from typing import Any
 
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.definitions.hints import reject_frame
+from tondo.features.definitions.horizon import Horizon
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.periods import Period, validate_time
 from tondo.features.definitions.sources import Source
@@ -27,6 +28,8 @@ from tondo.training.package.python_functions import reject_functions
 _SCHEDULE_OPTIONS = ("every", "active_within", "anchor", "zone")
 _DELAY_OPTIONS = ("label_delay", "label_known_at", "complete_until")
 TIMING_OPTIONS = (*_SCHEDULE_OPTIONS, "on_grid", *_DELAY_OPTIONS)
+MADE_AT = "__made_at"
+"""The column with the time at which a forecast's row is made."""
 
 
 def window_column(name: str) -> str:
@@ -67,6 +70,8 @@ class Spine:
             ``label_delay``, defaults to the table's last row.
         weight: A column or an expression that says how much each row counts, in training and in
             every metric. It is not a model input.
+        horizon: Makes the model a forecast. A row's time is then the time that it is for, and its
+            features are those of the earlier time at which it is made.
     """
 
     table: str | Source
@@ -85,6 +90,7 @@ class Spine:
     label_known_at: str = ""
     complete_until: date | str | int | None = None
     weight: Expr | str | None = None
+    horizon: Horizon | None = None
 
     def __post_init__(self) -> None:
         reject_frame("Spine", "table", self.table)
@@ -104,6 +110,13 @@ class Spine:
         has_events = isinstance(self.table, Source) and not self.table.has_facts
         if (self.has_delay or has_events) and self.time == ARRIVAL_COLUMN:
             self._set_default_time(context)
+        if self.horizon and (
+            self.time == ARRIVAL_COLUMN or self.every or self.served or self.group
+        ):
+            raise DefinitionError(
+                f"{context}: horizon= needs a time column, and excludes every=, served= and group=",
+                "Use the rows of a series, as in Spine(sales, label='units', horizon=…).",
+            )
 
     def _reject_aggregations(self) -> None:
         for label in self.label.values() if isinstance(self.label, Mapping) else [self.label]:
@@ -187,6 +200,11 @@ class Spine:
     def place(self) -> str:
         """The name of the lake table, or the location of the external table."""
         return self.table if isinstance(self.table, str) else self.table.table
+
+    @property
+    def as_of(self) -> str:
+        """The column with the time as of which a row's features are read."""
+        return MADE_AT if self.horizon else self.time
 
     @property
     def weight_expression(self) -> Expr | None:

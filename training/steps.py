@@ -165,7 +165,7 @@ def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Pack
         context.folder / "package",
         PackageContent(
             family=model.family,
-            plan=replace(dataset.plan, grid=scoring_grid(model)),
+            plan=replace(dataset.plan, grid=scoring_grid(model), horizon=model.spine.horizon),
             columns=dataset.columns,
             model=fitted.model,
             objective=model.objective,

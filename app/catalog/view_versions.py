@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from typing import cast
 
 from tondo.app.catalog.deployment_status import progress_from_status
 from tondo.app.catalog.experiment_status import has_stopped, stored_experiment_state
@@ -20,6 +21,7 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.errors import NotFound
 from tondo.features.definitions.grid import Grid
 from tondo.features.definitions.library import Library
+from tondo.features.definitions.serial import from_data
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureService, FeatureView, RequestView
 from tondo.training.gallery import Gallery, ModelVersion, having
@@ -81,6 +83,8 @@ def versions_in_use(catalog: Catalog, gallery: Gallery) -> Iterator[tuple[str, M
 
 def version_grid(version: ModelVersion) -> Grid | None:
     """Returns the grid on which a version is scored, without opening its package."""
+    if horizon := version.inputs.get("horizon"):
+        return cast("Grid | None", from_data(horizon).grid)
     population = version.inputs.get("population")
     if population is None or not population.get("on_grid"):
         return None

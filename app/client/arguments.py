@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from math import isnan
@@ -223,6 +223,12 @@ def format_duration_arg(duration: DurationLike | None) -> str | None:
             f"{duration_us} µs is not a whole number of milliseconds", "Round the duration."
         )
     return f"{duration_us // MILLISECOND}ms"
+
+
+def format_durations_arg(durations: DurationLike | Sequence[DurationLike]) -> list[str | None]:
+    """Formats a list of durations, or a single one."""
+    is_single = isinstance(durations, str) or not isinstance(durations, Iterable)
+    return [*map(format_duration_arg, [durations] if is_single else durations)]
 
 
 class WrongType(BadInput, TypeError):

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Literal, cast, overload
 
-from tondo.app.client.arguments import to_json_row
+from tondo.app.client.arguments import DurationLike, format_durations_arg, to_json_row
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import as_result
 from tondo.app.client.lazy_operations import lazy_operations
@@ -123,6 +123,7 @@ class DeploymentMethods(OperationClient):
         *,
         request: Mapping[str, Any] | None = None,
         k: int | None = None,
+        horizons: Sequence[DurationLike] = (),
         explain: bool = False,
     ) -> PredictionResponse:
         """Returns one online prediction, with the model version and degradation level.
@@ -133,12 +134,15 @@ class DeploymentMethods(OperationClient):
             request: The values of the request fields, if the model has any.
             k: The number of items to recommend, for a model with candidates. The result then
                 has ``items``, best first, and their scores.
+            horizons: How far ahead to forecast, such as ``["1d", "7d"]``. The result has a
+                prediction for each, and its time in ``forecast_times``.
             explain: Whether to include where each feature value came from.
         """
         body = {
             "entities": to_json_row("entities", entities),
             "request": to_json_row("request", request),
             **({} if k is None else to_json_row("arguments", {"k": k})),
+            **({"horizons": format_durations_arg(horizons)} if horizons else {}),
         }
         return self.predict_raw(model, body, explain=explain)
 

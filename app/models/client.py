@@ -160,6 +160,7 @@ class ModelMethods(OperationClient):
     ) -> pa.Table:
         """Runs batch prediction, using the feature values as of each row's ``time``.
 
+        For a forecast, that is the time that the row is for, and ``made_at`` is added.
         For a two-tower model, set ``part`` to "query" or "item" to get that tower's embeddings.
         Without ``rows``, a model with ``Spine(every=…)`` scores all entities that are active
         ``at`` a time, which defaults to now, or to the end of older data.

@@ -76,7 +76,8 @@ def fingerprint_data(definition: Any) -> Any:
     if isinstance(definition, FeatureView):
         data["source"] = _source_data(definition)
     if isinstance(definition, ServicePlan):
-        data.pop("grid", None)  # it chooses the times, not the values at a time
+        for name in ("grid", "horizon"):  # they choose the times, not the values at a time
+            data.pop(name, None)
         for view_data, plan in zip(data["views"], definition.views, strict=True):
             view_data["view"] = fingerprint_data(plan.view)
     return data

@@ -8,12 +8,15 @@ from typing import TYPE_CHECKING
 from tondo.features.durations import Duration
 
 if TYPE_CHECKING:
-    from tondo.features.definitions.periods import Times
+    from tondo.features.definitions.periods import Period, Times
+
+_RECENT: dict[Grid, tuple[int, int, int]] = {}
+"""The last result of each grid's ``around``, which requests need again and again."""
 
 
 @dataclass(frozen=True, slots=True)
 class Grid:
-    """The times of a ``Spine`` with ``every``, which is in µs or in months. Times are in UTC µs."""
+    """Times (UTC µs) that are ``every`` µs or months apart, as for a ``Spine`` or ``Horizon``."""
 
     every: int | str
     anchor: int | None = None
@@ -21,23 +24,44 @@ class Grid:
 
     def around(self, time: int) -> tuple[int, int, int]:
         """Returns the latest grid time that is not after ``time``, between its two neighbors."""
-        times = self._times(time, time)
-        index = int(times.searchsorted(time, side="right"))
-        return int(times[index - 2]), int(times[index - 1]), int(times[index])
+        recent = _RECENT.get(self)
+        if recent is None or not recent[1] <= time < recent[2]:
+            times = self._times(time, time)
+            index = int(times.searchsorted(time, side="right"))
+            recent = _RECENT[self] = int(times[index - 2]), int(times[index - 1]), int(times[index])
+        return recent
 
     def floor(self, time: int) -> int:
         """Returns the latest grid time that is not after ``time``."""
         return self.around(time)[1]
 
-    def floor_all(self, times: Times) -> Times:
-        """Applies ``floor`` to at least one time."""
-        grid = self._times(int(times.min()), int(times.max()))
-        return grid[grid.searchsorted(times, side="right") - 1]
+    def floor_all(self, times: Times, shift: int | Times = 0) -> Times:
+        """Applies ``floor`` to at least one time, and then moves by ``shift`` steps."""
+        if self._period.is_fixed:  # listing the minutes of years would be slow
+            step = self._period.elapsed
+            return times - (times - self.floor(0)) % step + shift * step
+        extra_steps = abs(shift) if isinstance(shift, int) else int(abs(shift).max())
+        grid = self._times(int(times.min()), int(times.max()), extra_steps)
+        return grid[grid.searchsorted(times, side="right") - 1 + shift]
 
-    def _times(self, first: int, last: int) -> Times:
+    def following(self, time: int, count: int) -> list[int]:
+        """Returns the first ``count`` grid times from ``time`` on."""
+        times = self._times(time, time, count)
+        return [*map(int, times[times >= time][:count])]
+
+    @property
+    def _every(self) -> int | str:
+        return self.every if isinstance(self.every, str) else Duration(self.every)
+
+    @property
+    def _period(self) -> Period:
         from tondo.features.definitions.periods import Period
+
+        return Period.of(self._every, zone=self.zone)
+
+    def _times(self, first: int, last: int, extra_steps: int = 0) -> Times:
         from tondo.features.labels.schedule import Schedule
 
-        every = self.every if isinstance(self.every, str) else Duration(self.every)
-        margin = 3 * Period.of(every).longest
-        return Schedule(every, None, self.anchor, self.zone).times(first - margin, last + margin)
+        margin = (3 + extra_steps) * self._period.longest
+        schedule = Schedule(self._every, None, self.anchor, self.zone)
+        return schedule.times(first - margin, last + margin)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.features.definitions.computed import Computed
 from tondo.features.definitions.grid import Grid
+from tondo.features.definitions.horizon import FORECAST_TIME, Horizon
 from tondo.features.definitions.key_mappings import (
     is_computed_column,
 )
@@ -173,7 +174,8 @@ class ServicePlan(Computed):
     requests but not used by any view in the plan. Likewise, ``computed_keys`` includes the keys
     of views that were pruned, because requests still have their fields, and ``unread_fields``
     and ``unread_ids`` the fields of pruned ``including_request()`` features. A model's plan has a
-    ``grid`` if its features are read as of the latest of those times.
+    ``grid`` if its features are read as of the latest of those times, and a ``horizon`` if it is a
+    forecast, whose rows then have ``forecast_time``.
 
     ``delay`` is the service's ``lag``: an event counts that long after it became available.
     ``lag`` moves the time as of which aggregations are read, but not ``query_time()``. Labels use
@@ -195,6 +197,7 @@ class ServicePlan(Computed):
     unread_ids: Mapping[str, DType] = field(default_factory=FrozenMap)
     grid: Grid | None = None
     delay: int = 0
+    horizon: Horizon | None = None
 
     def keys_of(self, role: str) -> list[ComputedKey]:
         """Returns the parts of a role's key that are computed."""
@@ -223,9 +226,20 @@ class ServicePlan(Computed):
     def request_columns(self) -> dict[str, DType]:
         """The request fields that a request or spine must have, with their types."""
         fields = {n: t for plan in self.requests for n, t in plan.view.request.items()}
+        if self.horizon:
+            fields[FORECAST_TIME] = "time"
         for key in self.computed_keys:
             fields |= {n: t for n, t in key.fields.items() if n not in self.key_columns}
         return fields | {n: t for n, t in self.event_fields.items() if n not in self.key_columns}
+
+    @property
+    def required_columns(self) -> tuple[dict[str, DType], dict[str, DType]]:
+        """The keys and the fields that callers must send. A forecast chooses its own time."""
+        keys, fields = (
+            {n: t for n, t in columns.items() if not (self.horizon and n == FORECAST_TIME)}
+            for columns in (self.key_columns, self.request_columns)
+        )
+        return keys, fields
 
     @property
     def event_fields(self) -> dict[str, DType]:

@@ -8,6 +8,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.definitions.fingerprint import matches_fingerprint
+from tondo.features.definitions.horizon import FORECAST_TIME
 from tondo.features.definitions.key_fields import infer_key_fields
 from tondo.features.definitions.key_mappings import (
     check_key_type,
@@ -299,7 +300,7 @@ def _build_request_plans(
 def _build_computed_keys(members: ServiceMembers, plan: ServicePlan) -> Iterator[ComputedKey]:
     """Types the roles' key expressions, given a plan that is complete except for them."""
     types = {f"@{ref}": dtype for ref, dtype in _all_dtypes(plan.views, plan.requests).items()}
-    types |= plan.key_columns | plan.request_columns
+    types |= {FORECAST_TIME: "time"} | plan.key_columns | plan.request_columns
     for role, member in members.by_role.items():
         if not isinstance(member, ViewRole):
             continue

@@ -16,6 +16,7 @@ import orjson
 from tondo.features.definitions.derivations import CapturedFunction, RayData, Select
 from tondo.features.definitions.expectations import Expect
 from tondo.features.definitions.grid import Grid
+from tondo.features.definitions.horizon import Horizon
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.plan import (
     ComputedKey,
@@ -45,7 +46,7 @@ from tondo.features.values.frozen import FrozenMap
 
 _OPTIONAL_FIELDS = frozenset(
     {"times", "dates", "decimal", "encoding", "at", "topic", "expect", "joins", "unread"}
-    | {"change_column", "delay", "grid", "unread_fields", "unread_ids"}
+    | {"change_column", "delay", "grid", "horizon", "unread_fields", "unread_ids"}
     | {"sheet", "units", "read_as", "optional", "unique", "duplicates_within", "boundary"}
 )
 """Fields that are only stored if set, so that older definitions keep their stored form."""
@@ -59,7 +60,7 @@ _SCALAR_MAP_FIELDS = ("defaults", "read_as")
 """Mappings whose values are plain data instead of definitions."""
 _DURATION_FIELDS = frozenset(
     {"duplicates_within", "fresh", "keep", "lag", "lateness", "max_staleness", "ttl"}
-    | {"lookback", "time_limit", "after", "wait", "within", "boundary"}
+    | {"lookback", "time_limit", "after", "wait", "within", "boundary", "ahead", "step", "shortest"}
 )
 """Fields stored as µs. They are restored as durations, since a bare number would be rejected."""
 
@@ -215,6 +216,7 @@ _FORMS_BY_TYPE: dict[type, _StoredForm] = {
     Expect: _build_stored_form("expect", Expect, "rows"),
     DurationLit: _build_stored_form("lit", DurationLit),
     Grid: _build_stored_form("grid", Grid),
+    Horizon: _build_stored_form("horizon", Horizon),
     Label: _build_stored_form("label", Label, "on"),
     Lit: _build_stored_form("lit", Lit),
     OutputFeature: _build_stored_form("output", OutputFeature),

@@ -14,6 +14,7 @@ from tondo.features.definitions.computed import Computed
 from tondo.features.definitions.creations import record_creation
 from tondo.features.definitions.facts import check_fact_view
 from tondo.features.definitions.hints import SuggestsAttributes, reject_frame
+from tondo.features.definitions.horizon import FORECAST_TIME
 from tondo.features.definitions.key_mappings import (
     KeyMapping,
     check_key_type,
@@ -402,6 +403,10 @@ class RequestView(Computed, SuggestsAttributes):
             validate_column_name(context, n): dtype_of(kind) for n, kind in self.request.items()
         }
         features = _validate_features(self.name, self.features)
+        if any(
+            FORECAST_TIME in each.names() for each in features.values() if isinstance(each, Expr)
+        ):
+            fields.setdefault(FORECAST_TIME, "time")
         set_fields(
             self, request=FrozenMap(fields), features=features, tags=as_name_tuple(self.tags)
         )

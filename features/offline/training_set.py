@@ -72,6 +72,7 @@ class TrainingSet:
         created_at: The creation time, in UTC µs.
         erased: Whether rows or source events were erased, which prevents a rebuild.
         tzdata: The time zone database version, if a feature uses ``in_zone``.
+        as_of: The column at whose times the features were joined, if it is not ``time_column``.
     """
 
     id: str
@@ -89,6 +90,12 @@ class TrainingSet:
     splits: Mapping[str, Split] = field(default_factory=dict)
     erased: bool = False
     tzdata: str | None = None
+    as_of: str = ""
+
+    @property
+    def join_column(self) -> str:
+        """The column at whose times the features were joined."""
+        return self.as_of or self.time_column
 
     @property
     def path(self) -> Path:
@@ -129,14 +136,16 @@ def build_training_set(
     join: Join | None = None,
     clock: Clock | None = None,
     spine_snapshots: Mapping[str, int] | None = None,
+    as_of: str = "",
 ) -> TrainingSet:
     """Builds a training set from a spine and stores it atomically in ``folder/<id>``.
 
     If a training set with the same plan, spine and snapshots exists, returns that one. Otherwise,
     views that a recent set has for the same rows and snapshots are copied instead of joined.
     ``spine_snapshots`` are those that the spine was computed from. They are recorded, and features
-    of the same tables read them too.
+    of the same tables read them too. Features are joined at the column ``as_of``, if that is given.
     """
+    as_of = as_of or time_column
     snapshots = {**resolve_snapshots(plan, lake), **(spine_snapshots or {})}
     with staging_folder(Path(folder)) as staging_dir:
         parts = spine_parts(spine, plan, time_column)
@@ -151,6 +160,8 @@ def build_training_set(
             "snapshots": snapshots,
             "splits": {name: serialize_split(split) for name, split in (splits or {}).items()},
         }
+        if as_of != time_column:
+            record["as_of"] = as_of
         if uses_zones(record["plan"]):
             record["tzdata"] = TZDATA_VERSION
         # An erasure changes the rows of an external table, but not its snapshot.
@@ -161,9 +172,7 @@ def build_training_set(
         destination = Path(folder).absolute() / training_set_id
         if destination.is_dir():
             return load_training_set(destination)
-        job = PartialJoin(
-            plan, staging_dir / SPINE_FILE, time_column, inclusive, snapshots, erased_at
-        )
+        job = PartialJoin(plan, staging_dir / SPINE_FILE, as_of, inclusive, snapshots, erased_at)
         rows, bad_values = job.run(
             join or create_local_join(lake),
             staging_dir / DATA_FILE,
@@ -290,7 +299,7 @@ def rebuild_training_set(training_set: TrainingSet, out: str | Path, join: Join)
             from_data(training_set.plan),
             training_set.spine,
             path,
-            time_column=training_set.time_column,
+            time_column=training_set.join_column,
             inclusive=training_set.inclusive,
             snapshots=training_set.snapshots,
         )

@@ -7,6 +7,7 @@ from json import JSONDecodeError
 from operator import itemgetter
 from typing import NamedTuple
 
+from tondo.features.definitions.horizon import HORIZON_FIELD
 from tondo.features.errors import BadInput
 from tondo.features.reading import json_text
 from tondo.serving.errors import TooLarge
@@ -14,7 +15,7 @@ from tondo.serving.inputs.fields import parse_time, suggest_names
 
 MAX_BODY = 16 * 1024 * 1024
 MAX_ROWS = 10_000
-_TOP_LEVEL_KEYS = ("entities", "request", "rows", "at", "k")
+_TOP_LEVEL_KEYS = ("entities", "request", "rows", "at", "k", "horizons")
 _ROW_KEYS = ("entities", "request")
 _EMPTY_OBJECT: Mapping[str, object] = {}
 K_HINT = 'Send one JSON request for each user: {"entities": {…}, "request": {…}, "k": 10}.'
@@ -63,6 +64,9 @@ def read_request(body: object) -> Request:
         return body
     if type(body) is not dict:
         raise BadInput("the body must be a JSON object", _FORMAT_HINT)
+    if "horizons" in body:
+        request = read_request({name: each for name, each in body.items() if name != "horizons"})
+        return request._replace(rows=_for_each_horizon(request.rows, body["horizons"]))
     timestamp = parse_time(body["at"], '"at"') if "at" in body else None
     if "rows" in body:
         if "k" in body:
@@ -82,13 +86,26 @@ def read_k(body: object) -> int:
     return k
 
 
+def _for_each_horizon(rows: tuple[Row, ...], horizons: object) -> tuple[Row, ...]:
+    if type(horizons) is not list or not horizons:
+        raise BadInput('"horizons" must be a non-empty list', 'Send "horizons": ["1d", "7d"].')
+    _check_row_count(len(rows) * len(horizons))
+    return tuple(
+        Row(row.entities, {**row.request, HORIZON_FIELD: each}) for row in rows for each in horizons
+    )
+
+
+def _check_row_count(count: int) -> None:
+    if count > MAX_ROWS:
+        raise TooLarge(
+            f"the request is too large: {count} rows", f"Send at most {MAX_ROWS} at a time."
+        )
+
+
 def _parse_rows(rows: object) -> tuple[Row, ...]:
     if type(rows) is not list or not rows:
         raise BadInput('"rows" must be a non-empty list', _FORMAT_HINT)
-    if len(rows) > MAX_ROWS:
-        raise TooLarge(
-            f"the request is too large: {len(rows)} rows", f"Send at most {MAX_ROWS} at a time."
-        )
+    _check_row_count(len(rows))
     if {*map(type, rows)} == {dict} and {*map(tuple, rows)} == {_ROW_KEYS}:
         entities, request = zip(*map(itemgetter(*_ROW_KEYS), rows), strict=True)
         if {*map(type, entities), *map(type, request)} == {dict}:

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 from tondo.features.online import Served
 from tondo.features.online.blocks import ServedBlock
-from tondo.serving.inputs.plan import format_rfc3339
+from tondo.serving.inputs.fields import format_rfc3339
 from tondo.serving.results import PredictionDegradation
 
 _LEVEL_BY_PROBLEM = {"stale": 1, "ambiguous": 1, "default": 2, "missing": 2, "snapshot": 3}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from difflib import get_close_matches
 
 from tondo.features.errors import BadInput
@@ -102,6 +102,11 @@ def parse_time(text: object, label: str = "time") -> int:
     return (
         since_epoch.days * 86_400 + since_epoch.seconds
     ) * _MICROS_PER_SECOND + since_epoch.microseconds
+
+
+def format_rfc3339(timestamp: int) -> str:
+    """Formats UTC µs as RFC 3339."""
+    return (EPOCH + timedelta(microseconds=timestamp)).isoformat()
 
 
 _MAX_CANDIDATES = 200

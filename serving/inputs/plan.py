@@ -4,22 +4,28 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import timedelta
+from functools import partial
+from typing import Any
 
 from tondo.features.compiled import native
+from tondo.features.definitions.grid import Grid
+from tondo.features.definitions.horizon import FORECAST_TIME, HORIZON_FIELD
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput
 from tondo.features.online import Served
 from tondo.serving.inputs.body import MAX_ROWS, Request, Row, read_request
 from tondo.serving.inputs.fields import (
-    EPOCH,
     Field,
     compile_field,
+    format_rfc3339,
     parse_time,
     read_fields,
 )
+from tondo.serving.inputs.forecasts import ForecastTimes
 from tondo.serving.results import ServedPosition, ServedProvenance
+
+_FORECAST_FIELDS = (FORECAST_TIME, HORIZON_FIELD)
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +34,7 @@ class RequestShape:
 
     ``shared`` lists entity keys that are also request fields, and may be sent as either or both.
     In the shape for requests with ``k``, ``filled`` lists the inputs that the candidates provide.
+    A forecast's rows get their ``forecast_time`` from ``forecast``.
     """
 
     service: str
@@ -41,6 +48,8 @@ class RequestShape:
     shared: tuple[Field, ...] = ()
     views: tuple[str, ...] = field(default=(), compare=False)
     filled: tuple[str, ...] = ()
+    forecast: ForecastTimes | None = field(default=None, compare=False)
+    grid: Grid | None = None
     _program: tuple[object, ...] = field(init=False, compare=False, repr=False)
 
     def __post_init__(self) -> None:
@@ -49,6 +58,11 @@ class RequestShape:
 
     def read(self, body: object, now: int) -> tuple[list[dict[str, object]], int]:
         """Returns the checked rows and the query time of a JSON body or a ``Request``."""
+        if self.forecast:
+            request = read_request(body)
+            rows, time = self.rows(request), self.time(request, now)
+            self.forecast.fill(rows, time)
+            return rows, time
         if type(body) is dict and native and (rows := native.request_rows(self._program, body)):
             if "at" not in body:
                 return rows, now
@@ -74,6 +88,14 @@ class RequestShape:
                 'Remove "at", or define the service with clock="replay" and train a new version.',
             )
         return request.at
+
+    def response_times(self, rows: Sequence[Mapping[str, Any]], time: int) -> dict[str, object]:
+        """Returns when predictions on a grid or for a horizon are made, and what they are for."""
+        made_at = self.grid.floor(time) if self.grid else time
+        times: dict[str, object] = {"made_at": format_rfc3339(made_at)}
+        if self.forecast:
+            times["forecast_times"] = [format_rfc3339(row[FORECAST_TIME]) for row in rows]
+        return times
 
     def named(self, values: Sequence[object]) -> dict[str, object]:
         """Maps column names to feature values, formatting timestamps as RFC 3339."""
@@ -123,33 +145,33 @@ def request_shape(plan: ServicePlan) -> RequestShape:
     keys = plan.key_columns
     fields = {name: t for name, t in plan.request_columns.items() if name not in keys}
     ids = (compile_field(n, t, is_optional=True) for n, t in plan.optional_columns.items())
+    if plan.horizon:
+        fields[HORIZON_FIELD] = "str"
+    compile_fields = partial(_compile_fields, optional=_FORECAST_FIELDS if plan.horizon else ())
     return RequestShape(
         service=plan.name,
-        keys=_compile_fields(keys),
-        fields=(*_compile_fields(fields), *ids),
+        keys=compile_fields(keys),
+        fields=(*compile_fields(fields), *ids),
+        forecast=plan.horizon and ForecastTimes(plan.horizon),
+        grid=plan.grid,
         outputs=tuple(output.column for output in plan.outputs),
         dtypes=tuple(output.dtype for output in plan.outputs),
         roles=tuple(output.view for output in plan.outputs),
         times=frozenset(i for i, output in enumerate(plan.outputs) if output.dtype == "time"),
         replay=plan.clock == "replay",
         views=tuple(dict.fromkeys(each.view.name for each in plan.views)),
-        shared=_compile_fields(
+        shared=compile_fields(
             {name: t for name, t in keys.items() if name in plan.request_columns}
         ),
     )
 
 
-def _compile_fields(types: Mapping[str, str]) -> tuple[Field, ...]:
-    return tuple(compile_field(name, dtype) for name, dtype in types.items())
+def _compile_fields(types: Mapping[str, str], optional: Sequence[str]) -> tuple[Field, ...]:
+    return tuple(compile_field(n, dtype, is_optional=n in optional) for n, dtype in types.items())
 
 
 def _format_if_time(value: object) -> object:
     return format_rfc3339(value) if isinstance(value, int) else value
-
-
-def format_rfc3339(timestamp: int) -> str:
-    """Formats UTC µs as RFC 3339."""
-    return (EPOCH + timedelta(microseconds=timestamp)).isoformat()
 
 
 _UNKNOWN_TIER = (None, None)

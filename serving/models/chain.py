@@ -97,6 +97,8 @@ class ChainRun:
     answers: list[dict[str, Any]] = field(init=False)
     versions: dict[str, AnsweringModel] = field(default_factory=dict)
     degradations: dict[str, PredictionDegradation] = field(default_factory=dict)
+    made_at: str = ""
+    forecast_times: dict[int, str] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         if self.request.k:
@@ -127,6 +129,9 @@ class ChainRun:
         """Records a part's response."""
         for index, prediction in zip(indexes, response["predictions"], strict=True):
             self.answers[index][part.name] = prediction
+        if "forecast_times" in response:
+            self.made_at = response["made_at"]
+            self.forecast_times |= zip(indexes, response["forecast_times"], strict=True)
         self.versions[part.name] = response["model"]
         if response["degradation"]["level"]:
             self.degradations[part.name] = response["degradation"]
@@ -134,6 +139,11 @@ class ChainRun:
     def predictions(self) -> list[Any]:
         """Returns the chain's prediction for each row."""
         return [self._combine_outputs(outputs) for outputs in self.answers]
+
+    def response_times(self) -> dict[str, object]:
+        """Returns the times of each row's last part that is a forecast, if there is one."""
+        times = [*map(self.forecast_times.get, range(len(self.answers)))]
+        return {"made_at": self.made_at, "forecast_times": times} if self.made_at else {}
 
     def degradation(self) -> Degradation:
         """Returns the worst degradation of any part, naming features ``part.feature``."""

@@ -148,6 +148,7 @@ class ReplicaLoader:
         sample = package.warm(runtime)
         shape, reader = self._get_online_features(package.plan)
         manifest = package.manifest
+        shares_calls = manifest.parity.served in _TREE_RUNTIMES and not shape.forecast
         loaded_model = LoadedModel(
             RespondingVersion(manifest.family, desired.version, answers=manifest.answer.dtype),
             desired.digest,
@@ -164,7 +165,7 @@ class ReplicaLoader:
             kinds=column_kinds(package.plan, manifest.columns) if package.has_own_code else {},
             trouble=runtime.health_warning,
             check=partial(runtime.check, sample),
-            read_ready=reader.read_ready if manifest.parity.served in _TREE_RUNTIMES else None,
+            read_ready=reader.read_ready if shares_calls else None,
             checks_scores=True,
             conversions=conversions_by_input(manifest.columns),
             gpu_refusal=gpu_refusal,

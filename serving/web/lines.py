@@ -32,6 +32,7 @@ MAX_STREAMS = 64
 _BATCH_SIZE = 64
 _ADMISSION_TIMEOUT = 30 * SECOND
 """How long a stream waits for admission before it ends with an error."""
+_ROW_FIELDS = {"predicted_classes": "predicted_class", "forecast_times": "forecast_time"}
 _RETRY_DELAY_S = 0.05
 _IDLE_S = 60.0
 """The idle timeout after which a stream is closed."""
@@ -227,6 +228,8 @@ class _NdjsonStream:
         common_fields = {"version": response["model"]["version"]}
         if response["degradation"]["level"]:
             common_fields["degradation"] = response["degradation"]
+        if "made_at" in response:
+            common_fields["made_at"] = response["made_at"]
         row_ids = [request_id, *(f"{request_id}/{i}" for i in range(1, len(rows)))]  # as in the log
         lines: dict[int, dict[str, object]] = {
             row.number: {
@@ -237,9 +240,9 @@ class _NdjsonStream:
             }
             for row, score, row_id in zip(rows, response["predictions"], row_ids, strict=True)
         }
-        if "predicted_classes" in response:
-            for line, name in zip(lines.values(), response["predicted_classes"], strict=True):
-                line["predicted_class"] = name
+        for plural, name in _ROW_FIELDS.items():
+            for line, value in zip(lines.values(), response.get(plural, ()), strict=False):
+                line[name] = value
         responses.update(lines)
 
 

@@ -130,8 +130,9 @@ def serialize_definition(model: CanvasModel) -> dict[str, Any]:
     metrics = model.map_metrics(lambda each: (each.name, each.better, each.form))
     data = {name: writer.data(metrics.get(name, getattr(model, name))) for name in names}
     # Omitting unset fields keeps the digests that earlier releases recorded.
-    if model.spine.weight is None:
-        del data["spine"]["fields"]["weight"]
+    for name in ("weight", "horizon"):
+        if getattr(model.spine, name) is None:
+            del data["spine"]["fields"][name]
     for name in ("significance", "naive", "each_segment", "each_output", "limits"):
         if getattr(model.gates, name) is None:
             del data["gates"]["fields"][name]

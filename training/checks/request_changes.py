@@ -32,8 +32,10 @@ def _remarks(changes: list[str]) -> Iterator[Finding]:
 
 
 def _breaking_changes(old: ServicePlan, new: ServicePlan) -> Iterator[str]:
-    sent = {**old.request_columns, **old.key_columns}
-    needed = {**new.request_columns, **new.key_columns}
+    sent, needed = (fields | keys for keys, fields in (old.required_columns, new.required_columns))
+    if old.horizon and not (new.horizon and new.horizon.covers(old.horizon)):
+        horizons = f"{new.horizon.describe()} ahead" if new.horizon else "nothing"
+        yield f"forecasts {horizons}, with other times than the champion's {old.horizon.describe()}"
     for name in sorted({*sent, *needed}):
         kind = "key" if name in new.key_columns else "field"
         # A key that a request view also reads may come among the fields.

@@ -25,6 +25,7 @@ _RESOURCE_FIELDS = frozenset({"family", "service", "services", "owner", "descrip
 _DURATION_FIELDS = frozenset(
     {"train", "validate", "test", "half_life", "expires_after", "time_limit"}
     | {"every", "active_within", "label_delay", "within", "after", "wait"}
+    | {"ahead", "step", "shortest"}
 )
 """Fields in which an integer is a number of µs."""
 _FROM_CLOCK = "(computed when training)"

@@ -42,10 +42,11 @@ def label_leaks(
             for each in sole_origins(source, name)
             if each not in times
         }
+    lead = spine.horizon.min_lead if spine.horizon else 0
     for view_plan in plan.views:
         for name, aggregation in view_plan.aggregations.items():
             ages = _earliest_ages(view_plan.view, aggregation, times, plan.delay)
-            limit = (delay or spine.delay or 1) - plan.lag
+            limit = (delay or spine.delay or 1) - plan.lag - lead
             for column in sorted(
                 {labels[each] for each, age in ages if each in labels and age < limit}
             ):

@@ -118,7 +118,8 @@ def _skip_reason(model: CanvasModel, dataset: Dataset, labeled_rows: pa.Table | 
             "it is unknown which labels were known at each prediction. Set NaiveRules(lag=…) to "
             "the age at which a label can be used."
         )
-    columns = {model.spine.time, LABEL, *key_columns(entity_keys(model, dataset.plan))}
+    spine = model.spine
+    columns = {spine.time, spine.as_of, LABEL, *key_columns(entity_keys(model, dataset.plan))}
     is_intact = all(
         columns <= {*split.table.column_names}
         and np.array_equal(split.table[LABEL].to_numpy(), split.label)

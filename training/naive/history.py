@@ -42,29 +42,32 @@ class KnownLabels:
 class LabelHistory:
     """Labeled rows, in the order in which they became known.
 
-    A row may use the labels that were known at least ``min_age`` (µs) before its ``time`` column.
-    Without that column, it may use all of them.
+    A row may use the labels that were known at least ``min_age`` (µs) before its ``as_of``
+    column, which defaults to ``time``. Without either, it may use all of them.
     """
 
     rows: pa.Table
     known_at: Ints
     time: str = ""
     min_age: int = 0
+    as_of: str = ""
 
     @classmethod
-    def from_rows(cls, rows: pa.Table, known_at: Ints, time: str, min_age: int) -> LabelHistory:
+    def from_rows(
+        cls, rows: pa.Table, known_at: Ints, time: str, min_age: int, as_of: str = ""
+    ) -> LabelHistory:
         """Sorts the rows, and drops those without a time or a finite label."""
         is_usable = np.isfinite(rows[LABEL].to_numpy())
         if time:
             is_usable &= read_times(rows, time) != NO_TIME
         order = np.flatnonzero(is_usable)[np.argsort(known_at[is_usable], kind="stable")]
-        return cls(rows.take(order), known_at[order], time, min_age)
+        return cls(rows.take(order), known_at[order], time, min_age, as_of)
 
     def look_up(self, rule: Rule, rows: pa.Table) -> KnownLabels:
         """Returns the labels that ``rule`` reads. Several at the same time are all the last one."""
         limits = np.full(len(rows), len(self.rows))
         if self.time:
-            times = np.maximum(read_times(rows, self.time), NO_TIME + self.min_age)
+            times = np.maximum(read_times(rows, self.as_of or self.time), NO_TIME + self.min_age)
             limits = self.known_at.searchsorted(times - self.min_age, "right")
         history = self.rows[: limits.max(initial=0)]
         size = len(history)

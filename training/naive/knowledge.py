@@ -37,7 +37,7 @@ def reads_history(model: CanvasModel, *, has_label_times: bool = False) -> bool:
     spine, rules = model.spine, model.gates.naive
     if model.answer_kind not in NAIVE_KINDS or spine.time == ARRIVAL_COLUMN:
         return False
-    if rules and rules.lag is not None:
+    if spine.horizon or (rules and rules.lag is not None):
         return True
     # The outcome of a served prediction may be stamped long after that prediction was made.
     return not spine.served and (has_label_times or spine.has_delay or spine.label_delay == 0)
@@ -49,6 +49,7 @@ def label_history(
     """Returns the history of labeled ``rows`` that became known at these times (UTC µs)."""
     spine, rules = model.spine, model.gates.naive
     lag = rules.lag if rules and isinstance(rules.lag, int) else plan.lag + plan.delay
+    as_of = spine.time if rules and rules.lag is not None else spine.as_of
     columns = dict.fromkeys([spine.time, LABEL, *key_columns(entity_keys(model, plan))])
     min_age = int(lag) - spine.latest_known(0)
-    return LabelHistory.from_rows(rows.select([*columns]), known_at, spine.time, min_age)
+    return LabelHistory.from_rows(rows.select([*columns]), known_at, spine.time, min_age, as_of)

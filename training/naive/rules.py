@@ -66,7 +66,7 @@ def rule_scores(
     Probabilities are fitted to the ``train`` rows, since a bare 0 or 1 has an infinite log loss.
     """
     train = _sample(train) if model.answer_kind == "probability" else train[:0]
-    columns = [*dict.fromkeys(filter(None, [history.time, *rule.entity, LABEL]))]
+    columns = [*dict.fromkeys(filter(None, [history.time, history.as_of, *rule.entity, LABEL]))]
     known = history.look_up(rule, pa.concat_tables([train.select(columns), rows.select(columns)]))
     size, labels = len(train), train[LABEL].to_numpy()
     values, is_known = known.totals / np.maximum(known.counts, 1), known.counts > 0

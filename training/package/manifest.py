@@ -29,7 +29,7 @@ SUPPORTED_FORMATS = (1, 2, 3, 4, 6, 7, 8)
 Format 2 adds multi-value outputs, categories and text, which earlier releases would misread. Format
 3 adds custom code and the catch-all category. Format 4 adds columns that read the keys of a map.
 Format 6 adds the grid of a forecast. Format 7 adds a ranker's candidates. Format 8 adds a plan's
-delay, and float64 inputs.
+delay and horizon, and float64 inputs.
 """
 ADAPTER_FORMAT = 5
 """The format of a fine-tuned language model's package, which ``training.language`` reads."""
@@ -88,7 +88,7 @@ class Manifest:
 
     @property
     def _needs_format_8(self) -> bool:
-        return bool(self.plan.delay or self.full_plan.delay)
+        return bool(self.plan.delay or self.full_plan.delay or self.plan.horizon)
 
     def data(self) -> dict[str, Any]:
         """Serializes the manifest to JSON data for ``parse_manifest``."""

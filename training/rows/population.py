@@ -16,8 +16,10 @@ if TYPE_CHECKING:
 
 
 def population_inputs(model: CanvasModel) -> ModelInputs:
-    """Returns the entry for a version's inputs; empty unless its rows are at regular times."""
+    """Returns the entry for a version's inputs; empty unless its rows have special times."""
     spine = model.spine
+    if spine.horizon:
+        return {"horizon": to_data(spine.horizon)}
     if spine.every is None:
         return {}
     names = (short_name(each.name) for each in spine.sources() if each.table == spine.place)
@@ -43,6 +45,8 @@ def population_inputs(model: CanvasModel) -> ModelInputs:
 def scoring_grid(model: CanvasModel) -> Grid | None:
     """Returns the times as of which a model reads its features, or None if any time will do."""
     spine, on_grid = model.spine, model.spine.on_grid
+    if spine.horizon:
+        return spine.horizon.grid
     if not isinstance(spine.every, int | str) or model.framework == "language" or model.candidates:
         return None
     if on_grid is None:

@@ -12,6 +12,7 @@ import pyarrow.compute as pc
 
 from tondo.features.algebra.view import event_ids, valid_events
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
+from tondo.features.definitions.horizon import FORECAST_TIME
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import FOREVER
@@ -26,6 +27,7 @@ from tondo.features.values.naming import did_you_mean
 from tondo.training.canvas import CanvasModel
 from tondo.training.definition.spine_checks import row_source
 from tondo.training.package.columns import compute_column
+from tondo.training.rows.forecast_rows import repeat_for_horizons
 from tondo.training.rows.weights import WEIGHT, weights_to_float
 from tondo.training.spine_definition import Spine
 
@@ -144,7 +146,9 @@ def filter_rows(model: CanvasModel, table: pa.Table, plans: Sequence[ServicePlan
         if name not in table.column_names:
             raise BadInput(
                 f"{model.spine.place} has no column {name!r}, which {model.family} needs",
-                did_you_mean(name, table.column_names, "columns"),
+                "Make the model a forecast, as in Spine(…, horizon=Horizon(days(7), step=days(1)))."
+                if name == FORECAST_TIME
+                else did_you_mean(name, table.column_names, "columns"),
             )
     if model.spine.time == ARRIVAL_COLUMN:
         table = _select_latest_rows(table, model.split.columns)
@@ -156,7 +160,10 @@ def filter_rows(model: CanvasModel, table: pa.Table, plans: Sequence[ServicePlan
 def select_labeled_rows(
     model: CanvasModel, table: pa.Table, plans: Sequence[ServicePlan]
 ) -> pa.Table:
-    """Adds ``LABEL`` and any ``WEIGHT``. Drops unlabeled rows, and the columns not needed."""
+    """Adds ``LABEL`` and any ``WEIGHT``. Drops unlabeled rows, and the columns not needed.
+
+    A forecast gets each row once for every horizon.
+    """
     columns = _passthrough_columns(model, plans)
     columns = [*dict.fromkeys([*columns, *_id_columns(plans, table.column_names)])]
     columns += [KNOWN_AT] if KNOWN_AT in table.column_names else []
@@ -167,7 +174,8 @@ def select_labeled_rows(
     has_label = pc.invert(pc.is_null(spine.column(LABEL), nan_is_null=True))
     if model.spine.group:
         has_label = pc.and_(has_label, pc.is_valid(spine.column(model.spine.group)))
-    return spine.filter(has_label)
+    spine, horizon = spine.filter(has_label), model.spine.horizon
+    return repeat_for_horizons(spine, model.spine.time, horizon) if horizon else spine
 
 
 def _select_latest_rows(table: pa.Table, key_columns: Sequence[str]) -> pa.Table:
@@ -192,6 +200,7 @@ def _passthrough_columns(model: CanvasModel, plans: Iterable[ServicePlan]) -> li
     """Returns the table columns that are copied into the spine."""
     spine = model.spine
     inputs = [name for plan in plans for name in (*plan.key_columns, *plan.request_columns)]
+    inputs = [name for name in inputs if name != FORECAST_TIME or not spine.horizon]
     extra_columns = [
         *model.segment_columns,
         *model.naive_columns,

@@ -17,6 +17,7 @@ from tondo.app.client.arguments import (
     DurationLike,
     TimestampLike,
     format_duration_arg,
+    format_durations_arg,
     format_time_arg,
     to_json_row,
 )
@@ -114,6 +115,7 @@ class LocalModel:
         request: Any = None,
         at: TimestampLike | None = None,
         k: int | None = None,
+        horizons: Sequence[DurationLike] = (),
         explain: bool = False,
     ) -> PredictionResponse:
         """Returns one prediction per row, with the model version and degradation level.
@@ -125,6 +127,8 @@ class LocalModel:
             at: The time of the request, if the feature service has ``clock="replay"``.
             k: The number of items to recommend, for a model with candidates. The result then
                 has ``items``, best first, and their scores.
+            horizons: How far ahead to forecast, such as ``["1d", "7d"]``. The result has a
+                prediction for each, and its time in ``forecast_times``.
             explain: Whether to include each feature's value and state.
         """
         try:  # `boundary` would add a tenth to the time
@@ -132,6 +136,9 @@ class LocalModel:
                 from tondo.app.edge.service.frames import is_frame
 
                 if is_frame(entities) or is_frame(request):
+                    if horizons:
+                        hint = 'Give the frame a column "horizon", and a row for each.'
+                        raise Usage("horizons= cannot be used with a frame", hint)
                     if k is not None:
                         hint = "Call predict once for each user, with a dictionary of keys."
                         raise Usage("k= cannot be used with a frame", hint)
@@ -144,6 +151,8 @@ class LocalModel:
                 body["at"] = format_time_arg(at)
             if k is not None:
                 body |= _to_row("arguments", {"k": k})
+            if horizons:
+                body["horizons"] = format_durations_arg(horizons)
             return self._predict(body, explain)
         except Exception as error:
             raise wrap_error(error) from error.__cause__

@@ -13,6 +13,7 @@ import pyarrow as pa
 from tondo.app.client.arguments import to_json_row
 from tondo.app.errors import BadInput
 from tondo.features.algebra.view import to_micros_array
+from tondo.features.definitions.horizon import FORECAST_TIME
 from tondo.features.durations import HOUR, MINUTE
 from tondo.features.frames.frame import is_table, read_frame, read_rows
 from tondo.features.frames.values import is_library_instance
@@ -20,6 +21,7 @@ from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import ColumnContext
 from tondo.features.reading.format import Format
 from tondo.features.reading.names import match_columns
+from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.inputs.degradation import LEVEL_COLUMN, REASON_COLUMN
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, Answer
@@ -128,7 +130,7 @@ def _read_fields(rows: Any, fields: Sequence[Field], times: str = "") -> list[di
 def merge_responses(responses: Sequence[Mapping[str, Any]]) -> PredictionResponse:
     """Joins the responses to consecutive parts of a frame, and keeps the worst degradation."""
     merged = dict(responses[0])
-    for key in merged.keys() & {"predictions", "predicted_classes", "provenance"}:
+    for key in merged.keys() & {"predictions", "predicted_classes", "forecast_times", "provenance"}:
         merged[key] = [value for response in responses for value in response[key]]
     degradations = sorted((r["degradation"] for r in responses), key=lambda each: each["level"])
     features = {name: state for each in degradations for name, state in each["features"].items()}
@@ -160,8 +162,10 @@ def with_predictions(frame: Any, response: PredictionResponse, answer: Answer) -
             response["degradation"]["level"], len(columns[PREDICTION])
         )
         columns[REASON_COLUMN] = pa.repeat(reason, len(columns[PREDICTION]))
+    if "forecast_times" in response:
+        columns[FORECAST_TIME] = pa.array(response["forecast_times"]).cast(to_arrow("time"))
     if is_library_instance("pandas", frame, "DataFrame"):
-        return frame.assign(**{n: c.to_numpy(zero_copy_only=False) for n, c in columns.items()})
+        return frame.assign(**{n: c.to_pandas().array for n, c in columns.items()})
     if is_library_instance("polars", frame, "DataFrame"):
         return frame.with_columns(sys.modules["polars"].Series(*each) for each in columns.items())
     return pa.table(dict(zip(frame.column_names, frame.columns, strict=True)) | columns)

@@ -14,7 +14,6 @@ from tondo.app.catalog.kept_views import frozen_reason, frozen_view_finding
 from tondo.app.data.service.expired_rows import expired_join_warnings
 from tondo.app.data.service.view_freshness import measure_source
 from tondo.app.installation.compose import Platform
-from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.bad_value_remarks import bad_value_remarks
 from tondo.features.batch.join import spine_column
 from tondo.features.definitions.grid import Grid
@@ -34,6 +33,7 @@ from tondo.features.online.freshness import Deadline, Freshness
 from tondo.features.online.view_ids import view_id
 from tondo.training.gallery import ModelVersion
 from tondo.training.package.candidates.plan import EXCLUDE_COUNT
+from tondo.training.rows.forecast_rows import map_times
 
 _OWN_TIME = "__own_time"
 
@@ -78,9 +78,9 @@ class BatchJoin:
 def join_for_model(
     join: Join, plan: ServicePlan, rows: Path, out: Path, time_column: str
 ) -> JoinReport:
-    """Joins a forecast's rows as of the latest time of its grid, and others as of their own."""
+    """Joins rows as of the latest time of the model's grid, or else as of their own."""
     grid = plan.grid
-    if grid is None or not pq.read_metadata(rows).num_rows:
+    if grid is None or plan.horizon or not pq.read_metadata(rows).num_rows:
         return join(plan, rows, out, time_column=time_column)
     rounded, joined = out.with_name("rounded.parquet"), out.with_name("joined-on-grid.parquet")
     write_tables(rounded, (_round_times(each, time_column, grid) for each in read_row_groups(rows)))
@@ -131,10 +131,7 @@ def read_row_groups(path: Path) -> Iterator[pa.Table]:
 
 
 def _round_times(rows: pa.Table, column: str, grid: Grid) -> pa.Table:
-    times = spine_column(rows, column, "time")
-    if len(known := times.drop_null()):
-        rounded = grid.floor_all(to_micros_array(times.fill_null(known[0])))
-        times = pa.array(rounded, times.type, mask=times.is_null().to_numpy(zero_copy_only=False))
+    times = map_times(spine_column(rows, column, "time"), grid.floor_all)
     return _with_times(rows.append_column(_OWN_TIME, rows[column]), column, times)
 
 

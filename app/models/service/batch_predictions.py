@@ -41,6 +41,7 @@ from tondo.app.models.service.batch_candidates import (
     user_plan,
 )
 from tondo.app.models.service.batch_features import BatchJoin, batch_deadline, frozen_view_warnings
+from tondo.app.models.service.batch_forecasts import MADE_AT_COLUMN, write_forecast_rows
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.side_tables import locate_plan
@@ -212,6 +213,10 @@ def _write_predictions(
             rows = cast_spine_file(
                 input_plan, rows, time_column, file_format, folder / "typed.parquet", remarks
             )
+            if plan.horizon:
+                now, dated = platform.clock.now(), folder / "forecasts.parquet"
+                rows = write_forecast_rows(rows, dated, time_column, plan, now)
+                time_column = MADE_AT_COLUMN
             snapshots = resolve_snapshots(plan, lake)
             stack.enter_context(pin_snapshots(lake, snapshots))
             join = BatchJoin(platform, create_join(platform, on_progress), time_column, snapshots)

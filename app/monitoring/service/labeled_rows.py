@@ -44,7 +44,7 @@ def read_labeled_rows(
         if time_column == ARRIVAL_COLUMN:  # only a key's latest load counts, so keep keys together
             batches = _regroup_by_key(batches, model.split.columns, folder)
         spine = sample_rows(build_spine(model, batch, [plan]) for batch in batches)
-    rows = join_in_small_tasks(platform, plan, spine.rows, time_column)
+    rows = join_in_small_tasks(platform, plan, spine.rows, model.spine.as_of)
     return RowSample(rows, spine.total), time_column
 
 
@@ -77,7 +77,7 @@ def _read_matured_rows(
     known_at = read_times(rows, KNOWN_AT)
     sample = sample_rows([rows.filter((known_at >= window[0]) & (known_at < window[1]))])
     return RowSample(
-        join_in_small_tasks(platform, plan, sample.rows, model.spine.time), sample.total
+        join_in_small_tasks(platform, plan, sample.rows, model.spine.as_of), sample.total
     )
 
 

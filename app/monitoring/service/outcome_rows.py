@@ -19,6 +19,7 @@ from tondo.app.errors import BadInput
 from tondo.app.monitoring.service.row_matching import IS_ELIGIBLE, ROW_TIME, UNLIMITED, MatchRule
 from tondo.features.algebra.view import valid_events
 from tondo.features.batch.join import spine_column
+from tondo.features.definitions.horizon import FORECAST_TIME
 from tondo.features.definitions.periods import Period
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
@@ -28,8 +29,10 @@ from tondo.features.offline.join import pin_snapshots
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.offline.shuffle.spill import SPILL_BUCKETS, SpillBuffer
+from tondo.features.online.consistency import REQUEST_TIME_COLUMN
 from tondo.training.canvas import CanvasModel
 from tondo.training.definition.spine_checks import row_source
+from tondo.training.rows.forecast_rows import map_times
 from tondo.training.rows.labeled_spine import NO_TIME, read_times
 from tondo.training.rows.spine import evaluate_column, spine_table
 from tondo.training.rows.weights import WEIGHT, weights_to_float
@@ -61,7 +64,8 @@ class OutcomeRows:
     """A spine's table, and the ``rules`` that match requests to its rows.
 
     There are no rules if the rows are regular. ``needs_row`` is true if a request without a row
-    cannot be labeled. Raises BadInput if the requests lack the columns for that.
+    cannot be labeled. ``time_column`` has the time that a request is about. Raises BadInput if the
+    requests lack the columns for that.
     """
 
     def __init__(
@@ -73,6 +77,8 @@ class OutcomeRows:
         within: int,
     ) -> None:
         self._spine = spine = model.spine
+        self.time_column = FORECAST_TIME if plan.horizon else REQUEST_TIME_COLUMN
+        self._grid = plan.horizon and plan.horizon.grid
         self._lake, self._table = lake, spine_table(model, lake)
         self._snapshot, self._names = self._table.latest(), set(self._table.names())
         self._source, self._timelines = row_source(spine, sources), dict[str, Timeline]()
@@ -111,12 +117,14 @@ class OutcomeRows:
         if spine.served:
             limit = UNLIMITED if spine.has_delay else within - 1
             return [MatchRule((spine.served,), UNLIMITED, limit, not spine.window_labels())]
-        required = {**plan.key_columns, **plan.request_columns}
+        required = plan.required_columns[0] | plan.required_columns[1]
         required.pop(self._item, None)
         fields = tuple(n for n, dtype in required.items() if n in self._names and "<" not in dtype)
         # A float, such as a distance, may have been rounded on its way into the table. Rows that
         # have its exact value come first.
         keys = tuple(name for name in fields if required[name] != "float")
+        if self._grid:  # the row of any other period is no outcome, and plans may have changed
+            return [MatchRule(tuple(name for name in keys if name in plan.key_columns), 0, 0)]
         if not spine.has_delay:
             column_sets = dict.fromkeys([fields, keys]) if keys else ()
             return [MatchRule(columns, 0, within - 1) for columns in column_sets]
@@ -150,6 +158,7 @@ class OutcomeRows:
         spine, source = self._spine, self._source
         start = span[0] - max(rule.before for rule in self.rules)
         end = span[1] + max(rule.after for rule in self.rules)
+        end = self._grid.around(end)[2] - 1 if self._grid else end
         is_dated = source is not None and not source.has_facts
         times = {source.event_time, source.available_at} if source and is_dated else set()
         expressions = [*spine.column_labels().values(), spine.where, spine.weight_expression]
@@ -188,7 +197,8 @@ class OutcomeRows:
     def _select_values(self, rows: pa.Table) -> pa.Table:
         spine = self._spine
         columns = {name: spine_column(rows, name, self._types[name]) for name in self.match_columns}
-        columns[ROW_TIME] = spine_column(rows, spine.time, "time")
+        times = spine_column(rows, spine.time, "time")
+        columns[ROW_TIME] = map_times(times, self._grid.floor_all) if self._grid else times
         columns |= {row_column(name): rows[name] for name in self.row_inputs}
         if spine.label_known_at:
             columns[LABEL_KNOWN_AT] = spine_column(rows, spine.label_known_at, "time")

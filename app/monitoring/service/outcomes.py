@@ -136,11 +136,12 @@ def join_outcomes(
 
 
 def _select_inputs(model: CanvasModel, table: OutcomeRows, requests: pa.Table) -> pa.Table:
-    names = [*table.match_columns, *table.label_inputs, REQUEST_TIME_COLUMN]
+    names = [*table.match_columns, *table.label_inputs]
     columns = {name: requests[name] for name in names if name in requests.column_names}
     if model.spine.served:
         columns[model.spine.served] = requests[REQUEST_ID_COLUMN]
-    return pa.table({**columns, _LABEL_TIME: requests[REQUEST_TIME_COLUMN]})
+    times = requests[table.time_column]
+    return pa.table({**columns, REQUEST_TIME_COLUMN: times, _LABEL_TIME: times})
 
 
 def _prefer_row(matches: pa.Table, label_inputs: Iterable[str]) -> pa.Table:

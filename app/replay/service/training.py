@@ -129,5 +129,5 @@ def _build_frame(
         rows = labeled_spine.rows
     check_rows(model, rows)
     path, rows = folder / "rows.parquet", drop_rows_outside_splits(model, rows)
-    report = create_local_join(lake)(plan, rows, path, time_column=model.spine.time)
+    report = create_local_join(lake)(plan, rows, path, time_column=model.spine.as_of)
     return model, TrainingFrame(plan, (path,), {"snapshots": dict(report.snapshots)})

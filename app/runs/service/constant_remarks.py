@@ -32,7 +32,7 @@ def model_constant_remarks(
     Checks the model's features, columns, labels and filter. ``folder`` contains the training set.
     """
     training_set = load_training_set(folder)
-    ranges = external_ranges([plan], training_set.spine, training_set.time_column)
+    ranges = external_ranges([plan], training_set.spine, training_set.join_column)
     checker = LiteralCheck(lake, training_set.snapshots, ranges)
     outputs = checker.add_plan(plan, training_set.path)
     for name, expr in (model.columns or {}).items():

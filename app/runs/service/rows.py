@@ -35,6 +35,7 @@ from tondo.app.runs.service.spine_origins import spine_origins
 from tondo.app.user_code.service.storing import store_plan_functions
 from tondo.features.batch.queries import Ints, Mask
 from tondo.features.definitions.fingerprint import plan_covers
+from tondo.features.definitions.horizon import FORECAST_TIME
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.derived.side_tables import locate_plan
@@ -182,6 +183,7 @@ class RowSource:
         columns = {*spine.entity_columns, spine.time}
         if spine.every is None:
             columns = {*spine_table(self.model, self.platform.lake()).names()}
+        columns |= {FORECAST_TIME} if spine.horizon else set()
         rivals = [each for each in rivals if {*each.key_columns, *each.request_columns} <= columns]
         return [*plans.values(), *rivals]
 
@@ -248,6 +250,7 @@ class RowSource:
             spine,
             self.platform.home.training_sets,
             time_column=self.model.spine.time,
+            as_of=self.model.spine.as_of,
             splits=self.model.split.bounds(),
             join=self.create_join(),
             clock=self.platform.clock,
@@ -290,7 +293,7 @@ def create_pinned_join(
 
     Other tables are read at their latest snapshot. Temporary files go into ``folder``.
     """
-    time_column = SERVED_AT_COLUMN if model.spine.served else model.spine.time
+    time_column = SERVED_AT_COLUMN if model.spine.served else model.spine.as_of
 
     def join_rows(plan: ServicePlan, rows: pa.Table) -> pa.Table:
         plan = locate_plan(lake, plan)

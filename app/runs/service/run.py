@@ -406,12 +406,12 @@ class Run:
         gaps = split_gaps(self.model) if self.spine else []
         champion_set = seen_rows.training_set if seen_rows else None
         sources += [each.view.source for each in plan.views]
-        ranges = external_ranges([plan], training_set.spine, training_set.time_column)
+        ranges = external_ranges([plan], training_set.spine, training_set.join_column)
         return [
             *derived_table_warnings(self.platform, sources, snapshots),
             *bad_value_remarks(plan, read_bad_values(folder), training_set.rows),
             *expired_join_warnings(
-                self.platform, plan, training_set.spine, training_set.time_column, snapshots
+                self.platform, plan, training_set.spine, training_set.join_column, snapshots
             ),
             *model_constant_remarks(self.model, plan, lake, folder),
             *stored_data_remarks(

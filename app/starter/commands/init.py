@@ -65,7 +65,7 @@ def init(
         ),
     ] = None,
     ahead: Annotated[
-        str, typer.Option(metavar="DURATION", help="The forecast horizon, such as 7d.")
+        str, typer.Option(metavar="DURATION", help="The forecast horizon, such as 7d or 1d..7d.")
     ] = "",
     key: Annotated[
         list[str] | None,

@@ -39,6 +39,10 @@ def init_project(
     from tondo.app.starter.service.draft.project import draft_project
     from tondo.features.reading.format import Format
 
-    options |= {n: parse_duration(options[n]) for n in ("ahead", "horizon") if n in options}
+    if "horizon" in options:
+        options["horizon"] = parse_duration(options["horizon"])
+    if "ahead" in options:
+        *shortest, options["ahead"] = sorted(map(parse_duration, options["ahead"].split("..", 1)))
+        options["shortest"] = min(shortest, default=0)
     options |= {"format": Format(**written), "ask": ask}
     return draft_project(folder, project_name(folder), data, options.pop("predict", ""), **options)

@@ -34,7 +34,8 @@ are never converted to each other: a key such as 007 would silently match nothin
 
 def spine_types(plan: ServicePlan, time_column: str) -> dict[str, DType]:
     """Returns the required spine column types. Raises BadInput on a time column conflict."""
-    types = {**plan.key_columns, **plan.request_columns}
+    keys, fields = plan.required_columns
+    types = keys | fields
     if types.setdefault(time_column, "time") != "time":
         raise BadInput(
             f"{time_column!r} cannot be the time column: the features require it to have type "

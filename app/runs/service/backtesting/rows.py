@@ -99,7 +99,7 @@ class BacktestRowSource:
         """
         if self.model.spine.served:
             return rows, []
-        plan, lake, time_column = self.plan, self.platform.lake(), self.model.spine.time
+        plan, lake, time_column = self.plan, self.platform.lake(), self.model.spine.as_of
         spine_path, joined_path = self.folder / "spine.parquet", self.folder / "joined.parquet"
         write_tables(spine_path, spine_parts(rows, plan, time_column))
         snapshots = resolve_snapshots(plan, lake)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import re
 import runpy
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 import numpy as np
@@ -43,7 +45,11 @@ class Draft:
     @property
     def model(self) -> Any:
         """The definition of the model."""
-        return runpy.run_path(str(self.folder / "models/y/model.py"))["MODEL"]
+        definitions = ModuleType("definitions")
+        vars(definitions).update(runpy.run_path(str(self.folder / "definitions.py")))
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setitem(sys.modules, "definitions", definitions)
+            return runpy.run_path(str(self.folder / "models/y/model.py"))["MODEL"]
 
     @property
     def definitions(self) -> str:

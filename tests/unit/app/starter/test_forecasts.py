@@ -1,15 +1,17 @@
-"""A forecast sees exactly the rows that are at least ``--ahead`` old."""
+"""A drafted forecast sees exactly the periods that are complete when it is made."""
 
 import re
-import runpy
 
 import numpy as np
 import pandas as pd
+import pyarrow as pa
 import pytest
 
 from tests.support.app.starter.structure import draft, random
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.features.reading.format import Format
+from tondo.training.rows.forecast_rows import repeat_for_horizons
+from tondo.training.spine_definition import MADE_AT
 
 __all__ = ["draft", "random"]
 
@@ -22,9 +24,12 @@ def series(random, frequency, periods, stores=2):
 
 def features(project, rows, zone="UTC"):
     """The features of the first store's rows, without the view's name."""
-    spine = rows[["date", "store_id"]].assign(date=rows.date.dt.tz_localize(zone))
-    joined = project.load().join(spine, "y_inputs", time="date").to_pandas()
-    return joined.rename(columns=lambda name: name.rpartition("__")[2]).set_axis(rows.index)
+    spine = rows.drop(columns="y").assign(date=rows.date.dt.tz_localize(zone))
+    horizon = project.model.spine.horizon
+    spine = repeat_for_horizons(pa.table(spine.reset_index(drop=True)), "date", horizon)
+    joined = project.load().join(spine, "y_inputs", time=MADE_AT).to_pandas()
+    joined.index = rows.index.repeat(len(horizon.steps))
+    return joined.rename(columns=lambda name: name.rpartition("__")[2])
 
 
 @pytest.mark.sampled
@@ -53,11 +58,9 @@ def features(project, rows, zone="UTC"):
 def test_lags_equal_those_by_position(
     draft, random, frequency, ahead, zone, shift, seasons, has_gaps
 ):
-    """Gaps in another series make the lags follow the clock."""
     rows = series(random, frequency, 760 if frequency in ("D", "h", "15min") else 120)
     rows = rows[(rows.index % 20 != 9) | (not has_gaps)]
     project = draft({"sales": rows}, ahead=ahead, format=Format(times=zone))
-    assert ("before_last" not in project.definitions) == has_gaps
     rows = rows[rows.store_id == 0]
     actual = features(project, rows, zone)
     np.testing.assert_allclose(actual.y_last, rows.y.shift(shift))
@@ -77,13 +80,14 @@ def test_a_missing_row_does_not_move_the_seasonal_lag(draft, random):
     np.testing.assert_allclose(actual.y_lag_7, expected)
 
 
-def test_irregular_rows_count_from_exactly_their_horizon(draft, random):
+def test_irregular_rows_count_once_they_are_older_than_the_horizon(draft, random):
     minutes = np.cumsum(random.choice([10, 30, 60, 170], 400))
     times = pd.Timestamp("2024-01-01") + pd.to_timedelta(minutes, "min")
     rows = pd.DataFrame({"date": times, "store_id": 0, "y": random.random(400)})
     actual = features(draft({"sales": rows}, ahead=HOUR, key="store_id"), rows)
     known = rows.assign(date=rows.date + pd.Timedelta(hours=1))
-    np.testing.assert_allclose(actual.y_last, pd.merge_asof(rows[["date"]], known, on="date").y)
+    expected = pd.merge_asof(rows[["date"]], known, on="date", allow_exact_matches=False).y
+    np.testing.assert_allclose(actual.y_last, expected)
     assert not re.search(r"y_lag_\d", " ".join(actual))
 
 
@@ -108,41 +112,38 @@ def test_a_growing_series_is_forecast_from_its_last_value(draft, random):
 
 @pytest.mark.sampled
 @pytest.mark.parametrize(
-    ("frequency", "ahead", "has_gaps", "delays"),
-    [
-        ("MS", 30 * DAY, False, ["1h", "31D", "900D"]),
-        ("h", DAY, False, ["1min", "48min", "5h"]),
-        ("D", 3 * DAY, True, ["1h", "23h"]),
-    ],
+    ("frequency", "step", "count", "zone"),
+    [("D", DAY, 10, "Europe/Berlin"), ("h", HOUR, 30, "UTC"), ("MS", 30 * DAY, 3, "UTC")],
 )
-def test_a_request_gets_the_features_of_the_training_row(
-    draft, random, frequency, ahead, has_gaps, delays
-):
-    """Without the service's lag, a view is read as in serving, some time after its last row."""
-    rows = series(random, frequency, 400)
-    rows = rows[(rows.index % 20 != 9) | (not has_gaps)]
-    project = draft({"sales": rows}, ahead=ahead)
-    rows, steps = rows[rows.store_id == 0], {"MS": 1, "h": 24, "D": 3}[frequency]
-    expected = features(project, rows).iloc[-1].drop(["date", "store_id"])
-    assert "last_month" in expected or "last_weekday" in expected
-    view = runpy.run_path(str(project.folder / "definitions.py"))["store_sales"]
-    known = rows[:-steps].assign(date=rows.date.dt.tz_localize("UTC"))
-    for delay in delays:
-        served = view.test(known.to_dict("records"), at=known.date.max() + pd.Timedelta(delay))
-        assert served == pytest.approx(expected.to_dict())
+def test_a_lag_is_null_until_its_period_is_complete(draft, random, frequency, step, count, zone):
+    rows = series(random, frequency, 400, stores=1)
+    kept = rows[random.random(len(rows)) < 0.8]
+    options = {"ahead": count * step, "shortest": step, "format": Format(times=zone)}
+    actual = features(draft({"sales": kept}, key="store_id", **options), kept, zone)
+    labels, steps = kept.y.reindex(rows.index), np.resize(range(1, count + 1), len(actual))
+    lags = [int(name[6:]) for name in actual if name.startswith("y_lag_")]
+    assert {1, count} <= {*lags}
+    for lag in lags:
+        expected = labels.shift(lag)[actual.index].where(steps <= lag)
+        np.testing.assert_allclose(actual[f"y_lag_{lag}"], expected, err_msg=str(lag))
+    np.testing.assert_allclose(actual.y_last, labels.ffill().reindex(actual.index - steps))
 
 
-def test_no_feature_depends_on_when_the_forecast_is_requested(draft, random):
-    opened = pd.to_datetime(["2001-02-03", "2005-06-07", "2003-01-09"])
-    stores = {"store_id": range(3), "opened_at": opened, "area": [80, 300, 120]}
-    project = draft({"sales": series(random, "D", 99, stores=3), "stores": stores}, ahead=DAY)
-    assert project.reads("area")
-    assert "query_time" not in project.definitions
+def test_rows_without_a_label_are_not_history(draft, random):
+    rows = series(random, "D", 99, stores=1).assign(price=random.integers(1, 9, 99))
+    rows["y"] = rows.y.where(random.random(99) < 0.7)
+    actual = features(draft({"sales": rows}, ahead=DAY, key="store_id", keep="price"), rows)
+    np.testing.assert_allclose(actual.price_last, rows.price.where(rows.y.notna()).ffill().shift())
+
+
+def test_a_kept_date_is_as_old_as_on_the_day_that_is_forecast(draft, random):
+    sales = series(random, "D", 99, stores=1)
+    ages = random.integers(1, 30, len(sales))
+    sales["promoted_at"] = (sales.date - pd.to_timedelta(ages, "D")).dt.tz_localize("UTC")
+    project = draft(
+        {"sales": sales}, ahead=7 * DAY, time="date", key="store_id", keep="promoted_at"
+    )
+    actual = features(project, sales)
+    np.testing.assert_allclose(actual.days_since_promoted_at, ages)
+    np.testing.assert_array_equal(actual.weekday, sales.date.dt.day_of_week)
     assert "uncertain-time" not in project.said
-
-
-def test_the_age_of_a_kept_date_is_reported(draft, random):
-    sales = series(random, "D", 99, stores=3)
-    sales["promoted_at"] = sales.date - pd.to_timedelta(random.integers(1, 30, len(sales)), "D")
-    project = draft({"sales": sales}, ahead=DAY, time="date", keep="promoted_at")
-    assert "? days_since_promoted_at would be computed for the forecast's date" in project.said

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -38,16 +38,16 @@ def calendar_features(table: Table, time: str, moment: str = "f.query_time()") -
 
 
 def request_features(
-    table: Table, time: str, inputs: Sequence[DraftColumn], calendar: Mapping[str, str]
+    table: Table, time: str, inputs: Sequence[DraftColumn], now: str
 ) -> Iterator[FeatureEntry]:
-    """Yields a feature for each input column, and the ``calendar`` features that none repeats."""
+    """Yields a feature for each input column, and the calendar parts of ``now`` that none has."""
     for column in inputs:
         name = to_feature_name(column.name)
         if column.dtype == "time":
-            yield f"days_since_{name}", render_age(render_column(column.name))
+            yield f"days_since_{name}", render_age(render_column(column.name), now)
         else:
             yield name + "_length" * column.is_list, render_value(column)
-    for part, expression in calendar.items():
+    for part, expression in calendar_features(table, time, now).items() if time else ():
         if all(column.name != part for column in inputs):
             yield part, expression
         elif not _has_calendar_part(table, time, part):

@@ -1,87 +1,120 @@
-"""Works out which rows a forecast may see: those at least ``--ahead`` old."""
+"""Turns ``--ahead`` into a ``Horizon`` whose periods fit the rows of the series."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
 
 import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
 
-from tondo.app.starter.service.draft.profile.measures import key_codes
+from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.profile.periods import (
     MEAN_MONTH,
     aligned_period,
+    drop_placeholder_times,
     format_duration_words,
     regular_step,
     time_span,
 )
-from tondo.app.starter.service.draft.source_text import render_duration
+from tondo.app.starter.service.draft.source_text import render_duration, to_literal
 from tondo.app.starter.service.draft.tables import DraftColumn
 from tondo.app.starter.service.draft.target.main_table import MainTable
-from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
+from tondo.features.definitions.horizon import MAX_HORIZONS, Horizon
+from tondo.features.durations import DAY, HOUR, MINUTE, Duration
 from tondo.features.findings import Finding
 
-_MAX_GAP_FRACTION = 0.01
 _MONTH_TOLERANCE = 0.1
 """The fraction of a step by which 31 days or 366 days exceed the mean month or year."""
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 @dataclass(frozen=True, slots=True)
-class Horizon:
-    """How far a forecast looks ahead. All lengths are in µs.
+class DraftHorizon:
+    """A forecast's horizon, with ``step``: the distance (µs) between regular rows, or else 0."""
 
-    Attributes:
-        step: The distance between the rows of a series, or 0 if they are irregular.
-        steps: How many steps back the newest visible row is.
-        age: The minimum age of a visible row.
-        margin: A lag hides rows of exactly its age, so it is this much shorter than ``age``.
-        counts_rows: Whether features count rows back from a series' last one. They then have the
-            same values whenever a forecast is requested, but need series without gaps.
-    """
-
+    definition: Horizon
     step: int
-    steps: int
-    age: int
-    margin: int
-    counts_rows: bool
 
-    @property
-    def lag(self) -> int:
-        """The lag of the feature service."""
-        return self.age - self.margin
-
-    def render_lag(self, prefix: str = "f.") -> str:
-        """Returns the lag as Python source."""
-        return " - ".join(render_duration(length, prefix) for length in (self.age, self.margin))
-
-
-def plan_horizon(main: MainTable, ahead: int) -> Horizon:
-    """Returns the horizon for the main table's series."""
-    times = main.table.columns[main.time]
-    step, has_dates = regular_step(times), bool(aligned_period(times, main.table.zone))
-    age = math.ceil(ahead / DAY) * DAY if has_dates else ahead
-    steps = math.ceil(ahead / step) if step else 0
-    if step and step % MEAN_MONTH == 0:  # so that February is as long ago as any other month
-        steps = max(1, math.ceil(ahead / step - _MONTH_TOLERANCE))
-        grid = np.unique(times.times)
-        shortest = (grid[steps:] - grid[:-steps]).min(initial=age)
-        age = min(age, round(shortest / DAY) * DAY)
-    # Half a day keeps dates apart even when the clocks change.
-    margin = min(age, 12 * HOUR if has_dates else SECOND)
-    return Horizon(step, steps, int(age), int(margin), bool(step) and _is_complete(main, step))
+    def render(self) -> str:
+        """Returns the definition as Python source."""
+        horizon = self.definition
+        arguments = [_render_length(horizon.ahead), f"step={_render_length(horizon.step)}"]
+        if horizon.shortest:
+            arguments.append(f"shortest={_render_length(horizon.shortest)}")
+        if isinstance(horizon.anchor, int):
+            anchor = _EPOCH + timedelta(microseconds=horizon.anchor)
+            arguments.append(f'anchor="{anchor.isoformat()}"')
+        if horizon.zone:
+            arguments.append(f"zone={to_literal(horizon.zone)}")
+        return f"f.Horizon({', '.join(arguments)})"
 
 
-def _is_complete(main: MainTable, step: int) -> bool:
-    """Checks whether nearly every labeled row is one step after the previous one of its series."""
-    times, series = main.table.columns[main.time].floats, key_codes(main.table, main.series)
-    rows = np.flatnonzero(~np.isnan(times + main.outcome.column.floats))
-    rows = rows[np.lexsort((times[rows], series[rows]))]
-    steps = np.rint(np.diff(times[rows]) / step)[np.diff(series[rows]) == 0]
-    return bool((steps != 1).sum() <= _MAX_GAP_FRACTION * len(steps))
+def _render_length(length: object) -> str:
+    if isinstance(length, int):
+        return render_duration(length)
+    return to_literal(length) if isinstance(length, str) else "None"
 
 
-def horizon_findings(horizon: Horizon, times: DraftColumn, ahead: int) -> Iterator[Finding]:
+def plan_horizon(main: MainTable, ahead: int, shortest: int) -> DraftHorizon:
+    """Returns the horizons from ``shortest``, if it is not 0, to ``ahead`` (µs)."""
+    table, times = main.table, main.table.columns[main.time]
+    has_dates = bool(aligned_period(times, table.zone))
+    step = regular_step(times)
+    step = step if step >= MINUTE else 0
+    if not (period := step or DAY * has_dates):
+        if shortest:
+            raise BadInput(
+                f"the rows of {table.name} are at irregular times, so --ahead cannot be a range",
+                "Pass one horizon, or aggregate the file to one row per series and hour or day.",
+            )
+        return DraftHorizon(Horizon(Duration(ahead), step=None), 0)
+    months = 0 if period % MEAN_MONTH else period // MEAN_MONTH
+    first, last = (
+        max(1, math.ceil(length / period - _MONTH_TOLERANCE * bool(months)))
+        for length in (shortest or ahead, ahead)
+    )
+    if last - first >= MAX_HORIZONS:
+        hint = "Pass a shorter range, or one horizon."
+        raise BadInput(
+            f"--ahead has {last - first + 1:,} steps, but the limit is {MAX_HORIZONS}", hint
+        )
+
+    def length(steps: int) -> int | str:
+        return f"{steps * months}mo" if months else Duration(steps * period)
+
+    zone = table.zone if has_dates else table.local_zone or table.zone
+    definition = Horizon(
+        length(last),
+        step=length(1),
+        shortest=length(first) if first < last else None,
+        anchor=None if months else _find_anchor(times, period, zone),
+        zone=None if zone == "UTC" else zone,
+    )
+    return DraftHorizon(definition, step)
+
+
+def _find_anchor(times: DraftColumn, period: int, zone: str) -> int | None:
+    """Returns a time at which periods begin with their rows, unless the default ones do."""
+    starts = drop_placeholder_times(times.times)
+    local = pa.array(np.unique(starts), pa.timestamp("us", zone))
+    if period % DAY == 0:
+        local = pc.floor_temporal(local, unit="day")
+        phases = pc.local_timestamp(local).cast(pa.int64()).to_numpy() % period
+    else:
+        phases = local.cast(pa.int64()).to_numpy() % period
+    values, counts = np.unique(phases, return_counts=True)
+    if period % DAY and len(values) > 1:  # such as readings a few seconds after the hour
+        return None
+    anchor = int(local.cast(pa.int64()).to_numpy()[phases == values[counts.argmax()]][-1])
+    default = Horizon(Duration(period), step=Duration(period), zone=zone).grid
+    return None if default and default.floor(anchor) == anchor else anchor
+
+
+def horizon_findings(horizon: DraftHorizon, times: DraftColumn, ahead: int) -> Iterator[Finding]:
     """Warns about a horizon that does not fit the data."""
     words = format_duration_words(ahead)
     if ahead < HOUR and horizon.step >= DAY:

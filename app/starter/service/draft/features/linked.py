@@ -72,7 +72,7 @@ def history_view(history: History, main: MainTable) -> View:
     # For an entity with several rows, a count of all time would mostly show how late a row is.
     if not windows or is_unique(main.table, history.join.columns):
         features.append(("count", "f.count()"))
-    if windows and not main.series:  # a forecast is requested earlier than its training rows' time
+    if windows:
         features.append(
             (f"days_since_last_{times.name}", render_age(f"f.last({render_column(times.name)})"))
         )

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
-from tondo.app.starter.service.draft.features.calendar import calendar_features, request_features
+from tondo.app.starter.service.draft.features.calendar import request_features
 from tondo.app.starter.service.draft.features.forecast import (
-    BEFORE_LAST,
-    forecast_view,
+    forecast_views,
     offset_feature,
+    render_shared,
 )
 from tondo.app.starter.service.draft.features.horizons import horizon_findings, plan_horizon
 from tondo.app.starter.service.draft.features.linked import history_view, lookup_view
@@ -17,7 +16,7 @@ from tondo.app.starter.service.draft.features.own_history import (
     choose_history_keys,
     own_history_view,
 )
-from tondo.app.starter.service.draft.features.views import FeatureEntry, Features
+from tondo.app.starter.service.draft.features.views import Features
 from tondo.app.starter.service.draft.link.links import Links
 from tondo.app.starter.service.draft.options.arguments import InitOptions
 from tondo.app.starter.service.draft.prepare.time_parts import is_calendar_part
@@ -51,10 +50,10 @@ def choose_features(
         *map(lookup_view, screened.lookups),
     ]
     findings: list[Finding] = []
-    horizon, keys, offset = None, [], ""
+    horizon, keys, offset, shared = None, [], "", list[str]()
     reads_labels = split.delay is not None and options.uses_earlier_labels
     if main.series:
-        horizon = plan_horizon(main, options.ahead)
+        horizon = plan_horizon(main, options.ahead, options.shortest)
         findings += horizon_findings(horizon, table.columns[main.time], options.ahead)
         reads_labels = horizon_from_name(table, main.time, label.name) <= options.ahead
         # Planned columns come first, since they are inputs too and their past puts them in scale.
@@ -62,17 +61,17 @@ def choose_features(
             key=lambda column: (not column.is_kept, -abs(correlation(column.floats, label.floats)))
         )
         offset = offset_feature(main, horizon) if reads_labels else ""
-        views.insert(0, forecast_view(main, horizon, quantities, offset, reads_labels=reads_labels))
         findings += [
             Finding(
                 "inferred",
-                f"Rows of {view.table.name} count only if they are --ahead old",
+                f"Rows of {view.table.name} count only until the forecast is made",
                 f"To use planned values, add them to {table.name}, and pass them to --keep.",
             )
-            for view in views[1:]
+            for view in views
             if view.time
         ]
-        keys = [main.series]
+        views[:0] = forecast_views(main, horizon, quantities, offset, reads_labels=reads_labels)
+        keys, shared = [main.series], [render_shared(main, horizon)]
         inputs = [
             c
             for c in columns
@@ -93,26 +92,12 @@ def choose_features(
             for column in columns
             if not column.is_key or _is_input_id(column, main, split, screened)
         ]
-    calendar = calendar_features(table, main.time) if main.time and not horizon else {}
-    request = [*request_features(table, main.time, inputs, calendar)]
-    if horizon:
-        findings += _clock_findings([*request, *(each for v in views for each in v.features)])
+    now = "f.forecast_time()" if horizon else "f.query_time()"
+    request = [*request_features(table, main.time, inputs, now)]
     label_keys = keys if reads_labels else ()
-    shared = [BEFORE_LAST] if horizon and horizon.counts_rows and reads_labels else []
     return Features(
         inputs, request, views, horizon, reads_labels, label_keys, offset, shared, findings
     )
-
-
-def _clock_findings(features: Iterable[FeatureEntry]) -> Iterator[Finding]:
-    """Warns about a forecast's features that read the clock, such as the age of a kept date."""
-    if names := [name for name, code in features if "f.query_time()" in code]:
-        yield Finding(
-            "uncertain-time",
-            f"{', '.join(names[:3])} would be computed for the forecast's date in training, but "
-            "for the request's time in serving",
-            "Omit the columns with --drop, or put the values for each date into the main table.",
-        )
 
 
 def _is_input_id(column: DraftColumn, main: MainTable, split: Split, screened: Screened) -> bool:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from tondo.app.starter.service.draft.features.horizons import Horizon
+from tondo.app.starter.service.draft.features.horizons import DraftHorizon
 from tondo.app.starter.service.draft.profile.ids import is_identifier
 from tondo.app.starter.service.draft.profile.periods import time_span
 from tondo.app.starter.service.draft.source_text import render_column, render_duration
@@ -31,6 +31,7 @@ class View:
         time: The table's event time column, or "".
         reads: The columns that the features read.
         is_history: Whether it aggregates events. Otherwise it looks up one row.
+        read_by: The request's features that read it, if only they do. They call it ``{view}``.
     """
 
     join: JoinKeys
@@ -39,6 +40,7 @@ class View:
     features: Sequence[FeatureEntry]
     reads: Sequence[DraftColumn]
     is_history: bool = True
+    read_by: Sequence[FeatureEntry] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +50,7 @@ class Features:
     Attributes:
         inputs: The columns that requests supply.
         request: The features computed from them, and from the request's time.
-        horizon: How old rows must be for a forecast to see them.
+        horizon: How far a forecast looks ahead.
         reads_labels: Whether earlier labels may be used.
         label_keys: The keys for which earlier labels are features.
         offset: The feature of the first view from which the model learns the difference, or "".
@@ -58,7 +60,7 @@ class Features:
     inputs: Sequence[DraftColumn]
     request: Sequence[FeatureEntry]
     views: Sequence[View]
-    horizon: Horizon | None = None
+    horizon: DraftHorizon | None = None
     reads_labels: bool = True
     label_keys: Sequence[tuple[str, ...]] = ()
     offset: str = ""
@@ -73,9 +75,9 @@ def render_value(column: DraftColumn) -> str:
     return render_column(column.name) + suffix
 
 
-def render_age(time: str) -> str:
+def render_age(time: str, now: str = "f.query_time()") -> str:
     """Returns the expression for the days from a time to the prediction."""
-    return f"(f.query_time() - {time}) / f.days(1)"
+    return f"({now} - {time}) / f.days(1)"
 
 
 def render_window(window: int) -> tuple[str, str]:

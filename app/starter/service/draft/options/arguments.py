@@ -29,6 +29,7 @@ class InitArguments:
 
     Attributes:
         ahead: The forecast horizon (µs).
+        shortest: The first horizon (µs), if ``ahead`` is the last of a range.
         time: The event time column or its parts (``year,month``), ``none`` or ``TABLE=none``.
         key: The entity key columns.
         link: Join conditions, such as ``orders.buyer=people.id``.
@@ -49,6 +50,7 @@ class InitArguments:
     predict: str
     format: Format
     ahead: int = 0
+    shortest: int = 0
     time: Texts = ()
     key: Texts = ()
     link: Texts = ()
@@ -85,6 +87,7 @@ class InitOptions:
     label: str
     events: EventOptions | None
     ahead: int
+    shortest: int
     time: Sequence[str]
     key: tuple[str, ...]
     links: Sequence[tuple[ColumnName, ColumnName]]

@@ -57,6 +57,7 @@ def resolve_options(tables: Sequence[Table], arguments: InitArguments) -> InitOp
         label=target[1],
         events=events,
         ahead=ahead,
+        shortest=arguments.shortest,
         time=as_list(arguments.time),
         key=tuple(
             dict.fromkeys(_key_column(tables, target, n) for n in split_names(arguments.key))

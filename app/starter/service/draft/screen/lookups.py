@@ -218,8 +218,6 @@ def _lookup(
         main_column = None if column.is_kept else join.main.table.columns.get(name)
         if main_column and take_rows(main_column, screening.evidence.rows).values == sample.values:
             screening.exclude(column, f"{join.main.table.name} has the same values")
-        elif join.main.series and column.dtype == "time" and not column.is_kept:
-            screening.exclude(column, "its age would differ between training and serving")
         elif name in reasons and not column.is_kept:
             screening.exclude(column, reasons[name])
         elif (column.is_kept or is_summary or _is_descriptive(join, column, sample)) and not (

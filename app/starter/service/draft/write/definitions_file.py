@@ -8,19 +8,18 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
 from tondo.app.starter.service.draft.draft import Draft
-from tondo.app.starter.service.draft.features.views import FeatureEntry, Features, View
+from tondo.app.starter.service.draft.features.views import FeatureEntry, View
 from tondo.app.starter.service.draft.profile.key_names import singular_table_name, strip_key_marker
 from tondo.app.starter.service.draft.source_text import MAX_LINE_WIDTH, to_feature_name, to_literal
 from tondo.app.starter.service.draft.steps.running import unused_name
-from tondo.app.starter.service.draft.tables import Table
+from tondo.app.starter.service.draft.tables import DraftColumn, Table
 from tondo.app.starter.service.draft.write.reading_options import render_format_options
 from tondo.features.reading.preview import format_python_type
 
 _LABEL_COMMENT = "  # what the model predicts"
-_RESERVED_NAMES = ("f", "before_last", "datetime", "str", "int", "float", "bool", "list", "dict")
-
-_LAG_COMMENT = (
-    "# A lag hides the rows that are exactly that old, so it is a little shorter than --ahead.\n"
+_RESERVED_NAMES = (
+    *("f", "datetime", "str", "int", "float", "bool", "list", "dict"),
+    *("is_known", "row_period", "forecast_period"),
 )
 
 
@@ -55,11 +54,10 @@ class DefinitionsFile:
         parts += [*features.shared, *filter(None, [label])]
         parts += [f'{n} = f.FeatureView(\n    "{n}",\n{text})' for text, n in self._views.items()]
         members = [*self._service_members()]
-        if features.request:
-            parts.append(_render_request_view(features, name))
+        if request := [*self._lookups(), *features.request]:
+            parts.append(_render_request_view(features.inputs, request, name))
             members.append(f"this_{name}")
-        lag = features.horizon.render_lag() if features.horizon else ""
-        parts.append((lag and _LAG_COMMENT) + _render_service(f"{name}_inputs", members, lag))
+        parts.append(_render_service(f"{name}_inputs", members))
         imports = (
             "from datetime import datetime\n\n"
             if re.search(r": \S*datetime\b", "\n".join(parts))
@@ -67,6 +65,12 @@ class DefinitionsFile:
         )
         title = f'"""Features for predicting {name}."""'
         return "\n\n".join([title, f"{imports}import tondo.features as f", *parts]) + "\n"
+
+    def _lookups(self) -> Iterator[FeatureEntry]:
+        """Yields the request's features that read views, with the names of those filled in."""
+        for view, name in zip(self._draft.features.views, self.view_names, strict=True):
+            for feature, code in view.read_by:
+                yield feature, code.format(view=name, series=self.view_names[0])
 
     def _reserve_name(self, *candidates: str) -> str:
         """Reserves the first candidate name that is not a keyword or in use."""
@@ -125,6 +129,7 @@ class DefinitionsFile:
         if text not in self._views:
             entity_name = _entity_name(view.join.other_columns, view.table)
             candidates = [f"{entity_name}_facts"] if not view.is_history else []
+            candidates += [f"{entity_name}_periods"] if view.read_by else []
             self._views[text] = self._reserve_name(*candidates, f"{entity_name}_{view.table.name}")
         return self._views[text]
 
@@ -133,6 +138,8 @@ class DefinitionsFile:
         use_counts = Counter(self.view_names)
         for view, name in zip(self._draft.features.views, self.view_names, strict=True):
             pairs = [(key, column) for column, key in view.join.pairs if key != column]
+            if view.read_by:
+                continue
             if not pairs:
                 yield name
                 continue
@@ -156,14 +163,12 @@ def _entity_name(keys: Sequence[str], table: Table) -> str:
     )
 
 
-def _render_service(name: str, members: Sequence[str], lag: str) -> str:
-    lag = f", lag={lag}" if lag else ""
-    service = f'{name} = f.FeatureService("{name}", [{", ".join(members)}]{lag})'
+def _render_service(name: str, members: Sequence[str]) -> str:
+    service = f'{name} = f.FeatureService("{name}", [{", ".join(members)}])'
     if len(service) <= MAX_LINE_WIDTH:
         return service
     lines = "".join(f"        {member},\n" for member in members)
-    lag_line = f"    {lag[2:]},\n" if lag else ""
-    return f'{name} = f.FeatureService(\n    "{name}",\n    [\n{lines}    ],\n{lag_line})'
+    return f'{name} = f.FeatureService(\n    "{name}",\n    [\n{lines}    ],\n)'
 
 
 def _format_entries(features: Iterable[FeatureEntry]) -> str:
@@ -174,14 +179,16 @@ def _format_entries(features: Iterable[FeatureEntry]) -> str:
     return "".join(_format_entry(name, expression) for name, expression in expressions.items())
 
 
-def _render_request_view(features: Features, name: str) -> str:
+def _render_request_view(
+    inputs: Iterable[DraftColumn], features: Iterable[FeatureEntry], name: str
+) -> str:
     fields = "".join(
-        f"        {to_literal(c.name)}: {format_python_type(c.dtype)},\n" for c in features.inputs
+        f"        {to_literal(c.name)}: {format_python_type(c.dtype)},\n" for c in inputs
     )
     request = f"{{\n{fields}    }}" if fields else "{}"
     return (
         f'this_{name} = f.RequestView(\n    "this_{name}",\n    request={request},\n'
-        f"    features={{\n{_format_entries(features.request)}    }},\n)"
+        f"    features={{\n{_format_entries(features)}    }},\n)"
     )
 
 

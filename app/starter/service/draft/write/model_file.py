@@ -63,6 +63,7 @@ def render_column_model(draft: Draft, project: str, view_names: Sequence[str]) -
         *([f'time="{draft.time}"'] if draft.time else []),
         f"label={label}",
     ]
+    spine += ["horizon=HORIZON"] if features.horizon else []
     constants, split_source = "", _render_random_split(table, split.by) if split.by else ""
     if not split.by:
         mature = without_immature_labels(table.columns[draft.time], outcome, split.gap)
@@ -85,7 +86,9 @@ def render_column_model(draft: Draft, project: str, view_names: Sequence[str]) -
         "offset": features.offset and f'"{view_names[0]}:{features.offset}"',
         **training_arguments(draft),
     }
-    return _render_model(draft, project, arguments, constants, keys and f"entities=[{keys}]")
+    definitions = "from definitions import HORIZON" if features.horizon else ""
+    rules = keys and f"entities=[{keys}]"
+    return _render_model(draft, project, arguments, constants, rules, definitions)
 
 
 def render_event_model(events: EventDraft, project: str, source: str) -> str:
@@ -193,8 +196,9 @@ def _render_split_constants(draft: Draft, outcome: Outcome) -> str:
     periods = find_split_boundaries(draft.main.columns[draft.time], outcome, draft.split.gap)
     if draft.features.offset and (horizon := draft.features.horizon):
         # Earlier rows have no last value to start from.
-        is_short = 2 * horizon.age < periods.validate - periods.start
-        periods = replace(periods, start=periods.start + horizon.age * is_short)
+        age = horizon.definition.min_lead + horizon.step
+        is_short = 2 * age < periods.validate - periods.start
+        periods = replace(periods, start=periods.start + age * is_short)
     try:
         bounds = {
             n: _EPOCH + timedelta(microseconds=timestamp)

@@ -13,6 +13,7 @@ from tondo.app.starter.service.draft.options.column_names import option_name
 from tondo.app.starter.service.draft.profile.measures import count_groups, key_codes
 from tondo.app.starter.service.draft.profile.periods import format_duration_words
 from tondo.app.starter.service.draft.write.prepare_file import RAW_FOLDER
+from tondo.features.definitions.horizon import Horizon
 from tondo.features.findings import Finding
 
 ASSUMPTIONS_HEADING = (
@@ -147,8 +148,12 @@ def _summarize(draft: Draft, options: InitOptions, rows: str) -> dict[str, str]:
         columns = [
             column for column in columns if column.name not in features.views[0].join.columns
         ]
-        advice = "only their past; --keep any that are known ahead"
     names = {option_name(column.origin, options.main): None for column in columns}
+    if features.horizon:
+        planned = [column.name for column in features.inputs if column.is_kept]
+        advice = "only their past; --keep any that are known ahead"
+        if planned:
+            advice = f"requests send {_list_names(planned)}; of any others, only their past"
     inputs = _list_names(sorted(names, key=lambda name: -draft.scores.get(name, 0)))
     keys = _list_names([" and ".join(key) for key in features.label_keys])
     delay = f"after {format_duration_words(draft.split.gap)}" if draft.split.gap else "at once"
@@ -157,9 +162,7 @@ def _summarize(draft: Draft, options: InitOptions, rows: str) -> dict[str, str]:
     if features.horizon:
         count = count_groups(key_codes(draft.main, features.views[0].join.columns))
         series = f"{count:,} series by {keys} (--key)" if count > 1 else "one series"
-        history = f"{series}, known until {format_duration_words(options.ahead)} before (--ahead)"
-        start = "the series' last row" if features.horizon.counts_rows else "the request"
-        served = f"the forecast for {format_duration_words(options.ahead)} after {start}"
+        history, served = series, _describe_horizon(features.horizon.definition)
     return {
         "Label": draft.description,
         "Rows": rows or f"{label.non_null_count:,} in {draft.main.name}",
@@ -171,6 +174,13 @@ def _summarize(draft: Draft, options: InitOptions, rows: str) -> dict[str, str]:
         "Leaks": f"left out {_list_names(draft.suspects)} (--keep)" if draft.suspects else "",
         "Unused": _list_names([*draft.unused]),
     }
+
+
+def _describe_horizon(horizon: Horizon) -> str:
+    if horizon.step is None:
+        return f"the forecast for {horizon.describe()} after the request"
+    period = {"1d": "day", "1h": "hour", "7d": "week", "1mo": "month"}.get(horizon.format(1))
+    return f"the forecast for {horizon.describe()} after the last complete {period or 'period'}"
 
 
 def _list_names(names: Sequence[str]) -> str:
