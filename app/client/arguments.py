@@ -227,8 +227,9 @@ def format_duration_arg(duration: DurationLike | None) -> str | None:
 
 def format_durations_arg(durations: DurationLike | Sequence[DurationLike]) -> list[str | None]:
     """Formats a list of durations, or a single one."""
-    is_single = isinstance(durations, str) or not isinstance(durations, Iterable)
-    return [*map(format_duration_arg, [durations] if is_single else durations)]
+    if isinstance(durations, str | int | timedelta):
+        return [format_duration_arg(durations)]
+    return [*map(format_duration_arg, durations)]
 
 
 class WrongType(BadInput, TypeError):

@@ -42,7 +42,8 @@ class Grid:
             return times - (times - self.floor(0)) % step + shift * step
         extra_steps = abs(shift) if isinstance(shift, int) else int(abs(shift).max())
         grid = self._times(int(times.min()), int(times.max()), extra_steps)
-        return grid[grid.searchsorted(times, side="right") - 1 + shift]
+        floors: Times = grid[grid.searchsorted(times, side="right") - 1 + shift]
+        return floors
 
     def following(self, time: int, count: int) -> list[int]:
         """Returns the first ``count`` grid times from ``time`` on."""

@@ -118,7 +118,7 @@ WARNINGS = {
     "New projects": {
         "uncertain-key": "`init` cannot tell how a table is linked, or what an id refers to.",
         "uncertain-label": "`init` cannot tell when a label is known, or which events it counts.",
-        "uncertain-time": "`init` ignores a possible event time, or a forecast reads the clock.",
+        "uncertain-time": "`init` ignores a possible event time.",
     },
     "Earlier releases": {"uncategorized": "A warning from a release that had no codes."},
 }

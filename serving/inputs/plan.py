@@ -152,7 +152,7 @@ def request_shape(plan: ServicePlan) -> RequestShape:
         service=plan.name,
         keys=compile_fields(keys),
         fields=(*compile_fields(fields), *ids),
-        forecast=plan.horizon and ForecastTimes(plan.horizon),
+        forecast=ForecastTimes(plan.horizon) if plan.horizon else None,
         grid=plan.grid,
         outputs=tuple(output.column for output in plan.outputs),
         dtypes=tuple(output.dtype for output in plan.outputs),

@@ -85,8 +85,9 @@ def plan_folds(
     index = rows.select([*dict.fromkeys(columns)]).append_column(_INDEX, [np.arange(len(rows))])
     folds = []
     for start, end in calendar.periods(labeled_until):
-        is_known = (times < start) & (known_at <= model.spine.latest_known(start))
-        known_rows = index.filter(is_known & was_covered(times, start))
+        date = _training_date(model, start)
+        is_known = (times < date) & (known_at <= model.spine.latest_known(date))
+        known_rows = index.filter(is_known & was_covered(times, date))
         try:
             _check_date(start, len(known_rows), int(known_at.min()), spine.complete_until)
             folds.append(_plan_fold(model, known_rows, start, end))
@@ -106,6 +107,12 @@ def plan_folds(
         if spine.immature
         else max(labeled_until, int(times[-1]) + 1),
     )
+
+
+def _training_date(model: CanvasModel, start: int) -> int:
+    """Returns when a period's model is trained. A forecast for its first row is made earlier."""
+    horizon = model.spine.horizon
+    return int(horizon.made_at(np.array([start]), horizon.steps[-1])[0]) if horizon else start
 
 
 def select_rows(rows: pa.Table, indexes: Ints) -> pa.Table:

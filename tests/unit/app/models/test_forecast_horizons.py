@@ -30,7 +30,8 @@ MODEL = """from definitions import *
 from tondo.training import *
 horizon = f.Horizon(f.days({ahead}), step=f.days(1), shortest=f.days({shortest}))
 MODEL = CanvasModel(family="p.m", service="svc", answer="value", rounds=60,
-    spine=Spine(sales, label="units", horizon=horizon), gates=Gates(naive=NaiveRules()),
+    spine=Spine(sales, label="units", label_delay=0, horizon=horizon),
+    gates=Gates(naive=NaiveRules()),
     split=RollingSplit(train=f.days(140), validate=f.days(28), test=f.days(28)))
 """
 
@@ -145,5 +146,4 @@ def test_a_version_that_changes_its_callers_days_is_held(tmp_path):
     shop.apply(shortest=1)
     assert shop.train()["result"]["promotable"]
     shop.apply(ahead=3)
-    with pytest.raises(TondoError, match="forecasts 1d to 3d ahead"):
-        shop.train()
+    assert "forecasts 1d to 3d ahead" in shop.train()["held"]

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.starter.service.draft.features.views import FeatureEntry, render_age, render_value
+from tondo.app.starter.service.draft.features.views import (
+    NOW,
+    FeatureEntry,
+    render_age,
+    render_value,
+)
 from tondo.app.starter.service.draft.profile.measures import count_groups, group_codes
 from tondo.app.starter.service.draft.profile.periods import aligned_period, time_span
 from tondo.app.starter.service.draft.source_text import render_column, to_feature_name
@@ -22,7 +27,7 @@ _ARROW_PARTS = {
 }
 
 
-def calendar_features(table: Table, time: str, moment: str = "f.query_time()") -> dict[str, str]:
+def calendar_features(table: Table, time: str, moment: str = NOW) -> dict[str, str]:
     """Returns the expressions for the parts of ``moment`` that vary and recur in ``time``."""
     zone, column = table.local_zone or table.zone, table.columns[time]
     hours = pc.hour(column.values.cast(pa.timestamp("us", zone))).drop_null().unique()
@@ -38,16 +43,20 @@ def calendar_features(table: Table, time: str, moment: str = "f.query_time()") -
 
 
 def request_features(
-    table: Table, time: str, inputs: Sequence[DraftColumn], now: str
+    table: Table,
+    time: str,
+    inputs: Sequence[DraftColumn],
+    calendar: Mapping[str, str],
+    now: str = NOW,
 ) -> Iterator[FeatureEntry]:
-    """Yields a feature for each input column, and the calendar parts of ``now`` that none has."""
+    """Yields a feature for each input column, and the ``calendar`` features that none repeats."""
     for column in inputs:
         name = to_feature_name(column.name)
         if column.dtype == "time":
             yield f"days_since_{name}", render_age(render_column(column.name), now)
         else:
             yield name + "_length" * column.is_list, render_value(column)
-    for part, expression in calendar_features(table, time, now).items() if time else ():
+    for part, expression in calendar.items():
         if all(column.name != part for column in inputs):
             yield part, expression
         elif not _has_calendar_part(table, time, part):

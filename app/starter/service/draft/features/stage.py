@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tondo.app.starter.service.draft.features.calendar import request_features
+from tondo.app.starter.service.draft.features.calendar import calendar_features, request_features
 from tondo.app.starter.service.draft.features.forecast import (
     forecast_views,
     offset_feature,
@@ -16,7 +16,7 @@ from tondo.app.starter.service.draft.features.own_history import (
     choose_history_keys,
     own_history_view,
 )
-from tondo.app.starter.service.draft.features.views import Features
+from tondo.app.starter.service.draft.features.views import NOW, Features
 from tondo.app.starter.service.draft.link.links import Links
 from tondo.app.starter.service.draft.options.arguments import InitOptions
 from tondo.app.starter.service.draft.prepare.time_parts import is_calendar_part
@@ -92,8 +92,9 @@ def choose_features(
             for column in columns
             if not column.is_key or _is_input_id(column, main, split, screened)
         ]
-    now = "f.forecast_time()" if horizon else "f.query_time()"
-    request = [*request_features(table, main.time, inputs, now)]
+    now = "f.forecast_time()" if horizon else NOW
+    calendar = calendar_features(table, main.time, now) if main.time else {}
+    request = [*request_features(table, main.time, inputs, calendar, now)]
     label_keys = keys if reads_labels else ()
     return Features(
         inputs, request, views, horizon, reads_labels, label_keys, offset, shared, findings

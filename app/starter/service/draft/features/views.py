@@ -18,6 +18,7 @@ from tondo.features.findings import Finding
 
 FeatureEntry = tuple[str, str]
 """The name of a feature, and its expression."""
+NOW = "f.query_time()"
 _WINDOW_SIZES = (90 * DAY, 30 * DAY, 7 * DAY, DAY, HOUR)
 _MAX_WINDOW = 50 * 365 * DAY
 """Caps the window size, which placeholders like 9999-12-31 would make invalid."""
@@ -75,7 +76,7 @@ def render_value(column: DraftColumn) -> str:
     return render_column(column.name) + suffix
 
 
-def render_age(time: str, now: str = "f.query_time()") -> str:
+def render_age(time: str, now: str = NOW) -> str:
     """Returns the expression for the days from a time to the prediction."""
     return f"({now} - {time}) / f.days(1)"
 
