@@ -41,7 +41,8 @@ class NaiveBaseline:
     def columns(self) -> list[str]:
         """The columns that ``predict`` reads from the known rows."""
         entity = self.rule.entity if self.rule else ()
-        names = [self.model.spine.time, LABEL, *_weight_columns(self.model), *entity, self.item]
+        times = self.model.spine.time, self.model.spine.as_of
+        names = [*times, LABEL, *_weight_columns(self.model), *entity, self.item]
         return [*dict.fromkeys(filter(None, names))]
 
     def describe(self) -> str:

@@ -50,6 +50,6 @@ def label_history(
     spine, rules = model.spine, model.gates.naive
     lag = rules.lag if rules and isinstance(rules.lag, int) else plan.lag + plan.delay
     as_of = spine.time if rules and rules.lag is not None else spine.as_of
-    columns = dict.fromkeys([spine.time, LABEL, *key_columns(entity_keys(model, plan))])
+    columns = dict.fromkeys([spine.time, as_of, LABEL, *key_columns(entity_keys(model, plan))])
     min_age = int(lag) - spine.latest_known(0)
     return LabelHistory.from_rows(rows.select([*columns]), known_at, spine.time, min_age, as_of)

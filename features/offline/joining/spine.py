@@ -9,6 +9,7 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.definitions.horizon import FORECAST_TIME
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
 from tondo.features.frames.files import check_readable
@@ -135,4 +136,6 @@ def _check_columns(names: list[str], types: dict[str, DType], time_column: str) 
             hint = did_you_mean(name, names, "columns of the spine")
             if name == time_column == EVENT_TIME:
                 hint += " Specify the time column with --time."
+            if name == FORECAST_TIME:
+                hint = "Add the time that each forecast is for; the time column is when it is made."
             raise BadInput(f"the spine has no {column_kind} {name!r}", hint)

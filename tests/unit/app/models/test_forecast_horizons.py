@@ -31,7 +31,7 @@ from tondo.training import *
 horizon = f.Horizon(f.days({ahead}), step=f.days(1), shortest=f.days({shortest}))
 MODEL = CanvasModel(family="p.m", service="svc", answer="value", rounds=60,
     spine=Spine(sales, label="units", label_delay=0, horizon=horizon),
-    gates=Gates(naive=NaiveRules()),
+    gates=Gates(max_loss=5, naive=NaiveRules()),
     split=RollingSplit(train=f.days(140), validate=f.days(28), test=f.days(28)))
 """
 

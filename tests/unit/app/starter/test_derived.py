@@ -63,14 +63,12 @@ def test_the_finer_time_wins(tmp_path: Path, orders: pd.DataFrame, period: str) 
     assert "Time:    ordered_at" in output(tmp_path, orders=orders)
 
 
-@pytest.mark.parametrize(("ahead", "words"), [(MINUTE, "1 minute"), (DAY, "1 day")])
-def test_the_horizon_is_stated(
-    tmp_path: Path, orders: pd.DataFrame, ahead: int, words: str
-) -> None:
+@pytest.mark.parametrize("ahead", [MINUTE, DAY])
+def test_the_horizon_is_stated(tmp_path: Path, orders: pd.DataFrame, ahead: int) -> None:
     """One below the step is questioned."""
     sales = pd.DataFrame({"date": pd.date_range("2022-01-01", periods=900), "y": orders.amount})
     text = output(tmp_path, ahead, sales=sales)
-    assert f"known until {words} before" in text
+    assert "the forecast for 1d after the last complete day" in text
     assert ("? --ahead is" in text) == (ahead < DAY)
 
 

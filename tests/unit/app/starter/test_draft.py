@@ -104,7 +104,7 @@ def test_a_forecast_reads_what_was_known_before(tondo: Tondo, tmp_path: Path) ->
     assert tondo("init", tmp_path / "plan", *options).code == 0
     text = (tmp_path / "plan" / "definitions.py").read_text()
     assert 'f.Entity("shop_item", key=("shop", "item"), type=(str, int))' in text
-    assert "lag=f.days(7) - f.hours(12)" in text
+    assert "f.Horizon(f.days(7), step=f.days(1))" in text
     assert '"price": f.col("price")' not in text
     check(tondo, tmp_path / "plan")
 

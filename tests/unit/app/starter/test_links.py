@@ -151,7 +151,7 @@ def test_a_forecast_names_every_column_that_it_does_not_read(
     rows |= {"day": days(range(ROWS)), "fair": random.choice(["no", "big"], ROWS)}
     project = draft({"sales": {**rows, "y": random.random(ROWS)}}, ahead=DAY, keep="d")
     assert "Left out: fair, because it may not be known that far ahead" in project.said
-    assert "--keep any that are known ahead" in project.report.summary["Inputs"]
+    assert "requests send d; of any others, only their past" in project.report.summary["Inputs"]
     assert [name for name in "abcd" if f'"{name}": f.col' in project.definitions] == ["d"]
 
 

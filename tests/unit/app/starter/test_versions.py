@@ -82,7 +82,7 @@ def test_a_sum_of_blanks_is_null(tmp_path):
         np.testing.assert_allclose(table["price_sum"], expected)
 
 
-def test_a_forecast_says_that_a_kept_table_is_still_lagged(tmp_path):
+def test_a_forecast_says_that_a_kept_table_is_still_history(tmp_path):
     """Users expect to get the promotion of the day itself."""
     keys = [pd.date_range("2020", periods=200), [11, 12, 13]]
     rows = pd.MultiIndex.from_product(keys, names=["date", "store_id"]).to_frame(index=False)
@@ -91,7 +91,7 @@ def test_a_forecast_says_that_a_kept_table_is_still_lagged(tmp_path):
         rows.assign(**{column: random.random(600)}).to_csv(tmp_path / f"{table}.csv", index=False)
     options = {"format": Format(), "ahead": days(7), "keep": "promos"}
     lines = draft_project(tmp_path / "p", "p", sorted(tmp_path.iterdir()), "units", **options)
-    assert "Rows of promos count only if they are --ahead old" in "\n".join(lines)
+    assert "Rows of promos count only until the forecast is made" in "\n".join(lines)
 
 
 @pytest.mark.parametrize("dates", ["%Y-%m-%d", "%Y%m%d"])
@@ -150,7 +150,9 @@ def test_a_forecast_reads_the_past_of_any_kind_of_label(tmp_path, values):
     rows["returned"] = np.random.default_rng(0).choice(values, 500)
     rows.to_parquet(file := tmp_path / "stock.parquet")
     draft_project(tmp_path / "p", "p", [file], "returned", format=Format(), ahead=days(1))
-    actual = joined(tmp_path, rows, "date").item_stock__returned_last
+    actual = joined(
+        tmp_path, rows.assign(forecast_time=rows.date), "date"
+    ).item_stock__returned_last
     assert actual.dropna().to_dict() == rows.groupby("item_id").returned.shift(1).dropna().to_dict()
 
 
