@@ -137,7 +137,7 @@ def test_an_outcome_is_the_row_of_the_day_that_was_forecast(shop):
 
 def test_a_backtest_joins_as_of_when_a_forecast_is_made(shop):
     result = shop.store.backtest("p.m", every="14d", local=True)
-    assert max(each["value"] for each in result["periods"] if each["value"] is not None) < 10
+    assert result["summary"]["retrained"]["value"] < 10 < result["periods"][0]["rows"]
 
 
 def test_a_version_that_changes_its_callers_days_is_held(tmp_path):
