@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from functools import cached_property
 from typing import NamedTuple
 
-from tondo.features.algebra.state import NEVER
 from tondo.features.algebra.values import merge_partials
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.request_events import (
@@ -32,15 +31,18 @@ class StoredEvent(NamedTuple):
 
     time: int
     available_at: int
-    hashes: Sequence[str]
+    hashes: tuple[str, ...]
     id: str | None
 
 
 class RecentEvents:
-    """An entity's newest events at a query time, which are decoded when they are first needed."""
+    """An entity's newest events at a query time, which are decoded when they are first needed.
 
-    def __init__(self, entry: CachedEntity, query_time: int) -> None:
-        self._cells, self._query_time = entry.cells, query_time
+    ``compared`` are the indexes of the hashes for which requests have values.
+    """
+
+    def __init__(self, entry: CachedEntity, query_time: int, compared: Sequence[int]) -> None:
+        self._cells, self._query_time, self._compared = entry.cells, query_time, compared
         indexes = self._cells[0].slots.index_by_name if self._cells else {}
         self._index = indexes.get(RECENT_EVENTS, indexes.get(RECENT_IDS))
 
@@ -56,9 +58,21 @@ class RecentEvents:
             if slot.name == RECENT_IDS:
                 text = ID_MARK + text
             hashes, has_id, event_id = text.partition(ID_MARK)
-            stored_id = event_id if has_id else None
-            events.append(StoredEvent(time, available_at, hashes.split(",")[:-1], stored_id))
+            parts = hashes.split(",")
+            compared = tuple(parts[index] for index in self._compared) if hashes else ()
+            events.append(StoredEvent(time, available_at, compared, event_id if has_id else None))
         return events
+
+    @cached_property
+    def time_by_hashes(self) -> dict[tuple[str, ...], int]:
+        """The newest event time (µs) for each combination of values. Raises DamagedData."""
+        return {each.hashes: each.time for each in reversed(self.events) if each.hashes}
+
+    @cached_property
+    def without_hashes(self) -> list[StoredEvent]:
+        """The events that have no values to compare, and arrived lately. Raises DamagedData."""
+        start = self._query_time - REQUEST_DELAY_US
+        return [each for each in self.events if not each.hashes and each.available_at >= start]
 
     @cached_property
     def last_before_forgotten(self) -> StoredEvent | None:
@@ -91,10 +105,10 @@ class RequestMatcher:
         source, names = plan.view.source, own_columns(*plan.request_aggregations.values())
         schema = source.columns
         self._read_id = compile_row(id_text(source), schema) if source.id_columns else None
+        columns = compared_columns(source, plan.view.aggregations.values())
+        self.compared = [index for index, name in enumerate(columns) if name in names]
         self._hashers = [
-            (index, compile_row(column_hash(source, name), schema))
-            for index, name in enumerate(compared_columns(source, plan.view.aggregations.values()))
-            if name in names
+            compile_row(column_hash(source, columns[i]), schema) for i in self.compared
         ]
 
     def match(
@@ -107,13 +121,13 @@ class RequestMatcher:
         event_id = self._read_id(request, 0) if self._read_id else None
         if event_id is not None and (time := recent.find(event_id)) is not None:
             return time, False
-        unknown = [*filter(None, [recent.last_before_forgotten])]
+        unknown = [oldest] if (oldest := recent.last_before_forgotten) else []
         if event_id is None:
-            hashes = [(index, read(request, 0)) for index, read in self._hashers]
-            for event in recent.events:
-                if not (hashes and event.hashes):
-                    unknown.append(event)
-                elif event.time >= start and all(event.hashes[i] == h for i, h in hashes):
-                    return None, True
-        arrivals = (each.available_at for each in unknown if each.time >= start)
-        return None, max(arrivals, default=NEVER) >= now - REQUEST_DELAY_US
+            time = recent.time_by_hashes.get(tuple([read(request, 0) for read in self._hashers]))
+            if time is not None and time >= start:
+                return None, True
+            unknown += recent.without_hashes
+        for event in unknown:
+            if event.time >= start and event.available_at >= now - REQUEST_DELAY_US:
+                return None, True
+        return None, False

@@ -145,7 +145,7 @@ class RequestEventReader(ViewReader):
             column: None if finish(null_slot) else finish(value_slot)
             for column, value_slot, null_slot in self._previous_columns
         }
-        state = partials, previous_event, RecentEvents(entry, query_time)
+        state = partials, previous_event, RecentEvents(entry, query_time, self._matcher.compared)
         if row is not None and row.begins <= query_time < row.ends:
             entry.partials = row.begins, row.ends, *state
         return state
