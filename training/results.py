@@ -38,6 +38,18 @@ class Population(TypedDict):
     on_grid: NotRequired[bool]
 
 
+class ForecastSeries(TypedDict):
+    """A forecast's stored ``Horizon``, and its ``table`` with the columns of its ``labels``.
+
+    ``idle_steps`` is the longest run of periods in which no series had a training row.
+    """
+
+    horizon: dict[str, Any]
+    table: str
+    labels: list[str]
+    idle_steps: int
+
+
 class ModelInputs(TypedDict, total=False):
     """The keys, request fields and features that a model reads; ``learned_until`` is UTC µs."""
 
@@ -49,7 +61,7 @@ class ModelInputs(TypedDict, total=False):
     learned_until: int
     refit: ModelRefit
     population: Population
-    horizon: dict[str, Any]  # a forecast's Horizon, as stored in its package
+    forecast: ForecastSeries
     definition: dict[str, str]
     described: dict[str, Any]  # the definition as a ModelFamily stores it, before any --set
     bundle: str  # the digest of the applied code, if the version was trained from that

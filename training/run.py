@@ -53,6 +53,7 @@ from tondo.training.progress import Progress, ProgressReporter, ignore_progress
 from tondo.training.provenance import CodeState, library_versions
 from tondo.training.refit import Refit, refit_notes, refit_on_all_rows, refit_problem, refit_record
 from tondo.training.results import ModelInputs, NaiveScore
+from tondo.training.rows.forecast_rows import forecast_inputs
 from tondo.training.rows.population import population_inputs
 from tondo.training.rows.spilling import should_spill
 from tondo.training.scoring.evaluation import Evaluation
@@ -525,6 +526,7 @@ def _build_draft(
             **inputs.code.version_inputs(),
             **_measurement_inputs(model),
             **population_inputs(model),
+            **forecast_inputs(model.spine, (each.table for each in dataset.splits().values())),
             **_unused_features(model, dataset),
             **training_cutoff_override(model, dataset),
         },

@@ -83,8 +83,8 @@ def versions_in_use(catalog: Catalog, gallery: Gallery) -> Iterator[tuple[str, M
 
 def version_grid(version: ModelVersion) -> Grid | None:
     """Returns the grid on which a version is scored, without opening its package."""
-    if horizon := version.inputs.get("horizon"):
-        return cast("Grid | None", from_data(horizon).grid)
+    if forecast := version.inputs.get("forecast"):
+        return cast("Grid | None", from_data(forecast["horizon"]).grid)
     population = version.inputs.get("population")
     if population is None or not population.get("on_grid"):
         return None

@@ -45,6 +45,15 @@ class Grid:
         floors: Times = grid[grid.searchsorted(times, side="right") - 1 + shift]
         return floors
 
+    def longest_gap(self, times: Times) -> int:
+        """Returns the most grid times that lie between two neighbors of sorted grid ``times``."""
+        if len(times) < 2:
+            return 0
+        if self._period.is_fixed:
+            return int((times[1:] - times[:-1]).max()) // self._period.elapsed - 1
+        positions = self._times(int(times[0]), int(times[-1])).searchsorted(times)
+        return int((positions[1:] - positions[:-1]).max()) - 1
+
     def following(self, time: int, count: int) -> list[int]:
         """Returns the first ``count`` grid times from ``time`` on."""
         times = self._times(time, time, count)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import numpy as np
 
 from tondo.features.algebra.view import to_micros_array
@@ -22,10 +24,13 @@ With random arrivals and n of at least three, fewer than one gap in 100 exceeds 
 """
 
 
-def extend_event_times(lake: Lake, source: Source, times: Ints, now: int) -> Ints:
+def extend_event_times(
+    lake: Lake, source: Source, times: Ints, now: int, required: Sequence[str] = ()
+) -> Ints:
     """Returns when events became available, thinned out so that only the long gaps are exact.
 
-    ``times`` is an earlier result, or empty. Only the rows before and after it are read.
+    ``times`` is an earlier result, or empty. Only the rows before and after it are read. Rows
+    without a value in one of the ``required`` columns are ignored.
     """
     column, timeline = source.available_at, Timeline()
     timeline.add(times)
@@ -36,8 +41,8 @@ def extend_event_times(lake: Lake, source: Source, times: Ints, now: int) -> Int
     table = open_event_table(with_input_schema(lake, source), lake)
     snapshot = table.latest()
     for where in ranges:
-        for rows in table.pieces(snapshot, [column], where):
-            timeline.add(to_micros_array(rows[column].drop_null()))
+        for rows in table.pieces(snapshot, [*dict.fromkeys([column, *required])], where):
+            timeline.add(to_micros_array(rows.drop_null()[column]))
     return np.union1d(timeline.firsts, timeline.lasts)
 
 

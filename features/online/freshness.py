@@ -6,8 +6,8 @@ deadlines. docs/reference/freshness.md has the rules.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Iterator, Mapping, Set
+from dataclasses import dataclass, field, replace
 from typing import Literal, NamedTuple
 
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
@@ -35,6 +35,8 @@ class ViewFreshness:
         newest: When its source's newest event became available, if a silence can matter.
         silence: The longest time without events that is usual for the source.
         trained_silences: The same during each model's training period, by package digest.
+        forecast_limits: The last time at which each forecast of the source's own rows has as
+            much history as it had in training, by package digest.
     """
 
     cut: int
@@ -43,6 +45,15 @@ class ViewFreshness:
     newest: int | None = None
     silence: int = FOREVER
     trained_silences: Mapping[str, int] = field(default_factory=dict)
+    forecast_limits: Mapping[str, int] = field(default_factory=dict)
+
+    def for_models(self, digests: Set[str]) -> ViewFreshness:
+        """Returns the record without what it says about other packages."""
+        silences, limits = (
+            {digest: times[digest] for digest in digests & times.keys()}
+            for times in (self.trained_silences, self.forecast_limits)
+        )
+        return replace(self, trained_silences=silences, forecast_limits=limits)
 
 
 class Deadline(NamedTuple):
@@ -94,6 +105,13 @@ class Freshness:
         if known.behind_since is not None:
             reason = _BEHIND[known.cause].format(plan.view.name, format_time(known.behind_since))
             yield Deadline(known.behind_since, plan.role, reason, known.cut)
+        if (limit := known.forecast_limits.get(digest)) is not None:
+            reason = (
+                f"the labeled rows of source {plan.view.source.name} were recent enough only for "
+                f"forecasts made until {format_time(limit)}"
+            )
+            yield Deadline(limit, plan.role, reason)
+            return
         silence = known.trained_silences.get(digest.partition("/")[0], known.silence)
         if silence == FOREVER:
             return

@@ -17,28 +17,28 @@ class ForecastTimes:
     """Gives rows their ``forecast_time``. Times are UTC µs, and threads may share an instance."""
 
     def __init__(self, horizon: Horizon) -> None:
-        self._horizon, self._grid = horizon, horizon.grid
+        self._horizon, self._grid, self._steps = horizon, horizon.grid, horizon.steps
         self._period: tuple[int, int, list[int]] = 0, 0, []
 
     def fill(self, rows: Sequence[dict[str, Any]], now: int) -> None:
         """Completes the rows. Raises BadInput for a horizon that the model has not learned."""
-        horizon, times = self._horizon, self._starts(now)
+        horizon, steps, times = self._horizon, self._steps, self._starts(now)
         for row in rows:
             name, time = row[HORIZON_FIELD], row[FORECAST_TIME]
-            index = -1 if name is None else horizon.parse(name) - horizon.steps[0]
+            index = (steps[-1] if name is None else horizon.parse(name)) - steps[0]
             if time is not None:
-                if name is not None:
+                index, named_index = self._find(time, times), index
+                if name is not None and index != named_index:
                     raise BadInput(
-                        f"a row has both {HORIZON_FIELD!r} and {FORECAST_TIME!r}", "Remove one."
+                        f"a row's {HORIZON_FIELD!r} and {FORECAST_TIME!r} disagree", "Remove one."
                     )
-                index = self._find(time, times)
-            row[FORECAST_TIME] = times[:-1][index]
+            row[FORECAST_TIME] = times[index]
 
     def _starts(self, now: int) -> list[int]:
         """Returns the start of each horizon's period, followed by the end of the last one."""
         start, end, times = self._period
         if not start <= now < end:
-            steps = self._horizon.steps
+            steps = self._steps
             first = int(self._horizon.forecast_times(np.array([now]), steps[0])[0])
             if self._grid is None:
                 return [first, first + 1]

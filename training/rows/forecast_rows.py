@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 import numpy as np
 import pyarrow as pa
@@ -11,7 +11,26 @@ from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.join import spine_column
 from tondo.features.definitions.horizon import FORECAST_TIME, Horizon
 from tondo.features.definitions.periods import Times
-from tondo.training.spine_definition import MADE_AT
+from tondo.features.definitions.serial import to_data
+from tondo.training.results import ForecastSeries, ModelInputs
+from tondo.training.spine_definition import MADE_AT, Spine
+
+
+def forecast_inputs(spine: Spine, splits: Iterable[pa.Table]) -> ModelInputs:
+    """Returns the entry for a version's inputs; empty unless it is a forecast."""
+    if spine.horizon is None:
+        return {}
+    idle_steps, grid = 0, spine.horizon.grid
+    for rows in splits:
+        if grid and FORECAST_TIME in rows.column_names:  # a custom step may have dropped it
+            times = to_micros_array(rows[FORECAST_TIME].unique().drop_null())
+            idle_steps = max(idle_steps, grid.longest_gap(np.sort(times)))
+    labels = sorted({name for label in spine.column_labels().values() for name in label.names()})
+    return {
+        "forecast": ForecastSeries(
+            horizon=to_data(spine.horizon), table=spine.place, labels=labels, idle_steps=idle_steps
+        )
+    }
 
 
 def repeat_for_horizons(rows: pa.Table, time_column: str, horizon: Horizon) -> pa.Table:

@@ -16,10 +16,8 @@ if TYPE_CHECKING:
 
 
 def population_inputs(model: CanvasModel) -> ModelInputs:
-    """Returns the entry for a version's inputs; empty unless its rows have special times."""
+    """Returns the entry for a version's inputs; empty unless its rows are at regular times."""
     spine = model.spine
-    if spine.horizon:
-        return {"horizon": to_data(spine.horizon)}
     if spine.every is None:
         return {}
     names = (short_name(each.name) for each in spine.sources() if each.table == spine.place)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import lru_cache
@@ -13,7 +13,7 @@ import numpy as np
 import pyarrow.parquet as pq
 
 from tondo.app.catalog.kept_views import frozen_reason, superseded_views
-from tondo.app.catalog.view_versions import versions_in_use
+from tondo.app.catalog.view_versions import version_grid, versions_in_use
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.freshness_file import edit_freshness, read_freshness
@@ -167,21 +167,47 @@ def measure_source(
         with suppress(TondoError, OSError):  # an imported version has no training set
             period = _training_period(platform.home.training_sets / version.lineage.training_set)
             trained_silences[version.digest] = usual_silence(times, period)
+    limits = {each.digest: _forecast_limit(platform, lake, source, each) for each in readers}
     return ViewFreshness(
-        FOREVER, newest=int(times[-1]), silence=silence, trained_silences=trained_silences
+        FOREVER,
+        newest=int(times[-1]),
+        silence=silence,
+        trained_silences=trained_silences,
+        forecast_limits={digest: limit for digest, limit in limits.items() if limit is not None},
     )
+
+
+def _forecast_limit(
+    platform: Platform, lake: Lake, source: Source, version: ModelVersion
+) -> int | None:
+    """Returns until when a forecast of the source's rows lacks no more periods than in training.
+
+    Periods are whole, so unlike a silence this needs no margin. Planned rows do not count.
+    """
+    forecast, grid = version.inputs.get("forecast"), version_grid(version)
+    if not (forecast and grid and forecast["table"] == source.table):
+        return None
+    if not len(times := _event_times(platform, lake, source, forecast["labels"])):
+        return None
+    return grid.following(int(times[-1]) + 1, forecast["idle_steps"] + 1)[-1]
 
 
 def forget_event_times(platform: Platform, source: Source) -> None:
     """Makes the next measurement read all rows, which may have been replaced or filled in."""
-    _event_times_path(platform, source).unlink(missing_ok=True)
+    path = _event_times_path(platform, source)
+    for each in path.parent.glob(f"{path.name}*"):
+        each.unlink(missing_ok=True)
 
 
-def _event_times(platform: Platform, lake: Lake, source: Source) -> Ints:
+def _event_times(
+    platform: Platform, lake: Lake, source: Source, required: Sequence[str] = ()
+) -> Ints:
     path, old_times = _event_times_path(platform, source), np.zeros(0, np.int64)
+    if required:
+        path = path.with_name(f"{path.name}-{short_digest([*required])}")
     with suppress(OSError, ValueError):
         old_times = np.frombuffer(path.read_bytes(), np.int64)
-    times = extend_event_times(lake, source, old_times, platform.clock.now())
+    times = extend_event_times(lake, source, old_times, platform.clock.now(), required)
     if not np.array_equal(times, old_times):
         path.parent.mkdir(parents=True, exist_ok=True)
         with atomic_write(path, unique_temp_path(path)) as temp_path:

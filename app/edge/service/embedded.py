@@ -201,11 +201,19 @@ class LocalModel:
     def _predict_rows(
         self, entities: Any, request: Any, at: TimestampLike | None, explain: bool, times: str = ""
     ) -> PredictionResponse:
-        from tondo.app.edge.service.frames import is_frame, merge_responses, request_rows
+        from tondo.app.edge.service.frames import (
+            forecast_rows,
+            is_frame,
+            merge_responses,
+            request_rows,
+        )
 
         self._require_open()
         model = self._predictor.model(self.family)
-        rows = request_rows(model.plan, entities, request, times)
+        if model.plan.forecast:
+            rows = forecast_rows(model.plan, entities, request, times, self._file.time_column)
+        else:
+            rows = request_rows(model.plan, entities, request, times)
         time = {} if at is None else {"at": format_time_arg(at)}
         responses = [
             self._predict({"rows": rows[start : start + _BATCH_ROWS], **time}, explain)
@@ -213,7 +221,7 @@ class LocalModel:
         ]
         if responses:
             response = merge_responses(responses)
-            if at is None and self._file.views:
+            if at is None and self._file.views and not model.plan.forecast:
                 self._check_times(response, entities if is_frame(entities) else request, times)
             return response
         empty: dict[str, Any] = {"predictions": [], "model": model.version.data()}

@@ -24,6 +24,7 @@ from tondo.features.reading.names import match_columns
 from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.inputs.degradation import LEVEL_COLUMN, REASON_COLUMN
+from tondo.serving.inputs.fields import compile_field
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, Answer
 
 if TYPE_CHECKING:
@@ -74,6 +75,20 @@ def request_rows(
         }
         for row in _read_fields(entities, [*plan.keys, *fields], times)
     ]
+
+
+def forecast_rows(
+    plan: RequestShape, entities: Any, request: Any, times: str, time_column: str
+) -> list[dict[str, Any]]:
+    """Like ``request_rows``. As in training, a row is for its time in ``time_column``, if any."""
+    if not time_column or any(each.name == time_column for each in (*plan.keys, *plan.fields)):
+        return request_rows(plan, entities, request, times)
+    fields = (*plan.fields, compile_field(time_column, "time", is_optional=True))
+    rows = request_rows(replace(plan, fields=fields), entities, request, times)
+    for values in (row["request"] for row in rows):
+        if (time := values.pop(time_column, None)) is not None:
+            values.setdefault(FORECAST_TIME, time)
+    return rows
 
 
 def _to_times(name: str, values: Any, times: str) -> pa.Array:

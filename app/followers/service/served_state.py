@@ -77,12 +77,8 @@ class ServedState:
         """Returns how current the views of these packages are, as JSON data by id."""
         self._freshness.refresh()
         records, roots = self._freshness.latest.value.views, {d.partition("/")[0] for d in digests}
-        result = {}
-        for view in self.views(digests).keys() & records.keys():
-            silences = records[view].trained_silences
-            own = {digest: silences[digest] for digest in roots & silences.keys()}
-            result[view] = asdict(replace(records[view], trained_silences=own))
-        return result
+        views = self.views(digests).keys() & records.keys()
+        return {view: asdict(records[view].for_models(roots)) for view in views}
 
     def rights(self, projects: tuple[str, ...]) -> DataRights:
         """Returns what a viewer of these projects may read now."""

@@ -13,6 +13,7 @@ from tondo.training.package import load_package
 
 pytestmark = [pytest.mark.thorough, pytest.mark.filterwarnings("ignore::UserWarning")]
 DAY = pd.Timedelta(days=1)
+TOMORROW = pd.Timestamp.now("UTC") + DAY
 DEFINITIONS = """from datetime import datetime
 import tondo.features as f
 sales = f.Source("sales", table="lake.sales", event_time="day",
@@ -96,6 +97,7 @@ def test_frames_and_batches_agree_with_requests(shop):
     assert [*frame.prediction] == expected["predictions"]
     assert [each.isoformat() for each in frame.forecast_time] == expected["forecast_times"]
     rows = frame[["shop"]].assign(day=frame.forecast_time)
+    assert [*shop.model.predict_frame(rows).prediction] == expected["predictions"]
     batch = shop.store.predict_rows("p.m@champion", rows, time="day").to_pandas()
     assert [*batch.prediction] == pytest.approx(expected["predictions"])
     assert {*batch.made_at} == {shop.today}
@@ -111,7 +113,7 @@ def test_frames_and_batches_agree_with_requests(shop):
         ({"horizons": ["soon"]}, "not 'soon'"),
         ({"horizons": "1d"}, "must be a non-empty list"),
         ({"request": {"forecast_time": "2020-01-01T00:00:00Z"}}, "not for 2020-01-01"),
-        ({"request": {"forecast_time": "2020-01-01T00:00:00Z"}, "horizons": ["1d"]}, "has both"),
+        ({"request": {"forecast_time": TOMORROW.isoformat()}, "horizons": ["5d"]}, "disagree"),
     ],
 )
 def test_a_horizon_that_was_not_learned_is_refused(shop, body, message):
