@@ -29,8 +29,8 @@ static int set_time(PyObject *object, int name, int64_t time) {
 }
 
 static int set_expiry(PyObject *entry, Span key, PyObject *limits) {
-    PyObject *blobs = PyObject_GetAttr(entry, names[NAME_blobs]);
-    PyObject *origin = blobs ? PyObject_GetAttr(entry, names[NAME_origin]) : NULL;
+    PyObject *blobs = attribute(entry, NAME_blobs);
+    PyObject *origin = blobs ? attribute(entry, NAME_origin) : NULL;
     if (!origin) return Py_XDECREF(blobs), -1;
     int64_t since = time_attribute(entry, NAME_fetched);
     int64_t stale_from = add_times(time_attribute(entry, NAME_through), INT_ITEM(limits, 1));
@@ -61,10 +61,11 @@ FUNCTION(add_entries) {
     if (!PyArg_ParseTuple(arguments, "O!O!O!OOOO!", &PyDict_Type, &cache, &PyDict_Type, &entries, &PyList_Type, &limits,
                           &read_number, &max_bytes, &nowhere, &PyTuple_Type, &types))
         return NULL;
+    set_entry_type(ITEM(types, 0));
     int64_t growth = 0;
     for (Py_ssize_t next = 0, row = 0; PyDict_Next(entries, &next, &key, &entry); row++) {
         PyObject *own_limits = !share_gil(row) && ITEM(key, 1) ? PyList_GetItem(limits, INT_ITEM(key, 0)) : NULL;
-        PyObject *position = own_limits ? PyObject_GetAttr(entry, names[NAME_position]) : NULL;
+        PyObject *position = own_limits ? attribute(entry, NAME_position) : NULL;
         if (!position) return NULL;
         int is_published = position != nowhere;
         Py_DECREF(position);

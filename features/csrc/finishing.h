@@ -234,7 +234,7 @@ static int finish_groups(PyObject *view, PyObject *entry, PyObject *blobs, PyObj
         } else if (ITEM(group, GROUP_LAYOUT) != Py_None) {
             failed = finish_group(view, group, blobs, to_time(time), row->values + start, width, row);
         } else {
-            if (!cells) cells = PyObject_GetAttr(entry, names[NAME_cells]);
+            if (!cells) cells = attribute(entry, NAME_cells);
             PyObject *result = cells ? PyObject_CallFunctionObjArgs(ITEM(group, GROUP_READ), cells, time, ITEM(view, VIEW_TTL), NULL) : NULL;
             failed = set_pairs(row->values + start, width, result ? ITEM(result, 0) : NULL);
             if (!failed) limit_validity(row, INT_ITEM(result, 1), INT_ITEM(result, 2));
@@ -259,8 +259,8 @@ static Py_ssize_t plain_bytes(PyObject *blobs, int64_t group_count) {
 
 /* Returns a FinishedRow, or None for an entity that is left to Python. */
 static PyObject *finish_entry(PyObject *view, PyObject *entry, PyObject *time) {
-    PyObject *slots = PyObject_GetAttr(entry, names[NAME_slots]);
-    PyObject *blobs = slots ? PyObject_GetAttr(entry, names[NAME_blobs]) : NULL;
+    PyObject *slots = attribute(entry, NAME_slots);
+    PyObject *blobs = slots ? attribute(entry, NAME_blobs) : NULL;
     Py_ssize_t count = blobs ? PyTuple_Size(blobs) : -1, width = INT_ITEM(view, VIEW_WIDTH);
     FinishedRow *row = NULL;
     int failed = count < 0 ? -1 : UNREADABLE;

@@ -14,7 +14,7 @@ static int is_fresh(PyObject *entry, PyObject *version, int64_t now, int64_t tim
     if (!version || now < time_attribute(entry, NAME_fetched) || now >= time_attribute(entry, NAME_expires) ||
         time <= time_attribute(entry, NAME_floor))
         return 0;
-    PyObject *position = PyObject_GetAttr(entry, names[NAME_position]);
+    PyObject *position = attribute(entry, NAME_position);
     int is_current = position && (INT_ITEM(position, 0) == INT_ITEM(version, 0) || time < INT_ITEM(version, 1));
     Py_XDECREF(position);
     return is_current;
@@ -22,7 +22,7 @@ static int is_fresh(PyObject *entry, PyObject *version, int64_t now, int64_t tim
 
 /* Like Receipt.is_current in online/reads/invalidation.py. */
 static int is_unchanged(PyObject *entry, PyObject *key, int64_t now) {
-    PyObject *receipt = PyObject_GetAttr(entry, names[NAME_receipt]), *stamps = NULL;
+    PyObject *receipt = attribute(entry, NAME_receipt), *stamps = NULL;
     int result = receipt && (receipt == Py_None || now < INT_ITEM(receipt, 2));
     if (!result && !PyErr_Occurred() && (stamps = PyObject_GetAttr(ITEM(receipt, 0), names[NAME_stamps]))) {
         int64_t stamp = INT_ITEM(receipt, 1);
@@ -95,7 +95,7 @@ typedef struct {
 } Gathering;
 
 static FinishedRow *valid_row(PyObject *view, PyObject *entry, PyObject *time) {
-    PyObject *row = PyObject_GetAttr(entry, names[NAME_row]);
+    PyObject *row = attribute(entry, NAME_row);
     FinishedRow *cached = (FinishedRow *)row;
     int64_t at = to_time(time);
     if (!row || (Py_TYPE(row) == finished_row_type && cached->begins <= at && at < cached->ends)) return cached;
@@ -140,7 +140,7 @@ static int read_view(PyObject *view, PyObject *entry, PyObject *request, PyObjec
 
 /* Rows share one tuple for as long as their positions are the same. */
 static int set_position(Gathering *self, Py_ssize_t index, PyObject *entry) {
-    PyObject *position = entry == Py_None ? Py_NewRef(Py_None) : PyObject_GetAttr(entry, names[NAME_position]);
+    PyObject *position = entry == Py_None ? Py_NewRef(Py_None) : attribute(entry, NAME_position);
     if (position != self->last[index].position) Py_CLEAR(self->positions);
     Py_XDECREF(self->last[index].position);
     return (self->last[index].position = position) ? 0 : -1;

@@ -6,6 +6,8 @@
 
 #include "bytes.h"
 
+#include <structmember.h>
+
 /* Both match online/blocks.py. */
 enum { IS_NONE, IS_BOOL, IS_INT, IS_FLOAT, IS_OBJECT };
 enum { VALUE, EMPTY, ABSENT, EXPIRED, ERROR, STATES };
@@ -55,8 +57,27 @@ static int64_t to_time(PyObject *number) {
     return overflow > 0 ? INT64_MAX : overflow < 0 ? INT64_MIN : time;
 }
 
+/* A cached row reads eight attributes of each entry, and finding them by name would take a tenth of
+ * a prediction's time. So the offsets of the entries' slots are kept; 0 is none. */
+static PyTypeObject *entry_type;
+static Py_ssize_t entry_offsets[NAME_COUNT];
+
+static void set_entry_type(PyObject *type) {
+    if (entry_type || !type || !PyType_Check(type)) return;
+    entry_type = (PyTypeObject *)Py_NewRef(type);
+    for (PyMemberDef *member = PyType_GetSlot(entry_type, Py_tp_members); member && member->name; member++)
+        for (int i = 0; member->type == T_OBJECT_EX && i < NAME_COUNT; i++)
+            if (!PyUnicode_CompareWithASCIIString(names[i], member->name)) entry_offsets[i] = member->offset;
+}
+
+static PyObject *attribute(PyObject *object, int name) {
+    Py_ssize_t offset = Py_TYPE(object) == entry_type ? entry_offsets[name] : 0;
+    PyObject *value = offset ? *(PyObject **)((char *)object + offset) : NULL;
+    return value ? Py_NewRef(value) : PyObject_GetAttr(object, names[name]);
+}
+
 static int64_t time_attribute(PyObject *object, int name) {
-    PyObject *number = PyObject_GetAttr(object, names[name]);
+    PyObject *number = attribute(object, name);
     int64_t time = to_time(number);
     Py_XDECREF(number);
     return time;

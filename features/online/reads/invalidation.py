@@ -77,6 +77,8 @@ class _Poll(NamedTuple):
 class ViewChanges:
     """The changes of one view. One thread updates it while others read."""
 
+    __slots__ = ("_history", "_open_pages", "stamps", "used_at")
+
     def __init__(self) -> None:
         self.stamps = Stamps(0, 0, 0, bytearray(_STAMP_BYTES))
         self.used_at = 0
