@@ -7,6 +7,7 @@ import pytest
 from tests.support.features.freshness_contract import NAMES, World
 from tests.support.features.online_world import plan
 from tests.support.features.stream_processor import FIRST, VIEW, bench
+from tondo.examples.bench.cache import _measure_hit_rate, _zipf_weights
 from tondo.features.durations import MINUTE, SECOND
 from tondo.features.online.change_list import OPEN_PAGE_KEY, page_key
 from tondo.features.online.memory import MemoryStore
@@ -94,6 +95,12 @@ def test_a_poll_reads_one_cell_for_each_view_in_use_however_many_readers_there_a
     world.clock.advance(10 * MINUTE)
     feed.poll()
     assert reads == [[(world.version.view, OPEN_PAGE_KEY), (FIRST.view, OPEN_PAGE_KEY)]]
+
+
+@pytest.mark.thorough
+def test_the_hit_rate_of_a_skewed_load_stays_at_95_percent_with_100_events_a_second():
+    hit_rate, _ = _measure_hit_rate(_zipf_weights(), 10_000, 50_000, event_rate=100)
+    assert hit_rate >= 0.95
 
 
 def test_the_thread_polls_until_its_feed_is_discarded():
