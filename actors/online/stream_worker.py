@@ -417,11 +417,13 @@ class StreamWorker:
             error_message = self._attempt(self._ensure_open)
             topic_problem = self._watch_topic()
             error_message = error_message or self._attempt(self._read_on)
+            # The next read is due after half the flush interval, however long a commit takes. That
+            # leaves the rest for reading and flushing.
+            due_at = time.monotonic() + self._flush_interval_s / 2
             if time.monotonic() - self._last_commit_at >= self._commit_interval_s:
                 error_message = self._attempt(self.land) or error_message
             self._health.record_heartbeat(error_message or topic_problem, self._clock.now())
-            # Sleep for half the flush interval, leaving the rest for reading and flushing.
-            self._wake_event.wait(self._flush_interval_s / 2)
+            self._wake_event.wait(max(due_at - time.monotonic(), 0))
 
     def _watch_topic(self) -> str | None:
         """Publishes the topic's statistics and runs any pending dead letter replay.
