@@ -100,7 +100,7 @@ stream:
   log_prefix: tondo.            # prefix for topics and keys
   log_timeout_s: 10.0           # timeout for requests to the event log server
   kafka_servers: 127.0.0.1:9092 # comma-separated
-  kafka_replication: 1          # for topics that Tondo creates; use 3 in production
+  kafka_replication: 3          # copies in a new topic, if there are that many brokers
   kafka_tls: false              # whether the brokers use TLS
   kafka_ca_file: ""             # CA certificate (PEM), if the system does not trust the brokers' CA
   kafka_certificate_file: ""    # PEM, for brokers that require a client certificate
@@ -113,7 +113,7 @@ stream:
   registry_password_file: ""    # file with the schema registry password
   redis_url: redis://127.0.0.1:6379/0 # rediss:// for TLS
   redis_password_file: ""       # file with the Redis password
-  redis_replicas: 0             # replicas that must receive an event before it is acknowledged
+  redis_replicas: auto          # replicas that must have an event before it is acknowledged; auto: all connected
   redis_must_fsync: true        # reject servers that acknowledge before writing to disk
 
 lake:
@@ -147,9 +147,9 @@ online:
   cassandra_data_centre: datacenter1 # primary data center; a quorum of its nodes must respond
   cassandra_other_data_centres: "" # data centers that hold replicas and serve reads on failover
   cassandra_writes_fail_over: false # whether writes also fail over to the other data centers
-  cassandra_fencing: false      # whether only the region chosen with tondo region promote may write
+  cassandra_fencing: auto       # whether only the promoted region may write; auto: with other data centers
   cassandra_keyspace: tondo     # created if it does not exist
-  cassandra_replication: 3      # replicas per data center in a new keyspace
+  cassandra_replication: 3      # replicas per data center in a new keyspace, if it has that many nodes
   cassandra_user: ""            # empty: no authentication
   cassandra_password_file: ""   # file with the Cassandra password
   cassandra_ca_file: ""         # CA certificate; enables TLS

@@ -644,7 +644,7 @@ def _redis_request_reader(settings: OnlineSettings) -> tuple[int, OnlineReads]:
 
 
 def _require_primary(settings: OnlineSettings) -> None:
-    if settings.cassandra_fencing:
+    if settings.is_fenced:
         cassandra_database(settings).require_primary()
 
 
@@ -668,7 +668,7 @@ def cassandra_database(settings: OnlineSettings) -> Database:
             ca_file=settings.cassandra_ca_file,
             other_data_centres=tuple(other.strip() for other in other_data_centers),
             writes_fail_over=settings.cassandra_writes_fail_over,
-            fencing=settings.cassandra_fencing,
+            fencing=settings.is_fenced,
         )
     )
 
@@ -755,7 +755,7 @@ def open_redis_log(
         partitions,
         clock,
         timeout_s=settings.log_timeout_s,
-        replicas=settings.redis_replicas,
+        replicas=None if settings.redis_replicas == "auto" else settings.redis_replicas,
         must_fsync=settings.redis_must_fsync,
         password_file=Path(password_file) if password_file else None,
     )

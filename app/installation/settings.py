@@ -345,7 +345,7 @@ class StreamSettings(_SettingsGroup):
     registry_password_file: _AbsolutePath
     redis_url: Annotated[str, Field(pattern=r"^(redis|rediss|unix)://")]
     redis_password_file: str
-    redis_replicas: Annotated[int, Field(ge=0)]
+    redis_replicas: Annotated[int, Field(ge=0)] | Literal["auto"]
     redis_must_fsync: bool
 
 
@@ -385,7 +385,7 @@ class OnlineSettings(_SettingsGroup):
     cassandra_data_centre: Annotated[str, Field(min_length=1)]
     cassandra_other_data_centres: str
     cassandra_writes_fail_over: bool
-    cassandra_fencing: bool
+    cassandra_fencing: bool | Literal["auto"]
     cassandra_keyspace: Annotated[str, Field(pattern=r"^[a-z][a-z0-9_]{0,47}$")]
     cassandra_replication: Annotated[int, Field(ge=1)]
     cassandra_user: str
@@ -408,10 +408,20 @@ class OnlineSettings(_SettingsGroup):
         pairs = (pair.partition("=") for pair in _split_commas(self.placement))
         return {view.strip(): store.strip() for view, _, store in pairs}
 
+    @property
+    def is_fenced(self) -> bool:
+        """Whether only the primary region may write. Writes that fail over have no such region."""
+        if self.cassandra_fencing == "auto":
+            return self._has_regions and not self.cassandra_writes_fail_over
+        return self.cassandra_fencing
+
+    @property
+    def _has_regions(self) -> bool:
+        return "cassandra" in self.stores and bool(self.cassandra_other_data_centres.strip())
+
     @model_validator(mode="after")
     def _validate_fencing(self) -> OnlineSettings:
-        has_regions = "cassandra" in self.stores and self.cassandra_other_data_centres.strip()
-        if self.cassandra_fencing and not has_regions:
+        if self.is_fenced and not self._has_regions:
             raise ValueError("cassandra_fencing needs Cassandra and cassandra_other_data_centres")
         return self
 

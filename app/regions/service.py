@@ -97,9 +97,9 @@ def must_be_told(records: Records, home: str) -> str:
 
 
 def _fenced_store(platform: Platform) -> OnlineSettings:
-    if not platform.settings.online.cassandra_fencing:
+    if not platform.settings.online.is_fenced:
         raise SettingsError(
             "this installation has no regions",
-            "Set online.cassandra_fencing and online.cassandra_other_data_centres in every region.",
+            "Set online.cassandra_other_data_centres in every region, and do not turn off fencing.",
         )
     return platform.settings.online

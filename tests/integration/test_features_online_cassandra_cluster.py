@@ -28,7 +28,7 @@ from tests.support.features.online_load import (
     version,
 )
 from tests.support.features.online_promises import VIEW
-from tondo.features.errors import Unavailable
+from tondo.features.errors import Conflict, Unavailable
 from tondo.features.online.cassandra import CassandraOptions, CassandraStore, Database
 from tondo.features.online.cassandra.connection import translate_errors
 from tondo.features.online.store import Head
@@ -57,19 +57,35 @@ def store(nodes: list[CassandraNode]) -> Iterator[CassandraStore]:
 
 @contextmanager
 def opened(
-    nodes: list[CassandraNode], deadline_s: float, keyspace: str = "ring"
+    nodes: list[CassandraNode], deadline_s: float, keyspace: str = "ring", copies: int = 3
 ) -> Iterator[CassandraStore]:
     """A store that waits so long for each statement."""
     addresses = tuple(node.address for node in nodes)
     database = Database(
         CassandraOptions(
-            addresses, DATA_CENTRE, keyspace, nodes[0].port, replication=3, deadline_s=deadline_s
+            addresses,
+            DATA_CENTRE,
+            keyspace,
+            nodes[0].port,
+            replication=copies,
+            deadline_s=deadline_s,
         )
     )
     try:
         yield CassandraStore(database, clock=SystemClock())
     finally:
         database.close()
+
+
+def test_a_keyspace_with_a_single_copy_takes_no_writes(nodes: list[CassandraNode]) -> None:
+    """As after a single node became three. Reads go on."""
+    with opened(nodes, PATIENT_S, "single", copies=1) as accepting:
+        begin(accepting)
+    with opened(nodes, PATIENT_S, "single") as store:
+        assert store.versions(VIEW)
+        with pytest.raises(Conflict, match="single copy") as refused:
+            store.write_tail(version(2), [(b"a", b"cell")])
+    assert f"'{DATA_CENTRE}': 3" in refused.value.hint
 
 
 def test_a_killed_node_is_not_noticed_and_loses_nothing(

@@ -120,7 +120,7 @@ def test_nothing_stays_of_what_was_dropped(own: RedisServer) -> None:
         for old in store.versions(VIEW)[1:]:
             store.drop(old)
     kinds = sorted(key.split(b":")[1] for key in raw(own).keys("*"))
-    assert kinds == [b"head", b"tail", b"versions"]
+    assert kinds == [b"changed", b"head", b"tail", b"versions"]
     assert one(store).heads == (None, b"head")
 
 
@@ -165,7 +165,8 @@ def test_what_is_erased_leaves_the_disk(own: RedisServer, tmp_path: Path) -> Non
     again = opened(own)
     assert one(again, b"c").heads == (b"head", None)
     assert one(again, SECRET) == EntityCells(SECOND, None, (None, None), one(again, b"c").positions)
-    assert {key.split(b":")[1] for key in raw(own).keys("*")} == {b"head", b"tail", b"versions"}
+    kinds = {key.split(b":")[1] for key in raw(own).keys("*")}
+    assert kinds == {b"changed", b"head", b"tail", b"versions"}
 
 
 def test_erasure_fails_if_redis_cannot_rewrite_its_files(own: RedisServer) -> None:
@@ -251,7 +252,8 @@ def test_a_lost_version_is_damage_and_not_absence(own: RedisServer) -> None:
     with pytest.raises(DamagedData):
         one(store, b"never seen", view="other@1")
     client.flushall()
-    assert one(store) == EntityCells()
+    with pytest.raises(DamagedData):
+        one(store)
 
 
 def test_a_redis_that_went_back_is_noticed(own: RedisServer) -> None:

@@ -201,7 +201,7 @@ def test_clients_follow_the_address_of_a_managed_primary_without_files(tmp_path)
 
         promote("a", "b")
         servers = Servers(f"unix://{address}")
-        with pytest.raises(Conflict, match=r"stream\.redis_replicas"):
+        with pytest.raises(Conflict, match=r"stream\.redis_must_fsync"):
             servers.log()
         log = stack.enter_context(servers.log(must_fsync=False, replicas=1))
         store, cache = servers.store(), servers.cache()

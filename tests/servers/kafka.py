@@ -37,7 +37,8 @@ class KafkaServer:
         self.certificates = certificates(folder)
         self._folder = folder
         self._settings = folder / "server.properties"
-        self._settings.write_text(self._properties(free_port()) + (_ACLS if has_acls else ""))
+        self._controller = free_port()
+        self._settings.write_text(self._properties(self._controller) + (_ACLS if has_acls else ""))
         self._log = folder / "kafka.log"
         self._skip = 0
         self.process = ServerProcess(
@@ -71,6 +72,30 @@ class KafkaServer:
         """Starts it, with the data that it had."""
         self._skip = self._log.stat().st_size if self._log.exists() else 0
         self.process.start(self._is_ready, _START_SECONDS)
+
+    def add_broker(self, number: int) -> ServerProcess:
+        """Starts a further broker, which the caller must kill."""
+        (folder := self._folder / f"broker-{number}").mkdir()
+        (settings := folder / "server.properties").write_text(f"""
+process.roles=broker
+node.id={number}
+controller.quorum.bootstrap.servers=127.0.0.1:{self._controller}
+controller.listener.names=CONTROLLER
+listeners=PLAINTEXT://{self.address}:{free_port()}
+log.dirs={folder}/data
+auto.create.topics.enable=false
+offsets.topic.replication.factor=1
+transaction.state.log.replication.factor=1
+transaction.state.log.min.isr=1
+transaction.state.log.num.partitions=1
+""")
+        arguments = "format", "--cluster-id", "AAAAAAAAAAAAAAAAAAAAAA", "-c", str(settings)
+        tool = _command("kafka.tools.StorageTool", *arguments)
+        subprocess.run(tool, cwd=folder, capture_output=True, timeout=60, check=True)
+        log = folder / "kafka.log"
+        process = ServerProcess(_command("kafka.Kafka", str(settings)), log, folder)
+        process.start(lambda: _READY in log.read_text(errors="replace"), _START_SECONDS)
+        return process
 
     def deny_groups(self) -> None:
         """Forbids everyone to use consumer groups; the broker must have ACLs."""

@@ -95,7 +95,7 @@ class CassandraOptions:
     """Connection settings for Cassandra.
 
     ``data_centre`` is the local data center, which serves queries and provides the quorum.
-    ``replication`` is the replication factor per data center, used if the keyspace has to be
+    ``replication`` is the highest replication factor per data center, if the keyspace has to be
     created. ``deadline_s`` is the timeout per statement, in seconds. ``other_data_centres`` also
     hold replicas. Reads fail over to them, and so do writes if ``writes_fail_over`` is set.
     With ``fencing``, only the primary data center may write; see ``fence``.
@@ -161,6 +161,7 @@ class Database:
             self._auth = PlainTextAuthProvider(options.user, password)
         self._tls = _build_tls_context(options)
         self._session: Any = None
+        self._has_replicas = False
         self._prepared_statements: dict[Statement, Any] = {}
         self._lock = threading.Lock()
         self._failed_at = -math.inf  # the time of the last failure, by the monotonic clock
@@ -209,7 +210,15 @@ class Database:
         """
         if not statement.cql.startswith("SELECT"):
             self.require_primary()
+            self._require_replicas()
         return self._run(name, statement, values)
+
+    def _require_replicas(self) -> None:
+        if not self._has_replicas:
+            with translate_errors():
+                cluster, names = self.session.cluster, self.data_centres.all
+            schema.require_replicas(cluster, self._keyspace, names, self.options.replication)
+            self._has_replicas = True
 
     def _run(self, name: str, statement: Statement, values: Sequence[Row]) -> list[list[Row]]:
         try:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 from cassandra import CoordinationFailure, DriverException, InvalidRequest
 
-from tondo.features.errors import BadInput, Unavailable
+from tondo.features.errors import BadInput, Conflict, Unavailable
 
 _TIMEOUT_S = 60.0
 
@@ -52,6 +53,7 @@ def create_schema(
 ) -> None:
     """Creates the keyspace and its tables if they are missing.
 
+    A data center with fewer than ``replication_factor`` nodes gets a replica on each.
     Raises BadInput if one of the data centers has no replica of an existing keyspace.
     """
     metadata = session.cluster.metadata.keyspaces.get(keyspace)
@@ -59,7 +61,7 @@ def create_schema(
         _wait_for_schema_agreement(session.cluster)
         metadata = session.cluster.metadata.keyspaces.get(keyspace)
     if metadata is None:
-        replica_counts = dict.fromkeys(data_centers, replication_factor)
+        replica_counts = _replica_counts(session.cluster, data_centers, replication_factor)
         session.execute(
             f"CREATE KEYSPACE IF NOT EXISTS {keyspace} WITH replication = "
             f"{_replication_cql(replica_counts)}",
@@ -72,6 +74,29 @@ def create_schema(
     if metadata is None or not metadata.tables.keys() >= set(_TABLE_NAMES):
         for table in CREATE_TABLE_STATEMENTS:
             session.execute(table.format(keyspace=keyspace), timeout=_TIMEOUT_S)
+
+
+def require_replicas(
+    cluster: Any, keyspace: str, data_centers: Sequence[str], replication_factor: int
+) -> None:
+    """Raises Conflict if a keyspace has a single copy, though there are nodes for more."""
+    if (metadata := cluster.metadata.keyspaces.get(keyspace)) is None:
+        return
+    strategy = metadata.replication_strategy
+    factors = dict(getattr(strategy, "dc_replication_factors", {}))
+    copies = sum(factors.values()) or getattr(strategy, "replication_factor", 0)
+    replica_counts = _replica_counts(cluster, data_centers, replication_factor)
+    if copies == 1 < max(replica_counts.values()):
+        raise Conflict(
+            f"keyspace {keyspace} has a single copy, so the loss of one node would lose writes",
+            f"Run `ALTER KEYSPACE {keyspace} WITH replication = {_replication_cql(replica_counts)}`"
+            " and `nodetool repair --full`, or set online.cassandra_replication to 1.",
+        )
+
+
+def _replica_counts(cluster: Any, data_centers: Sequence[str], limit: int) -> dict[str, int]:
+    nodes = Counter(host.datacenter for host in cluster.metadata.all_hosts())  # also if down
+    return {name: min(limit, nodes[name] or limit) for name in data_centers}
 
 
 def _wait_for_schema_agreement(cluster: Any) -> None:

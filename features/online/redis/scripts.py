@@ -32,7 +32,7 @@ SET_MARKER_SCRIPT = "redis.call('PERSIST', KEYS[1]) redis.call('SET', KEYS[1], '
 """Sets a marker key, even in a full Redis."""
 
 UPDATE_VERSIONS_SCRIPT = """
--- KEYS: the view's versions, the new piece, then the pieces to remove.
+-- KEYS: the view's versions, the new piece, the times of changes, then the pieces to remove.
 -- ARGV: the expected and the new versions, the kind of the new piece, its mark.
 if (redis.call('GET', KEYS[1]) or '') ~= ARGV[1] then return -1 end
 redis.call('PERSIST', KEYS[1]) -- lets a full Redis run the rest
@@ -43,7 +43,10 @@ elseif ARGV[3] == 'head' then
     redis.call('HSET', KEYS[2], 'p', ARGV[4], 'o', '0')
 end
 redis.call('SET', KEYS[1], ARGV[2])
-for i = 3, #KEYS do redis.call('UNLINK', KEYS[i]) end
+local now, last = redis.call('TIME'), tonumber(redis.call('HGET', KEYS[3], KEYS[1]) or '0')
+local changed_at = math.max(now[1] * 1e6 + now[2], last + 1)
+redis.call('HSET', KEYS[3], KEYS[1], string.format('%.0f', changed_at))
+for i = 4, #KEYS do redis.call('UNLINK', KEYS[i]) end
 return 1
 """
 """Compare-and-sets a view's versions, committing the new piece and deleting obsolete ones."""

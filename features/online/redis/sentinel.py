@@ -18,13 +18,11 @@ import redis
 
 from tondo.features.errors import Unavailable
 from tondo.features.online.redis.connection import Address, RedisClient, RedisOptions, connect
-from tondo.features.online.redis.replication import Replication
-from tondo.features.online.redis.scripts import SET_MARKER_SCRIPT
+from tondo.features.online.redis.replication import Replication, wait_for_replicas
 from tondo.features.system.redis_server import rewrite_replica_files
 
 _CHECK_INTERVAL_S = 0.25
 _OUTAGE_CHECK_INTERVAL_S = 5.0
-_WAIT_ATTEMPTS = 3
 
 
 class Sentinels:
@@ -112,22 +110,12 @@ class SentinelReplication(Replication):
     def confirm_writes(self) -> None:
         # Until their next check, readers may still use a previous primary and miss this write.
         threading.Event().wait(self.found_at + _CHECK_INTERVAL_S - time.monotonic())
-        timeout_ms = max(1, int(self.primary.options.deadline_s * 1_000 / 2))
-        for _ in range(_WAIT_ATTEMPTS):
-            # One replica is not enough: another may have just been promoted.
-            replicas = self.sentinels.replicas_of(self.primary)
-            required = max(1, sum(replica["master-link-status"] == "ok" for replica in replicas))
-            with self.primary.pipeline(transaction=False) as pipe:
-                # WAIT only covers the writes up to the last one on its own connection.
-                pipe.eval(SET_MARKER_SCRIPT, 1, f"{self.prefix}:replicated")
-                pipe.wait(required, timeout_ms)
-                confirmed = pipe.execute()[-1]
-            if confirmed >= required:
-                return
-        raise Unavailable(
-            f"only {confirmed} of {required} Redis replicas confirmed a write",
-            "Check that the replicas are running. Behind Sentinel, writes need at least one.",
-        )
+        wait_for_replicas(self.primary, self.prefix, self._count)
+
+    def _count(self, attempt: int) -> int:
+        # One replica is not enough: another may have just been promoted.
+        replicas = self.sentinels.replicas_of(self.primary)
+        return max(1, [replica["master-link-status"] for replica in replicas].count("ok"))
 
     def purge_replicas(self) -> bool:
         self.confirm_writes()

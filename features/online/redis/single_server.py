@@ -282,6 +282,7 @@ class SingleServerStore(OnlineStore, ScannableStore):
         """Checks that the queries used current versions, and updates the cache if they did not."""
         is_current = True
         for view, raw in zip(known, replies[0], strict=True):
+            self._versions.check_not_lost(view, raw)
             if raw != known[view].raw:
                 self._versions.update_cache(view, raw)
                 is_current = False

@@ -16,7 +16,7 @@ from tondo.features.online.redis.connection import (
     connect,
     translate_errors,
 )
-from tondo.features.online.redis.replication import NoReplication, Replication
+from tondo.features.online.redis.replication import ConnectedReplication, Replication
 from tondo.features.online.redis.sentinel import SentinelReplication, Sentinels
 from tondo.features.online.redis.single_server import SingleServerStore
 from tondo.features.online.redis.versions import BATCH_LIMITS, BatchLimits
@@ -123,7 +123,7 @@ class RedisStore(OnlineStore, ScannableStore, SupportsTailParts):
         return opened[1]
 
     def _open(self, client: redis.Redis) -> SingleServerStore | ClusterStore:
-        replication: Replication = NoReplication()
+        replication: Replication = ConnectedReplication(client, self._prefix)
         if isinstance(client, RedisClient):
             if self._sentinels is not None:
                 replication = SentinelReplication(self._sentinels, client, self._prefix)

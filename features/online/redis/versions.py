@@ -88,6 +88,8 @@ class VersionCatalog:
         self._update_script = client.register_script(UPDATE_VERSIONS_SCRIPT)
         self._count_script = client.register_script(COUNT_CELLS_SCRIPT)
         self.seen: dict[str, StoredVersions] = {}
+        self._changes_key = b"%s:changed" % prefix
+        self._last_changes: dict[str, tuple[bytes | None, int]] = {}
 
     def key(self, view: str) -> bytes:
         """Returns the Redis key that stores a view's versions."""
@@ -113,6 +115,20 @@ class VersionCatalog:
             StoredVersions(raw, decode_entries(raw)) if raw else StoredVersions()
         )
         return stored_versions
+
+    def check_not_lost(self, view: str, raw: bytes | None) -> None:
+        """Raises DamagedData if a view's versions are older than some that this process has read.
+
+        A server that restarts empty, or from an old snapshot, otherwise looks healthy. The next
+        change, such as the repair, ends the error.
+        """
+        last_raw, last_time = self._last_changes.get(view, (None, 0))
+        if raw == last_raw:
+            return
+        changed_at: Any = self._client.hget(self._changes_key, self.key(view))
+        if raw is None or int(changed_at or 0) < last_time:  # the key is never deleted
+            raise damaged_data_error(f"the latest version of view {view}")
+        self._last_changes[view] = raw, int(changed_at or 0)
 
     def change(
         self, view: str, change: Callable[[Entries], Entries], new: PendingPiece | None = None
@@ -149,7 +165,7 @@ class VersionCatalog:
         kind, marker = (new_piece.kind, new_piece.mark) if new_piece else ("", b"")
         new_piece_key = self.piece_key(new_piece.name) if new_piece else key
         status = self._update_script(
-            keys=[key, new_piece_key, *map(self.piece_key, obsolete_pieces)],
+            keys=[key, new_piece_key, self._changes_key, *map(self.piece_key, obsolete_pieces)],
             args=[stored_versions.raw or b"", new_entries, kind, marker],
         )
         return int(status)

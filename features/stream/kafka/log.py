@@ -11,7 +11,7 @@ from tondo.features.stream.kafka.connection import Access, KafkaConnection
 from tondo.features.stream.kafka.erasure import TopicErasure
 from tondo.features.stream.kafka.partition import KafkaPartition
 from tondo.features.stream.kafka.reader import SharedConsumer
-from tondo.features.stream.kafka.topic import open_topic, remove_topic
+from tondo.features.stream.kafka.topic import open_topic, remove_topic, require_replicas
 from tondo.features.stream.kafka.writer import PartitionWriter
 from tondo.features.stream.log import (
     AppendHold,
@@ -49,7 +49,7 @@ class KafkaLog(EventLog):
         clock: Clock,
         *,
         timeout_s: float = 10.0,
-        replication: int = 1,
+        replication: int = 3,
         row_bytes: int = MAX_ROW_BYTES,
         access: Access | None = None,
     ) -> None:
@@ -58,6 +58,7 @@ class KafkaLog(EventLog):
         self._row_bytes = row_bytes
         self._clock = clock
         self._name = topic
+        self._replication, self._may_append = replication, replication == 1
         with self._connection.explain_timeouts():
             current_topic = open_topic(self._connection, topic, partitions, replication, row_bytes)
         self._bind_topic(current_topic, partitions)
@@ -75,13 +76,16 @@ class KafkaLog(EventLog):
         """Durably appends rows in order and returns the next offset.
 
         Raises BadInput if a row exceeds ``row_bytes``, and Conflict if another process has taken
-        over the partition. In both cases, no rows are appended.
+        over the partition or the topic lacks replicas. In these cases, no rows are appended.
         """
         packed_rows = pack_rows(rows)
         check_partition(partition, self.partitions)
         self._check_row_sizes(packed_rows)
         writer = self._writers[partition]
         with self._connection.explain_timeouts():
+            if packed_rows and not self._may_append:  # not when opening, so that reads go on
+                require_replicas(self._connection, self._topic, self._replication)
+                self._may_append = True
             return writer.append(packed_rows, self._clock) if packed_rows else writer.settle()
 
     def read(self, partition: int, offset: int, limit: int) -> list[Event]:

@@ -34,6 +34,7 @@ from tondo.features.stream.log import partition_count_error
 
 _RETAIN_FOREVER, _ONE_WEEK_MS, _ONE_SECOND_MS = "-1", str(7 * 86_400_000), "1000"
 _RETENTION_KEY = "retention.ms"
+_IN_SYNC_KEY, _UNCLEAN_KEY = "min.insync.replicas", "unclean.leader.election.enable"
 _REQUIRED_CONFIG = {"cleanup.policy": "delete", _RETENTION_KEY: _RETAIN_FOREVER}
 _BATCH_OVERHEAD_BYTES = 1 << 20
 """An upper bound on a batch's overhead, in addition to its rows."""
@@ -72,7 +73,7 @@ def create_next_topic(admin: AdminClient, log_name: str, topic: str, deadline: C
 
 def mark_topic_current(admin: AdminClient, topic: str, deadline: CallDeadline) -> None:
     """Marks a fully copied topic as the log's current topic."""
-    _set_retention(admin, topic, _RETAIN_FOREVER, deadline)
+    _set_config(admin, topic, _RETENTION_KEY, _RETAIN_FOREVER, deadline)
 
 
 def wait_until_current(connection: KafkaConnection, log_name: str, topic: str) -> None:
@@ -97,7 +98,7 @@ def retire_topics(admin: AdminClient, log_name: str, topic: str, deadline: CallD
             futures, ", ".join(old_topics), deadline, ignore_code=KafkaError.UNKNOWN_TOPIC_OR_PART
         )
     if topic != log_name:
-        _set_retention(admin, log_name, _ONE_SECOND_MS, deadline)
+        _set_config(admin, log_name, _RETENTION_KEY, _ONE_SECOND_MS, deadline)
         partition_ids = range(_count_partitions(admin, log_name, deadline))
         partition_ends = [TopicPartition(log_name, number, -1) for number in partition_ids]
         _wait_for_results(admin.delete_records(partition_ends), log_name, deadline)
@@ -128,10 +129,10 @@ def _fetch_config(
     return dict(entries)
 
 
-def _set_retention(
-    admin: AdminClient, topic: str, retention_ms: str, deadline: CallDeadline
+def _set_config(
+    admin: AdminClient, topic: str, name: str, value: str, deadline: CallDeadline
 ) -> None:
-    entry = ConfigEntry(_RETENTION_KEY, retention_ms, incremental_operation=AlterConfigOpType.SET)
+    entry = ConfigEntry(name, value, incremental_operation=AlterConfigOpType.SET)
     resource = ConfigResource(ResourceType.TOPIC, topic, incremental_configs=[entry])
     futures = admin.incremental_alter_configs([resource], request_timeout=deadline.left)
     _wait_for_results(futures, topic, deadline)
@@ -170,6 +171,7 @@ def open_topic(
 ) -> str:
     """Returns the name of a log's topic, creating the topic if needed.
 
+    A new topic has ``replication`` replicas, or one on each broker if there are fewer.
     Raises Conflict if its partition count differs or its settings could delete every event.
     """
     deadline = connection.new_deadline()
@@ -177,6 +179,7 @@ def open_topic(
         admin = _connect_admin(connection, deadline)
         topic = current_topic(admin, log_name, deadline)
         if not _count_partitions(admin, topic, deadline):
+            replication = min(replication, len(admin.list_topics(timeout=deadline.left).brokers))
             config = _new_topic_config(replication, max_row_bytes)
             spec = NewTopic(topic, partitions, replication, config=config)
             futures = admin.create_topics([spec], operation_timeout=deadline.left)
@@ -193,6 +196,33 @@ def open_topic(
             raise partition_count_error(topic, count, partitions)
         _check_retention(admin, topic, deadline)
         return topic
+
+
+def require_replicas(connection: KafkaConnection, topic: str, replication: int) -> None:
+    """Makes sure that a topic survives the loss of a broker, if there are several.
+
+    Raises Conflict if the topic has a single copy.
+    """
+    deadline = connection.new_deadline()
+    with translate_kafka_errors(f"topic {topic}"):
+        admin = _connect_admin(connection, deadline)
+        cluster = admin.list_topics(topic, timeout=deadline.left)
+        partitions = cluster.topics[topic].partitions.values()
+        copies = min((len(partition.replicas) for partition in partitions), default=0)
+        if copies == 1 and len(cluster.brokers) > 1:
+            raise Conflict(
+                f"the topic {topic} has a single copy, so the loss of one of the "
+                f"{len(cluster.brokers)} brokers would lose acknowledged events",
+                f"Give it {min(replication, len(cluster.brokers))} replicas with "
+                "kafka-reassign-partitions.sh, or set stream.kafka_replication to 1.",
+            )
+        if copies < 2:
+            return
+        config = _fetch_config(admin, topic, deadline)
+        if copies > 2 and config[_IN_SYNC_KEY].value == "1":
+            _set_config(admin, topic, _IN_SYNC_KEY, "2", deadline)
+        if config[_UNCLEAN_KEY].value != "false":
+            _set_config(admin, topic, _UNCLEAN_KEY, "false", deadline)
 
 
 def _connect_admin(connection: KafkaConnection, deadline: CallDeadline) -> AdminClient:
@@ -242,8 +272,8 @@ def _new_topic_config(replication: int, max_row_bytes: int) -> dict[str, str]:
     config = {
         **_REQUIRED_CONFIG,
         "max.message.bytes": str(max_row_bytes + _BATCH_OVERHEAD_BYTES),
-        "min.insync.replicas": str(max(replication - 1, 1)),
-        "unclean.leader.election.enable": "false",
+        _IN_SYNC_KEY: str(max(replication - 1, 1)),
+        _UNCLEAN_KEY: "false",
     }
     if replication == 1:
         config["flush.messages"] = "1"  # without replicas, events must be on disk at once

@@ -35,6 +35,7 @@ from tondo.features.stream.redis.erasure import StreamErasure
 from tondo.features.stream.redis.servers import RedisServers, check_durable
 from tondo.features.stream.rows import PackedRow, pack_rows
 from tondo.features.system.clock import Clock
+from tondo.features.system.redis_replicas import count_replicas
 from tondo.features.system.redis_server import FILES_NOT_REWRITTEN, PERMISSION_HINT, tls_hint
 
 MAX_APPEND_BYTES = 256 << 20
@@ -90,8 +91,9 @@ class RedisLog(EventLog):
     ``password_file`` contains only the password.
 
     An append is durable once the server has synced it to disk (``appendonly yes``, ``appendfsync
-    always``) and ``replicas`` replicas have received it. Raises Conflict if the log has a different
-    partition count, or if ``must_fsync`` is set and the server's settings could lose data.
+    always``) and ``replicas`` replicas have received it, by default all that are connected. Raises
+    Conflict if the log has a different partition count, or if ``must_fsync`` is set and the
+    server's settings could lose data.
 
     An append that raises Unavailable may still have been committed, but never partially. Read from
     the previous end offset to check.
@@ -105,7 +107,7 @@ class RedisLog(EventLog):
         clock: Clock,
         *,
         timeout_s: float = 10.0,
-        replicas: int = 0,
+        replicas: int | None = None,
         must_fsync: bool = True,
         password_file: Path | None = None,
     ) -> None:
@@ -251,19 +253,24 @@ class RedisLog(EventLog):
         self, redis: Any, keys: list[str], arguments: list[bytes | int]
     ) -> Any:
         """Runs the append script and waits for enough replicas to acknowledge it."""
-        if not self._replicas:
-            return self._script(keys=keys, args=arguments, client=redis)
-        with redis.pipeline(transaction=False) as pipeline:
-            # A retry may reach a new primary, which would not know the script by its digest.
-            pipeline.eval(_APPEND_SCRIPT, len(keys), *keys, *arguments)
-            pipeline.wait(self._replicas, self._wait_ms)
-            reply, acks = pipeline.execute()
-        if reply[0] == 1 and acks < self._replicas:
-            raise Unavailable(
-                f"an append to {self._name} reached {acks} replicas, but needs {self._replicas}",
-                "Check the replicas. The events are in the log, but may be lost on failover.",
-            )
-        return reply
+        # The second attempt does not wait for a replica that has died. Repeating adds no event.
+        for is_in_doubt in (False, True):
+            required = self._replicas
+            if required is None:
+                required = count_replicas(redis, is_in_doubt=is_in_doubt)
+            if not required:
+                return self._script(keys=keys, args=arguments, client=redis)
+            with redis.pipeline(transaction=False) as pipeline:
+                # A retry may reach a new primary, which would not know the script by its digest.
+                pipeline.eval(_APPEND_SCRIPT, len(keys), *keys, *arguments)
+                pipeline.wait(required, self._wait_ms)
+                reply, acks = pipeline.execute()
+            if reply[0] != 1 or acks >= required:
+                return reply
+        raise Unavailable(
+            f"an append to {self._name} reached {acks} replicas, but needs {required}",
+            "Check the replicas. The events are in the log, but may be lost on failover.",
+        )
 
     def _read_chunk(self, partition: int, offset: int, limit: int) -> list[Event]:
         def fetch(redis: Any) -> Any:

@@ -126,9 +126,7 @@ def check_durable(server: Any, url: str) -> None:
     if missing_settings:
         raise Conflict(
             f"this Redis may lose acknowledged events: it lacks {', '.join(missing_settings)}",
-            "Apply these settings, or set stream.redis_must_fsync to false to accept the risk. "
-            "On a managed Redis without append-only files, also set stream.redis_replicas to its "
-            "number of replicas, so that a failover loses no events.",
+            "Apply these settings, or set stream.redis_must_fsync to false to rely on replicas.",
         )
     unverified_settings = [
         f"{name} {value}" for name, value in _REQUIRED_CONFIG.items() if name not in settings

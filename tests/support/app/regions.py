@@ -75,8 +75,8 @@ class Region:
             "serving": {"replicas": 1},
             "state": {"url": self.postgres.url_of("tondo")},
             "storage": {"url": f"s3://{self.bucket}/production"},
-            "stream": {"log": "redis", "redis_url": self.redis.url},
-            "online": online | {"cassandra_other_data_centres": other, "cassandra_fencing": True},
+            "stream": {"log": "redis", "redis_url": self.redis.url, "redis_replicas": 0},
+            "online": online | {"cassandra_other_data_centres": other},
         }
         (self.folder / "region.yaml").write_text(yaml.safe_dump(settings))
         follower_settings = {
