@@ -125,7 +125,7 @@ class Recommender:
         for name in self.plan.exclude if degradation.level else ():
             # A list whose source is behind is still the newest that the store has.
             problem = degradation.features.get(name)
-            if problem and (problem != "stale" or served[0].is_overdue):
+            if problem and (problem not in ("stale", "ambiguous") or served[0].is_overdue):
                 raise UnknownExclusions(
                     f"no items can be recommended, because {name}, which lists the items to "
                     "exclude, could not be read",
