@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +19,7 @@ from tests.servers.kafka import KafkaServer, kafka_server
 from tests.servers.maven import ROOT
 from tests.servers.postgres import PostgresServer
 from tests.support.app.installation import assert_eventually
+from tests.support.features.memory_log import MemoryLog
 from tests.support.features.topic_messages import conversion, micros
 from tondo.features import Entity, FeatureView, Source, col, count, mean
 from tondo.features import sum as total
@@ -93,9 +95,11 @@ def shop(postgres: PostgresServer, tmp_path_factory: pytest.TempPathFactory) -> 
             yield kafka, database
 
 
-def reader_of(servers: str, table: str) -> TopicReader:
+def reader_of(servers: str, table: str, prefix: str = "shop") -> TopicReader:
     """A reader of a table's topic, once that exists."""
-    reader = TopicReader(KafkaConnection(servers, 30.0, Access()), f"shop.public.{table}", table)
+    reader = TopicReader(
+        KafkaConnection(servers, 30.0, Access()), f"{prefix}.public.{table}", table
+    )
 
     def exists() -> bool:
         with suppress(NotFound, Unavailable):
@@ -189,6 +193,48 @@ def test_features_equal_sql_when_feed_and_broker_are_killed(shop: Shop, tmp_path
     for customer, *expected in database.execute(FEATURES):
         features = VIEW.test(events, at=datetime.now(UTC), key=customer)
         assert [features[name] for name in VIEW.features] == pytest.approx(expected, rel=1e-12)
+
+
+def test_changes_count_once_when_debezium_is_killed(
+    shop: Shop, postgres: PostgresServer, tmp_path: Path
+) -> None:
+    """It has not saved its position, so it sends everything since the snapshot again."""
+    kafka, clock = shop[0], SystemClock()
+    connector = partial(debezium, tmp_path, kafka.servers, postgres.port, "again", "again")
+    log, lake = MemoryLog(1, clock), MemoryLake()
+
+    def copy_until(order: int) -> dict[str, Any]:
+        with closing(reader_of(kafka.servers, "orders", "again")) as reader:
+            history = TopicHistory(SOURCE, 0, lake, clock)
+            feed = TopicFeed(log, 0, reader, MessageConverter(SOURCE, decoder(None)), history)
+
+            def has_order() -> bool:
+                feed.step()
+                return any(each.row.get("id") == order for each in log.read(0, 0, 1_000))
+
+            assert_eventually(has_order, 120, f"order {order} arrives")
+            return feed.report()
+
+    def is_saved() -> bool:
+        return any(b"lsn_proc" in file.read_bytes() for file in tmp_path.glob("offsets"))
+
+    with psycopg.connect(postgres.database("again"), autocommit=True) as database:
+        database.execute(TABLES + INSERT.format(1, 3))
+        with connector():
+            database.execute(INSERT.format(4, 4))
+            copy_until(4)
+            assert_eventually(is_saved, 60, "a position after the snapshot is saved")
+        with connector(flush_ms=3_600_000):
+            database.execute(INSERT.format(5, 10))
+            database.execute("UPDATE orders SET amount = amount + 1")
+            database.execute("UPDATE orders SET id = 20 WHERE id = 1")
+            copy_until(20)
+        with connector():
+            database.execute(INSERT.format(21, 21))
+            report = copy_until(21)
+    changes = 4 + 6 + 10 + 2 + 1  # a new key is a delete and an insert
+    assert (report["events"], report["dead_letters"]) == (changes, 0)
+    assert report["tombstones"] > 16
 
 
 if __name__ == "__main__":

@@ -24,7 +24,9 @@ _ARTIFACTS = (
 
 
 @contextmanager
-def debezium(folder: Path, servers: str, port: int, database: str, prefix: str) -> Iterator[None]:
+def debezium(
+    folder: Path, servers: str, port: int, database: str, prefix: str, flush_ms: int = 500
+) -> Iterator[None]:
     """Copies the tables of a database, and their changes, to topics named prefix.schema.table.
 
     All settings that affect messages have their defaults.
@@ -36,7 +38,7 @@ def debezium(folder: Path, servers: str, port: int, database: str, prefix: str) 
         "key.converter": converter,
         "value.converter": converter,
         "offset.storage.file.filename": str(folder / "offsets"),
-        "offset.flush.interval.ms": "500",
+        "offset.flush.interval.ms": str(flush_ms),
         "listeners": f"http://127.0.0.1:{free_port()}",
     })  # fmt: skip
     connector = _written(folder / "connector.properties", {
@@ -55,6 +57,7 @@ def debezium(folder: Path, servers: str, port: int, database: str, prefix: str) 
     classes = f"{maven.jars('debezium', VERSION, *_ARTIFACTS)}/*"
     main = "org.apache.kafka.connect.cli.ConnectStandalone"
     log = folder / "connect.log"
+    log.unlink(missing_ok=True)  # an earlier start left the line that says it is ready
     process = ServerProcess([*_JAVA, "-cp", classes, main, worker, connector], log, folder)
     process.start(lambda: _READY in log.read_text(errors="replace"), _START_SECONDS)
     try:
