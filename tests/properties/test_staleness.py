@@ -13,7 +13,9 @@ import pytest
 import tondo.features as f
 from tests.support.app.edge_shop import ROWS, EdgeShop
 from tests.support.app.follower_world import World
+from tests.support.app.installation import assert_eventually
 from tests.support.app.replay_shop import FAMILY, START, orders
+from tondo.app.automation.service.freshness_watch import FreshnessWatch
 from tondo.app.client.local import Store
 from tondo.app.cluster.service.replica import create_replica
 from tondo.app.data.service.view_freshness import publish_freshness
@@ -225,6 +227,24 @@ def test_a_version_whose_source_was_redefined_is_stale(shop):
     rows = orders(59, 61).select(["customer_id", "at", "amount", "country"])
     levels = shop.store.predict_rows(f"{FAMILY}:1", rows, time="at")["degradation_level"]
     assert levels.to_pylist() == [0] * 40 + [1] * 40
+
+
+@pytest.mark.thorough
+def test_a_stream_is_behind_if_it_is_not_read_or_was_bypassed(tmp_path):
+    shop = EdgeShop(tmp_path, ('table="lake.orders"', 'table="lake.orders", stream="orders"'))
+    watch, start = FreshnessWatch(shop.platform), shop.clock.now()
+    shop.clock.advance(DAY)
+    publish_freshness(shop.platform, bool)  # without a platform, no event can have arrived
+    assert shop.answers()[2]["level"] == 0
+    assert_eventually(lambda: watch() or shop.answers()[2]["level"], 60, "the stream is behind")
+    assert "has not been read" in shop.answers()[2]["reason"]
+    shop.store.ingest("orders", orders(60, 61))
+    shop.clock.advance(SECOND)
+    publish_freshness(shop.platform, bool, running_since=start)
+    assert "lacks rows" in shop.answers()[2]["reason"]
+    shop.store.materialize("buying")
+    shop.clock.advance(SECOND)
+    assert shop.answers()[2]["level"] == 0
 
 
 @pytest.mark.thorough

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from functools import partial
 
+from tondo.app.alerts.policy.findings import NO_RESULT_YET
 from tondo.app.alerts.service.background_check import BackgroundCheck, CheckTiming, refresh
+from tondo.app.check_failures import Unknown
 from tondo.app.data.service.view_freshness import input_sources, publish_freshness
+from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import HOUR, MINUTE, SECOND
 
 _LAKE_TIMING = CheckTiming(shortest=5 * SECOND, longest=MINUTE, timeout=10 * MINUTE)
-_EXTERNAL_TIMING = CheckTiming(shortest=MINUTE, longest=HOUR, timeout=10 * MINUTE)
+_EXTERNAL_TIMING = CheckTiming(shortest=10 * MINUTE, longest=HOUR, timeout=10 * MINUTE)
 
 
 class FreshnessWatch:
@@ -27,8 +30,14 @@ class FreshnessWatch:
         )
 
     def __call__(self) -> bool:
-        """Starts the measurements that are due, beside the control loop."""
+        """Starts the measurements that are due, beside the control loop. Raises if one failed."""
         refresh(*self._checks, wait=0)
+        for result in (check.result for check in self._checks):
+            if isinstance(result, Unknown) and result.why != NO_RESULT_YET:
+                raise Unavailable(
+                    f"cannot tell whether the online views are current: {result.why}",
+                    "Run: tondo doctor",
+                )
         return False
 
 

@@ -16,7 +16,7 @@ from tondo.app.catalog.kept_views import frozen_reason, superseded_views
 from tondo.app.catalog.view_versions import version_grid, versions_in_use
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.freshness_file import edit_freshness, read_freshness
+from tondo.app.installation.freshness_file import edit_freshness
 from tondo.features.algebra.state import NEVER
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.queries import Ints
@@ -73,7 +73,7 @@ def publish_freshness(
     records = {}
     for name, view in ({view_id(view): view for view in trained} | retained | applied).items():
         is_frozen = name not in applied and (name not in retained or frozen_reason(view, library))
-        with suppress(TondoError):
+        with suppress(TondoError, ModuleNotFoundError):
             if is_wanted(view) and (
                 record := measure_view(
                     platform,
@@ -92,21 +92,17 @@ def publish_freshness(
 
 def publish_load(platform: Platform, source: Source, *, bypassed_stream: bool = False) -> None:
     """Measures the views that a source's new rows reach. A stream's heads lack rows from files."""
-    if not (published := read_freshness(platform.home)):
-        return
-    if bypassed_stream:
-        names = {*map(view_id, platform.active_definitions().views_for_source(source))}
-        with edit_freshness(platform.home) as views:
-            for name in (n for n in names & views.keys() if views[n].cause != "rows"):
-                views[name] = replace(views[name], behind_since=platform.clock.now(), cause="rows")
     publish_freshness(
         platform,
         lambda view: (
-            view_id(view) in published
-            and view.source.at is None
-            and any(each.name == source.name for each in input_sources(view))
+            view.source.at is None and source.name in (s.name for s in input_sources(view))
         ),
     )
+    if bypassed_stream and platform.has_online_store:
+        names = {*map(view_id, platform.active_definitions().views_for_source(source))}
+        with edit_freshness(platform.home) as views:
+            for name in (n for n in names & views.keys() if views[n].cause == "stream"):
+                views[name] = replace(views[name], behind_since=platform.clock.now(), cause="rows")
 
 
 def with_loaded_files(
