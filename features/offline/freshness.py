@@ -24,6 +24,7 @@ from tondo.features.lineage.columns import event_inputs
 from tondo.features.offline.events import LakeEvents, open_event_table
 from tondo.features.offline.lake import Condition, Lake, Snapshot
 from tondo.features.outside.table import open_external
+from tondo.features.values.naming import declared_table
 
 _NEWEST_ROWS = 1_000_000
 """How many of a table's newest rows are read to find the end of its events."""
@@ -67,7 +68,9 @@ def copy_caught_up_at(lake: Lake, source: Source, snapshot: int, cut: int, now: 
     times = [_first_row_from(lake, source, cut)]
     times += [caught_up_at(lake, each, now) for each in with_joined_sources([source])]
     is_changed = has_changed(lake, source, InputState(source.table, snapshot, rows))
-    if is_changed and not _has_only_expired(lake, source, snapshot):
+    if is_changed and not (
+        _has_only_expired(lake, source, snapshot) or _has_same_inputs(lake, source, snapshot, now)
+    ):
         times.append(_missed_since(lake, source, snapshot, cut))
     return min(times)
 
@@ -77,6 +80,16 @@ def _first_row_from(lake: Lake, source: Source, time: int) -> int:
     table, column = open_event_table(with_input_schema(lake, source), lake), source.available_at
     batches = table.pieces(table.latest(), [column], [Condition(column, ">=", time)])
     return min((int(to_micros_array(b[column]).min()) for b in batches if len(b)), default=FOREVER)
+
+
+def _has_same_inputs(lake: Lake, source: Source, snapshot: int, now: int) -> bool:
+    """Whether a derived table was only rewritten or set aside since a snapshot, as for an edit."""
+    tables = {source.table, declared_table(source.table)} if source.derived else ()
+    return any(
+        read_state(lake, table, snapshot) is not None
+        and caught_up_at(lake, replace(source, table=table), now, snapshot) >= now
+        for table in tables
+    )
 
 
 def _has_only_expired(lake: Lake, source: Source, snapshot: int) -> bool:

@@ -267,7 +267,8 @@ class Machine:
         if missed := state.changes[state.online + 1 :]:
             assert max(cut, current_at) <= missed[0][1], "a copy claims a change that it lacks"
         elif expected == self.reference(state.online, now):
-            assert {each["degradation"]["level"] for each in answers} == {0}, "quiet is not stale"
+            assert answers[0]["degradation"] == {"level": 0, "features": {}}, "quiet is not stale"
+            assert {each["degradation"]["level"] for each in answers} == {0}
         self.check_batch(self.reference(state.derived, now), now)
         for source in state.copies:
             self.check_copy(source, now)
