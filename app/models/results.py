@@ -110,12 +110,20 @@ class ModelCode(ModelClass, TypedDict):
     registeredBy: str
 
 
+class ModelSkew(TypedDict):
+    """The features that differ between a version's training and every request, and why."""
+
+    features: list[str]
+    reason: str
+
+
 class ModelExtras(TypedDict, total=False):
     """Optional details from a version's package, evaluation and input tables."""
 
     trainingRemarks: list[str]
     trainingFindings: list[FindingData]
     changedTables: list[str]
+    skew: ModelSkew
     answer: ModelAnswer
     parts: list[str]
     code: ModelCode

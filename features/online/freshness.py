@@ -91,18 +91,22 @@ class Freshness:
         """Returns a model's or a service's deadlines, by query time, earliest first."""
         is_replay = plan.clock == "replay"
         return sorted(
-            deadline._replace(time=deadline.time + plan.lag)
+            deadline._replace(time=deadline.time + plan.lag + plan.delay)
             for view in plan.views
             if not (is_replay and view.view.source.stream)  # its events have the replay's times
-            for deadline in self._view_deadlines(view, digest, is_replay=is_replay)
+            for deadline in self._view_deadlines(
+                view, digest, is_replay=is_replay, on_grid=bool(plan.grid)
+            )
         )
 
     def _view_deadlines(
-        self, plan: ViewPlan, digest: str, *, is_replay: bool
+        self, plan: ViewPlan, digest: str, *, is_replay: bool, on_grid: bool
     ) -> Iterator[Deadline]:
         if (known := self.views.get(view_id(plan.view))) is None:
             return
-        if known.behind_since is not None:
+        # A grid may have a newer copy of the view, so its reader looks for missing rows itself.
+        is_exempt = on_grid and known.cause == "rows" and not plan.view.source.stream
+        if known.behind_since is not None and not is_exempt:
             reason = _BEHIND[known.cause].format(plan.view.name, format_time(known.behind_since))
             yield Deadline(known.behind_since, plan.role, reason, known.cut)
         if (limit := known.forecast_limits.get(digest)) is not None:

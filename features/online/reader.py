@@ -31,6 +31,8 @@ from tondo.features.online.reads.invalidation import ChangeFeed, Receipt
 from tondo.features.online.reads.outage import FallbackPolicy
 from tondo.features.online.reads.read_functions import read_functions
 from tondo.features.online.reads.request_events import create_view_reader
+from tondo.features.online.reads.skew import SkewCheck
+from tondo.features.online.reads.staleness import LatestFreshness
 from tondo.features.online.reads.views import ViewReader, build_splitter
 from tondo.features.online.scanning import read_undamaged
 from tondo.features.online.served import Position, Served
@@ -76,6 +78,7 @@ class FeatureReader:
     then to the ``snapshot``. Failing that, the value is an ``error``, or its default if the service
     has one. ``tiers`` counts the entities that each tier served. ``budget`` limits the cache.
     With ``is_checked``, a ``FreshnessCheck`` judges the age of views without a stream.
+    ``freshness`` spares a service with a lag or a grid from doubts about events that do not exist.
     ``functions`` are the Python functions that a read can call.
     """
 
@@ -91,6 +94,7 @@ class FeatureReader:
         budget: CacheBudget | None = None,
         changes: ChangeFeed | None = None,
         is_checked: bool = False,
+        freshness: LatestFreshness | None = None,
     ) -> None:
         self._store = store
         self._snapshot = snapshot
@@ -114,7 +118,9 @@ class FeatureReader:
         outputs = [indexes[output.ref] for output in plan.outputs]
         self._split_outputs = build_splitter(outputs)
         shortest_windows = (min(view.windows.values(), default=FOREVER) for view in self._views)
-        self._max_idle_times = [max(span, MIN_IDLE_TIME_US) for span in shortest_windows]
+        self._max_idle_times = [
+            max(span, MIN_IDLE_TIME_US) + plan.delay for span in shortest_windows
+        ]
         max_staleness = FOREVER if plan.max_staleness is None else plan.max_staleness
         self._max_ages = [
             FOREVER if is_checked and view.view.source.stream is None else span
@@ -122,6 +128,7 @@ class FeatureReader:
         ]
         self._freshness_limits = [min(span, max_staleness) for span in self._max_ages]
         self._fallback_policy = FallbackPolicy(plan, [view.windows for view in self._views])
+        self._skew = SkewCheck(plan, freshness) if plan.lag or plan.delay else None
         self._no_substitutes = ["none"] * len(plan.outputs)
         self._cache_limits = [(cache_us, limit) for limit in self._freshness_limits]
         if self._changes is not None:
@@ -220,6 +227,10 @@ class FeatureReader:
         """Returns a block whose declined rows have None as their positions, or None for all."""
         if native is None or self._mask:
             return None
+        if self._skew is not None:
+            entries = (fetched.get(each) if isinstance(each, tuple) else each for each in lookups)
+            if self._skew.skewed_outputs(entries, query_time):
+                return None
         try:
             data, objects, positions = native.gather(
                 self._program, rows, lookups, fetched, query_time
@@ -406,6 +417,8 @@ class FeatureReader:
                 continue
             try:
                 entry: CachedEntity | None = views[miss[0]].decode(result, now)
+                if entry is not None and self._skew is not None:
+                    entry.young_events = self._skew.young_events(miss[0], result, entry)
             except DamagedData:
                 continue
             if miss[0] != last_index or result.version is not last_version:
@@ -547,9 +560,12 @@ class FeatureReader:
             substitutes = self._no_substitutes.copy()
         if ambiguous_mask:
             self._fallback_policy.mark_ambiguous(states, substitutes, ambiguous_mask)
-        return Served(
+        result = Served(
             outputs, states, substitutes, positions, effective_time, tiers, False, overdue_mask > 0
         )
+        if self._skew is not None:
+            self._skew.mark(result, (entry for entry, _ in entries))
+        return result
 
     def _entry_values(
         self, view: ViewReader, entry: CachedEntity | None, origin: str, row: Row, query_time: int

@@ -32,13 +32,13 @@ class Served:
     Attributes:
         values: The feature values.
         states: ``value``, ``empty``, ``absent``, ``expired`` or ``error`` for each value.
-        substitutes: ``none``, ``stale``, ``ambiguous``, ``default`` or ``snapshot``.
+        substitutes: ``none``, ``stale``, ``ambiguous``, ``skewed``, ``default`` or ``snapshot``.
         positions: Each view's position, by role.
         at: The query time (UTC µs), advanced past the newest head event if necessary.
         tiers: The cache or store that served each role, and the data's age in µs.
         is_plain: True guarantees that no value failed or was substituted. False means unknown.
         is_overdue: Whether an expired cache entry stood in for a store that did not respond.
-        reason: Why values are stale, if their data is behind.
+        reason: Why values are stale or skewed.
     """
 
     values: list[Any]

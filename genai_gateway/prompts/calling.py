@@ -87,7 +87,8 @@ class FeatureServiceClient:
             for name in required:
                 if name not in values:
                     raise _unavailable_error(service, f"it no longer has {name}")
-                if data["degradation"]["features"].get(name) not in (None, "stale", "ambiguous"):
+                problem = data["degradation"]["features"].get(name)
+                if problem not in (None, "stale", "ambiguous", "skewed"):
                     raise _unavailable_error(service, f"{name} cannot be read")
         except (KeyError, IndexError, TypeError):
             raise _unavailable_error(service, "unexpected response") from None

@@ -1,8 +1,8 @@
 """Describes how degraded a prediction is, and which features are affected.
 
-Level 0: no degradation. Level 1: some values are stale, or may count the request twice. Level 2:
-some are defaults or could not be computed. Level 3: some come from a precomputed snapshot. Level 4:
-the model failed and its fallback was used.
+Level 0: no degradation. Level 1: some values are stale or skewed, or may count the request twice.
+Level 2: some are defaults or could not be computed. Level 3: some come from a precomputed snapshot.
+Level 4: the model failed and its fallback was used.
 """
 
 from __future__ import annotations
@@ -15,7 +15,14 @@ from tondo.features.online.blocks import ServedBlock
 from tondo.serving.inputs.fields import format_rfc3339
 from tondo.serving.results import PredictionDegradation
 
-_LEVEL_BY_PROBLEM = {"stale": 1, "ambiguous": 1, "default": 2, "missing": 2, "snapshot": 3}
+_LEVEL_BY_PROBLEM = {
+    "stale": 1,
+    "ambiguous": 1,
+    "skewed": 1,
+    "default": 2,
+    "missing": 2,
+    "snapshot": 3,
+}
 LEVEL_COLUMN, REASON_COLUMN = "degradation_level", "degradation_reason"
 """The columns that a batch or a frame gets if the data of any row is behind."""
 
@@ -25,7 +32,7 @@ class Degradation:
     """A prediction's degradation level, and the problem with each affected feature.
 
     At level 4, ``fallback`` identifies the fallback that served the request, and ``reason`` is why
-    the model failed. Below that, it is why the data is behind, if it is.
+    the model failed. Below that, it is why values are stale or skewed.
     ``snapshot`` is the timestamp (UTC µs) of the oldest snapshot used.
     """
 

@@ -313,6 +313,7 @@ class ReplicaLoader:
             budget=self.cache_budget,
             changes=self.changes,
             is_checked=self.freshness is not None and self.freshness.knows_sources,
+            freshness=self.freshness,
         )
 
 

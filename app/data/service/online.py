@@ -239,17 +239,19 @@ def read_online_features(
     check_online_stores(platform)
     read_plan = plan if query_time is None else replace(plan, clock="replay")
     timestamp = platform.clock.now() if query_time is None else query_time
-    clock, freshness = platform.clock, Freshness(read_freshness(platform.home))
-    is_known = all(view_id(each.view) in freshness.views for each in plan.views)
+    clock, freshness = platform.clock, LatestFreshness(Freshness(read_freshness(platform.home)))
+    is_known = all(view_id(each.view) in freshness.value.views for each in plan.views)
     store = platform.online().reads
-    reader = FeatureReader(read_plan, store, cache_us=0, clock=clock, is_checked=is_known)
+    reader = FeatureReader(
+        read_plan, store, cache_us=0, clock=clock, is_checked=is_known, freshness=freshness
+    )
     reader.set_mask(read_pending(platform.home).mask())
     shape = request_shape(plan)
     full_row = {
         name: row.get(name)
         for name in (*plan.key_columns, *plan.request_columns, *plan.optional_columns)
     }
-    check = FreshnessCheck(read_plan, reader, LatestFreshness(freshness), clock)
+    check = FreshnessCheck(read_plan, reader, freshness, clock)
     (served_row,) = check.read([full_row], [timestamp])
     if query_time is not None and (
         served_row.reason
@@ -427,7 +429,7 @@ def _read_offline(
     """Recomputes the feature values for ``query_time`` from the lake."""
     snapshots = resolve_snapshots(plan, lake)
     store = LakeReads(plan, lake, snapshots, query_time)
-    reader = FeatureReader(plan, store, cache_us=0, clock=clock)
+    reader = FeatureReader(replace(plan, delay=0), store, cache_us=0, clock=clock)  # it is applied
     served_row = replace(reader.read([row], [query_time])[0], positions={}, tiers={})
     if store.failure is not None:
         raise store.failure

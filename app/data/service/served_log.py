@@ -33,7 +33,7 @@ FamilyVersion = tuple[str, int]
 """A model version: its family name and version number."""
 NON_SHADOW_FILTER = Condition("arm", "!=", SHADOW)
 """Selects the predictions that were returned to a client, excluding shadow traffic."""
-_RECOMPUTABLE_SUBSTITUTES = pa.array(["none", "stale", "ambiguous"])
+_RECOMPUTABLE_SUBSTITUTES = pa.array(["none", "stale", "ambiguous", "skewed"])
 """The fallback kinds that can be verified. A stale value is still correct for its position."""
 _PARSE_BATCH_ROWS = 20_000
 

@@ -124,6 +124,11 @@ def describe(platform: Platform, gallery: Gallery, version: ModelVersion) -> Mod
     with suppress(NotFound, DamagedData):
         package = load_package(platform.artifacts().path(version.digest), version.digest)
         extras["answer"] = package.manifest.answer.data()
+        if package.plan.lag:
+            from tondo.features.online.reads.skew import SkewCheck
+
+            if skewed := (check := SkewCheck(package.manifest.full_plan)).always_skewed:
+                extras["skew"] = {"features": skewed, "reason": check.reason}
         if package.parts:
             extras["parts"] = list(package.parts)
         if package.has_own_code:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import threading
 import weakref
 from collections import OrderedDict
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import product
 from operator import attrgetter
@@ -51,6 +51,7 @@ class CachedEntity:
         partials: What a request is added to: the query times for which it is valid, the partial
             aggregates, the newest event's columns, and the recent events.
         receipt: Tells whether the cells have changed. None if the store is not watched.
+        young_events: Until when events may be younger than a lag, and the outputs they affect.
     """
 
     blobs: tuple[bytes, ...]
@@ -68,6 +69,7 @@ class CachedEntity:
     partials: tuple[int, int, list[Any], Mapping[str, Any], Any] | None = None
     expires: int = 0
     receipt: Receipt | None = None
+    young_events: Sequence[tuple[int, int]] = ()
 
     @property
     def cells(self) -> tuple[OpenCell, ...]:

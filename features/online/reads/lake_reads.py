@@ -26,6 +26,7 @@ class LakeReads:
     ) -> None:
         self._views = {view_id(each.view): each.view for each in plan.views}
         self._lake, self._snapshots, self._cut = lake, snapshots, cut
+        self._delay = plan.delay
         self.failure: Exception | None = None
 
     def versions(self, view: str) -> tuple[Version, ...]:
@@ -48,7 +49,7 @@ class LakeReads:
             decode_key(key)[: len(view.entity.keys)],
             self._snapshots[view.source.table],
         )
-        events = entity_events(view, self._lake, snapshot, self._cut, parts)
+        events = entity_events(view, self._lake, snapshot, self._cut - self._delay, parts)
         return EntityCells(
             self.versions(name)[0], dict(tail_cells(view, events, self._cut)).get(key)
         )
