@@ -7,6 +7,7 @@ All times are in UTC µs.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from itertools import dropwhile, pairwise
 from typing import Any, NamedTuple
@@ -15,6 +16,7 @@ from tondo.features.algebra.state import NEVER
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView
 from tondo.features.derived.planning import with_input_schema
 from tondo.features.derived.state import ExternalVersion, InputState, read_state
 from tondo.features.durations import FOREVER
@@ -23,6 +25,13 @@ from tondo.features.labels.timeline import Timeline
 from tondo.features.lineage.columns import event_inputs
 from tondo.features.offline.events import LakeEvents, open_event_table
 from tondo.features.offline.lake import Condition, Lake, Snapshot
+from tondo.features.offline.tables.added_rows import (
+    AddedRows,
+    NotAppendOnly,
+    cancel_rewrites,
+    snapshot_rows,
+)
+from tondo.features.outside.changes import has_rows
 from tondo.features.outside.table import open_external
 from tondo.features.values.naming import declared_table
 
@@ -73,6 +82,24 @@ def copy_caught_up_at(lake: Lake, source: Source, snapshot: int, cut: int, now: 
     ):
         times.append(_missed_since(lake, source, snapshot, cut))
     return min(times)
+
+
+def has_changed_before(lake: Lake, view: FeatureView, snapshot: int, cut: int) -> bool:
+    """Whether a view's rows from before ``cut`` have changed since a snapshot of its lake table."""
+    source = view.source
+    snapshots = () if source.at else table_snapshots(lake, source.table)
+    if not snapshots or snapshots[-1].id == snapshot:
+        return False
+    if snapshot_rows(lake, source.table, snapshot) is None:
+        return True
+    columns = [name for name in view.columns_read() if name not in source.joined]
+    with ExitStack() as pins, suppress(NotAppendOnly):
+        rows = AddedRows(
+            lake, source.table, columns, [Condition(source.available_at, "<", cut)], pins
+        )
+        changes = cancel_rewrites(rows.changes(snapshot, snapshots[-1].id), source.table)
+        return has_rows(changes.added()) or (not source.keep and has_rows(changes.removed()))
+    return True
 
 
 def _first_row_from(lake: Lake, source: Source, time: int) -> int:

@@ -19,7 +19,7 @@ from tondo.app.data.service.newest_events import NewestEvents
 from tondo.app.data.service.online import land_stream, materialize, stale_view_warnings
 from tondo.app.data.service.online_records import record_skipped, record_version
 from tondo.app.data.service.placement import unknown_placed_views
-from tondo.app.data.service.view_freshness import forget_event_times, publish_freshness
+from tondo.app.data.service.view_freshness import forget_event_times, publish_view
 from tondo.app.errors import Conflict, NotFound, TondoError
 from tondo.app.installation import entry_point
 from tondo.app.installation.compose import Platform
@@ -34,7 +34,7 @@ from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
 from tondo.features.findings.results import read_findings, set_findings
 from tondo.features.offline.checks.text_constants import view_constant_remarks
-from tondo.features.offline.freshness import caught_up_at, newest_row
+from tondo.features.offline.freshness import caught_up_at, has_changed_before, newest_row
 from tondo.features.offline.lake import with_manifest_cache
 from tondo.features.online.view_ids import view_id
 from tondo.features.outside.metadata_cache import sharing_metadata
@@ -150,7 +150,7 @@ def load_view(
         load_grid_copy(platform, view, grid, until, on_progress, full=full, may_empty=True)
     if "updatedKeys" not in result:
         forget_event_times(platform, locate_views(platform.lake(), [view])[0].source)
-    publish_freshness(platform, lambda each: view_id(each) == view_id(view))
+    publish_view(platform, view)
     return result
 
 
@@ -176,6 +176,15 @@ def load_grid_copy(
         may_empty=may_empty,
         online_id=view_id(view, grid),
     )
+
+
+def needs_grid_copy(platform: Platform, view: FeatureView, grid: Grid, until: int | None) -> bool:
+    """Whether a view's copy lacks a step of a grid, or rows that were loaded after it."""
+    copies, lake = platform.online().versions(view_id(view, grid)), platform.lake()
+    if not copies or copies[0].cut < grid.floor(until or platform.clock.now()):
+        return True
+    (view,) = locate_views(lake, [view])
+    return has_changed_before(lake, view, copies[0].snapshot, copies[0].cut)
 
 
 def view_lock(

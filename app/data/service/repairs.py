@@ -9,6 +9,7 @@ from typing import NamedTuple
 from tondo.app.catalog.view_versions import grids_in_use
 from tondo.app.data.service.foreign_versions import find_foreign_version, was_restored_after
 from tondo.app.data.service.indexes import index_cut, indexes_in_use
+from tondo.app.data.service.materializing import needs_grid_copy
 from tondo.app.data.service.online_records import OnlineRecord, read_online_records, record_version
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import read_pending
@@ -99,11 +100,7 @@ def _check_view(
         for grid in grids:
             copies = platform.online().versions(view_id(view, grid))
             problem = _damage(platform, view, copies[0]) if copies else ""
-            if (
-                problem
-                or not copies
-                or copies[0].cut < grid.floor(record.until or platform.clock.now())
-            ):
+            if problem or needs_grid_copy(platform, view, grid, record.until):
                 yield Repair(view, problem, record.until, grid)
 
 

@@ -21,12 +21,13 @@ from tondo.features.algebra.state import NEVER
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.queries import Ints
 from tondo.features.definitions.derivations import upstream_sources
+from tondo.features.definitions.grid import Grid
 from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.derived.side_tables import locate_views
 from tondo.features.durations import FOREVER, MINUTE
-from tondo.features.offline.freshness import copy_caught_up_at
+from tondo.features.offline.freshness import copy_caught_up_at, has_changed_before
 from tondo.features.offline.lake import Lake, with_manifest_cache
 from tondo.features.offline.silences import extend_event_times, usual_silence
 from tondo.features.offline.training_set import load_training_set
@@ -70,7 +71,7 @@ def publish_freshness(
     applied = {view_id(view): view for view in library.views() if not view.source.is_open}
     retained = {view_id(view): view for view in definitions.retained_views()}
     trained = superseded_views(library, versions, platform.artifacts().path)
-    records = {}
+    records, copies = {}, dict[str, ViewFreshness]()
     for name, view in ({view_id(view): view for view in trained} | retained | applied).items():
         is_frozen = name not in applied and (name not in retained or frozen_reason(view, library))
         with suppress(TondoError, ModuleNotFoundError):
@@ -85,9 +86,17 @@ def publish_freshness(
                 )
             ):
                 records[name] = view, record
+                for grid in filter(None, {*map(version_grid, readers[view.fingerprint])}):
+                    copies |= measure_grid_copy(platform, lake, view, grid)
     with edit_freshness(platform.home) as published:
+        published |= copies
         for name, (view, record) in records.items():
             published[name] = with_loaded_files(view, record, published.get(name))
+
+
+def publish_view(platform: Platform, view: FeatureView) -> None:
+    """Measures a view and its grid copies, after one of them was loaded."""
+    publish_freshness(platform, lambda each: view_id(each) == view_id(view))
 
 
 def publish_load(platform: Platform, source: Source, *, bypassed_stream: bool = False) -> None:
@@ -150,6 +159,25 @@ def measure_view(
         cause="stream",
         newest=newest if now - newest > LOAD_DELAY else None,  # or each event would change it
     )
+
+
+def measure_grid_copy(
+    platform: Platform, lake: Lake, view: FeatureView, grid: Grid
+) -> dict[str, ViewFreshness]:
+    """Returns the record of a view's copy for a grid by its id, if there is one.
+
+    A late row counts from its own time, because a grid time stays in use after it has passed.
+    """
+    if (copy := probe(platform.online(), view_id(view, grid)).version) is None:
+        return {}
+    (view,) = locate_views(lake, [view])
+    if has_changed_before(lake, view, copy.snapshot, copy.cut):
+        time = NEVER
+    elif view.source.stream:  # its newest events are not in the lake yet
+        time = copy.cut
+    else:
+        time = copy_caught_up_at(lake, view.source, copy.snapshot, copy.cut, FOREVER)
+    return {copy.view: ViewFreshness(copy.cut, time if time < FOREVER else None)}
 
 
 def measure_source(

@@ -6,6 +6,7 @@ from tondo.app.access.roles import Identity
 from tondo.app.data.service.indexes import refresh_indexes
 from tondo.app.data.service.materializing import load_grid_copy, load_view, view_lock
 from tondo.app.data.service.repairs import Repair, find_repairs
+from tondo.app.data.service.view_freshness import publish_view
 from tondo.app.derived.results import RepairedView
 from tondo.app.derived.service.deriving import derive_with_upstream
 from tondo.app.errors import TondoError
@@ -66,6 +67,7 @@ def _repair(
             load_grid_copy(
                 platform, view, repair.grid, repair.until, on_progress, full=bool(repair.problem)
             )
+            publish_view(platform, view)
     return {"view": view_id(view), "reason": reason}
 
 

@@ -30,6 +30,7 @@ from tondo.app.models.service.bundle import (
 )
 from tondo.app.models.service.export_freshness import (
     exported_freshness,
+    exported_grid_freshness,
     features_current_at,
     training_time_column,
 )
@@ -91,6 +92,7 @@ def export_version(
             }
             paths[FEATURES_FILE] = Path(folder, FEATURES_FILE)
             views = export_features(platform, version, features, paths[FEATURES_FILE])
+            record["serving"]["freshness"] |= exported_grid_freshness(platform, version)
             for view in (each for each in views if each["view"] in times):
                 view["asOf"] = format_time(min(parse_time(view["asOf"]), times[view["view"]]))
         key = write_bundle(file, record, paths, platform.home.signing_key)

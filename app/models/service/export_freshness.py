@@ -8,9 +8,14 @@ from typing import Any
 
 from tondo.app.catalog.kept_views import trained_plan
 from tondo.app.data.service.derived_state import derived_table_warnings
-from tondo.app.data.service.materializing import load_grid_copy, view_lock
+from tondo.app.data.service.materializing import load_grid_copy, needs_grid_copy, view_lock
 from tondo.app.data.service.online_records import read_online_records
-from tondo.app.data.service.view_freshness import measure_view, with_loaded_files
+from tondo.app.data.service.view_freshness import (
+    measure_grid_copy,
+    measure_view,
+    publish_view,
+    with_loaded_files,
+)
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.freshness_file import read_freshness
@@ -22,6 +27,7 @@ from tondo.features.durations import DAY
 from tondo.features.findings import Finding
 from tondo.features.offline.freshness import caught_up_at, copy_caught_up_at
 from tondo.features.offline.training_set import load_training_set
+from tondo.features.online.freshness import ViewFreshness
 from tondo.features.online.scanning import probe, watermark
 from tondo.features.online.view_ids import view_id
 from tondo.features.system.progress import ProgressCallback
@@ -31,15 +37,19 @@ from tondo.training.gallery import ModelVersion
 def load_missing_grid_copies(
     platform: Platform, plan: ServicePlan, on_progress: ProgressCallback
 ) -> None:
-    """Loads a forecast's grid copies, unless they were loaded together with their views."""
+    """Loads a forecast's grid copies, unless they are current."""
     store, grid = platform.online(), plan.grid
     for view in (each.view for each in locate_plan(platform.lake(), plan).views) if grid else ():
         with view_lock(platform, view.name, on_progress):
-            versions, copies = store.versions(view_id(view)), store.versions(view_id(view, grid))
-            if grid and versions:
-                time = watermark(versions[0], store.head_positions(versions[0]))
-                if not copies or copies[0].cut < grid.floor(time):
-                    load_grid_copy(platform, view, grid, time, on_progress)
+            if grid and (versions := store.versions(view_id(view))):
+                record = read_online_records(platform.home, view.name).get(view_id(view))
+                until = record.until if record else None
+                if versions[0].partitions:
+                    until = watermark(versions[0], store.head_positions(versions[0]))
+                # An external table does not tell which of its rows have changed.
+                if view.source.at or needs_grid_copy(platform, view, grid, until):
+                    load_grid_copy(platform, view, grid, until, on_progress)
+                    publish_view(platform, view)
 
 
 def exported_freshness(platform: Platform, version: ModelVersion) -> dict[str, Any]:
@@ -54,6 +64,17 @@ def exported_freshness(platform: Platform, version: ModelVersion) -> dict[str, A
         if record is not None:
             records[view_id(view)] = asdict(record)
     return records
+
+
+def exported_grid_freshness(platform: Platform, version: ModelVersion) -> dict[str, Any]:
+    """Like ``exported_freshness``, for the grid copies, which the export itself may load."""
+    plan = trained_plan(platform.artifacts().path(version.digest))
+    records = dict[str, ViewFreshness]()
+    if plan.grid:
+        for each in plan.views:
+            with suppress(TondoError):
+                records |= measure_grid_copy(platform, platform.lake(), each.view, plan.grid)
+    return {name: asdict(record) for name, record in records.items()}
 
 
 def training_time_column(platform: Platform, version: ModelVersion) -> str:

@@ -9,13 +9,17 @@ from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.online.reader import FeatureReader
+from tondo.features.durations import FOREVER
+from tondo.features.labels.timeline import format_time
+from tondo.features.online.freshness import Freshness
+from tondo.features.online.reader import MIN_IDLE_TIME_US, FeatureReader, RowEntries
+from tondo.features.online.reads.cache import CachedEntity
 from tondo.features.online.reads.derived import Row
-from tondo.features.online.reads.staleness import StaleMarker
+from tondo.features.online.reads.staleness import LatestFreshness, StaleMarker
 from tondo.features.online.scanning import watermark
 from tondo.features.online.served import Served
 from tondo.features.online.store import EntityCells, EntityKey, OnlineReads, Version
-from tondo.features.online.view_ids import view_id
+from tondo.features.online.view_ids import first_version_number, view_id
 
 if TYPE_CHECKING:
     from tondo.features.online.reads.function_calls import FunctionRunner
@@ -51,16 +55,25 @@ def _reach(cells: EntityCells | None, at: int) -> float:
 
 
 class GridReader(FeatureReader):
-    """Rounds query times down to the plan's grid. Values that lack a whole step are ``stale``."""
+    """Rounds query times down to the plan's grid. Views that lack earlier events are ``stale``."""
 
-    def __init__(self, plan: ServicePlan, store: OnlineReads, **options: Any) -> None:
-        super().__init__(plan, GridReads(plan, store), **options)
-        self._marker = StaleMarker(plan)
+    def __init__(
+        self,
+        plan: ServicePlan,
+        store: OnlineReads,
+        *,
+        freshness: LatestFreshness | None = None,
+        **options: Any,
+    ) -> None:
+        super().__init__(plan, GridReads(plan, store), freshness=freshness, **options)
         assert plan.grid is not None
         self._grid, self._times = plan.grid, plan.grid.around(self._clock.now())
+        self._marker, self._delay = StaleMarker(plan), plan.delay
+        self._freshness = freshness or LatestFreshness(Freshness())
+        self._copy_ids = [view_id(each.view, plan.grid) for each in plan.views]
 
     def read(self, rows: Sequence[Row], q: Sequence[int]) -> Sequence[Served]:
-        return [*map(self._check_age, super().read(rows, [*map(self._floor, q)]))]
+        return super().read(rows, [*map(self._floor, q)])
 
     def read_ready(self, rows: list[Row], query_time: int) -> Collection[int]:
         return range(len(rows))
@@ -68,8 +81,7 @@ class GridReader(FeatureReader):
     def read_with_functions(
         self, rows: Sequence[Row], q: Sequence[int], runner: FunctionRunner
     ) -> Sequence[Served]:
-        results = super().read_with_functions(rows, [*map(self._floor, q)], runner)
-        return [*map(self._check_age, results)]
+        return super().read_with_functions(rows, [*map(self._floor, q)], runner)
 
     def _floor(self, time: int) -> int:
         times = self._times
@@ -78,10 +90,28 @@ class GridReader(FeatureReader):
             self.clear_cache()  # the other copy may now be the better one
         return times[1]
 
-    def _check_age(self, row: Served) -> Served:
-        lags = any(
-            each.cut <= self._times[0] and not each.offsets for each in row.positions.values()
-        )
-        if not lags or self._is_replay:
-            return row
-        return self._marker.mark(row, self._roles, "a view lacks a whole step of the forecast")
+    def _gather(self, *arguments: Any, **options: Any) -> None:
+        """Leaves all rows to ``_build_result``."""
+
+    def _build_result(self, row: Row, query_time: int, now: int, entries: RowEntries) -> Served:
+        result = super()._build_result(row, query_time, now, entries)
+        for index, (entry, _) in enumerate(entries):
+            if entry and entry.is_published and self._lacks_events(index, entry, query_time):
+                role = self._roles[index]
+                reason = f"view {role} may lack events from before {format_time(query_time)}"
+                result = self._marker.mark(result, [role], reason)
+        return result
+
+    def _lacks_events(self, index: int, entry: CachedEntity, grid_time: int) -> bool:
+        needed_until, position = grid_time - self._delay, entry.position
+        if position.offsets:  # a quiet stream reports only now and then, and a replay never
+            is_stalled = entry.through < entry.since - MIN_IDLE_TIME_US and not self._is_replay
+            return is_stalled and entry.through < needed_until
+        freshness, copy_id = self._freshness.value, self._copy_ids[index]
+        is_copy = position.version >= first_version_number(copy_id)
+        known = freshness.views.get(copy_id if is_copy else self._views[index].id)
+        if known is None or known.cut != position.cut:
+            return entry.through < needed_until
+        if known.behind_since is not None and known.behind_since < needed_until:
+            return True
+        return max(entry.through, freshness.confirmed_at or FOREVER) < needed_until
