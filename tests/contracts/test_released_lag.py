@@ -1,7 +1,7 @@
 """Versions that release 1.0 trained with a ``lag`` keep their inputs, and say which are skewed."""
 
 import json
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -46,3 +46,18 @@ def test_a_project_that_counts_rows_still_trains_the_same_model(tmp_path):
     export_models(tmp_path, tmp_path)
     with tondo.load(tmp_path / "rows.tondo") as model:
         assert model.predict(REQUEST, at=END)["predictions"] == PREDICTIONS["rows"]
+
+
+def test_a_lookup_is_marked_now_and_equals_the_join_in_the_past(tmp_path):
+    write_project(tmp_path / "p")
+    store = tondo.open(tmp_path / "home")
+    store.apply(tmp_path / "p")
+    now = datetime.now(UTC)
+    store.ingest("sales", [each | {"day": each["day"] + (now - END)} for each in SALES])
+    store.materialize("past")
+    assert {*store.get("times", REQUEST)["degradation"]["features"].values()} == {"skewed"}
+    for at in (datetime.now(UTC), now - timedelta(days=9)):
+        served = store.get("times", REQUEST, at=at)
+        (joined,) = store.join([REQUEST | {"event_time": at}], "times").to_pylist()
+        assert served["values"] == pytest.approx({name: joined[name] for name in served["values"]})
+        assert "degradation" not in served
