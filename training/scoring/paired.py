@@ -86,7 +86,9 @@ def chance_loss(
 
 def _row_groups(model: CanvasModel, rows: pa.Table) -> Ints:
     """Assigns rows to groups at random, but keeps together those whose labels share events."""
-    units, spine = pa.table({"row": np.arange(rows.num_rows)}), model.spine
+    spine = model.spine
+    copies = len(spine.horizon.steps) if spine.horizon else 1  # a row's horizons follow each other
+    units = pa.table({"row": np.arange(rows.num_rows) // copies})
     if spine.entity_columns and {*spine.entity_columns, spine.time} <= {*rows.column_names}:
         windows = to_micros_array(rows[spine.time]) // max(spine.delay, 1)
         units = rows.select(spine.entity_columns).append_column("__window", [windows])
