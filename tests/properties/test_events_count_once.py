@@ -156,11 +156,11 @@ def change(rng, connector, number):
 @pytest.mark.parametrize("seed", range(4))
 def test_debeziums_redeliveries_count_once_without_an_id(connector, seed):
     rng, pipeline = random.Random(seed), Pipeline(2, is_appended=seed % 2 == 1)
-    topic, changes, values, flushed = pipeline.topic, [], [], 0
+    topic, changes, values, flushed, pauses = pipeline.topic, [], [], 0, 0
 
     def deliver(numbers):
         for number in numbers:
-            sent_at = {"__ts_ms" if connector == "flattened" else "ts_ms": len(values)}
+            sent_at = {"__ts_ms" if connector == "flattened" else "ts_ms": len(values) + pauses}
             values.append(json.dumps(changes[number] | sent_at).encode())
             topic.produce("good", 1, number % 2)
 
@@ -171,9 +171,12 @@ def test_debeziums_redeliveries_count_once_without_an_id(connector, seed):
     topic.message = message
     for action in rng.choices(["change", "crash", "flush", "restart", "fail", "step"], k=150):
         if action == "change":
-            changes += [change(rng, connector, len(changes) + n) for n in range(2)]
-            deliver(range(len(changes) - 2, len(changes)))
+            rows = [change(rng, connector, len(changes) + n) for n in range(2)]
+            rows *= 1 if connector == "mysql" else rng.choice([1, 1, 3])  # equal rows of a COPY
+            changes += rows
+            deliver(range(len(changes) - len(rows), len(changes)))
         elif action == "crash":
+            pauses += 5_000
             deliver(range(flushed, len(changes)))
         elif action == "flush":
             flushed = len(changes)
@@ -187,7 +190,7 @@ def test_debeziums_redeliveries_count_once_without_an_id(connector, seed):
     pipeline.operate("restart")
     report = pipeline.drain().report()
     assert len(values) > len(changes)
-    assert sorted(pipeline.events()) == sorted(n % 20 for n in range(len(changes)))
+    assert sorted(pipeline.events()) == sorted(each.get("after", each)["id"] for each in changes)
     assert (report["messages"], report["events"]) == (len(values), len(changes))
 
 

@@ -17,7 +17,7 @@ from tondo.features.stream.topics.columns import ColumnExtractor
 from tondo.features.stream.topics.decoding import Decode, Headers
 from tondo.features.stream.topics.keys import decode_key
 from tondo.features.stream.topics.logical import Encoding, InvalidValue, Micros
-from tondo.features.stream.topics.redeliveries import CHANGE_FIELD, change_id
+from tondo.features.stream.topics.redeliveries import CHANGE_FIELD, Change, change_id
 
 _METADATA_FIELD = "kafka"
 _NO_TIME_HINT = "Set event_time= to a field that is present in every message."
@@ -162,14 +162,14 @@ class MessageConverter:
         for row, record in zip(rows, records, strict=True):
             if SNAPSHOT_FIELD in record:
                 row[SNAPSHOT_FIELD] = str(record[SNAPSHOT_FIELD])
-            if type(record.get(CHANGE_FIELD)) is bytes:
+            if type(record.get(CHANGE_FIELD)) is Change:
                 row[CHANGE_FIELD] = record[CHANGE_FIELD]
             if row.get(event_time) is None:
                 row.setdefault(PROBLEM_FIELD, _format_reason(f"no {event_time}", _NO_TIME_HINT))
         return rows
 
 
-def _with_change_id(rows: list[Row], change: bytes | None) -> list[Row]:
+def _with_change_id(rows: list[Row], change: Change | None) -> list[Row]:
     if rows and change is not None:
         rows[0][CHANGE_FIELD] = change
     return rows
