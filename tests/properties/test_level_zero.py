@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
+from itertools import pairwise
 from random import Random
 from zoneinfo import ZoneInfo
 
@@ -60,7 +61,7 @@ class Case:
                 if shop == 0 or random.random() < 0.8:
                     self.events.append(Event(shop, at, known, float(random.randrange(100))))
         open_days = sorted({each.at.astimezone(self.zone).date() for each in self.events})
-        self.longest_gap = max(b - a for a, b in zip(open_days, open_days[1:], strict=False))
+        self.longest_gap = max(b - a for a, b in pairwise(open_days))
 
     def midnight(self, time, days=0):
         date = time.astimezone(self.zone).date() + days * DAY
@@ -158,6 +159,7 @@ class World:
         publish_freshness(self.platform, bool)  # as the control loop does
         self.replica.refresh_freshness()
         self.wait(timedelta(seconds=2))
+        self.replica.changes.poll()
         yield "replica", self.replica.predictor.predict("m", body, "r", explain=True)
         self.store.export_model("p.m:1", self.folder / "m.tondo", features="all")
         with LocalModel(ModelFile(self.folder / "m.tondo"), 10**15, "", self.clock) as file:
