@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Set
 from dataclasses import dataclass, field, replace
 from typing import Literal, NamedTuple
 
+from tondo.features.algebra.state import NEVER
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.durations import DAY, FOREVER, MINUTE, SECOND, duration
 from tondo.features.labels.timeline import format_time
@@ -32,6 +33,7 @@ class ViewFreshness:
 
     Attributes:
         behind_since: Since when it lacks events that the platform has, or will have by then.
+            It is ``NEVER`` if it lacks rows from before its cutoff.
         newest: When its source's newest event became available, if a silence can matter.
         silence: The longest time without events that is usual for the source.
         trained_silences: The same during each model's training period, by package digest.
@@ -107,7 +109,8 @@ class Freshness:
         # A grid may have a newer copy of the view, so its reader looks for missing rows itself.
         is_exempt = on_grid and known.cause == "rows" and not plan.view.source.stream
         if known.behind_since is not None and not is_exempt:
-            reason = _BEHIND[known.cause].format(plan.view.name, format_time(known.behind_since))
+            since = known.cut if known.behind_since == NEVER else known.behind_since
+            reason = _BEHIND[known.cause].format(plan.view.name, format_time(since))
             yield Deadline(known.behind_since, plan.role, reason, known.cut)
         if (limit := known.forecast_limits.get(digest)) is not None:
             reason = (

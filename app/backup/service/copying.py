@@ -20,6 +20,7 @@ import orjson
 
 from tondo.app.errors import BadInput, DamagedData, NotFound
 from tondo.app.times import format_time
+from tondo.features.online.lmdb.files import copy_file
 
 HOME_FOLDER = "home"
 """The subfolder of a backup that holds the copied files."""
@@ -154,10 +155,11 @@ def _copy_sqlite(file: Path, destination: Path) -> None:
 
 
 def _copy_lmdb(file: Path, destination: Path) -> None:
-    is_folder = file.name == "data.mdb"
-    path = file.parent if is_folder else file
-    with lmdb.open(str(path), subdir=is_folder, readonly=True, create=False) as source:
-        source.copy(str(destination.parent if is_folder else destination))
+    if file.name != "data.mdb":
+        copy_file(file, destination)
+        return
+    with lmdb.open(str(file.parent), readonly=True, create=False) as source:
+        source.copy(str(destination.parent))
 
 
 @dataclass(frozen=True, slots=True)

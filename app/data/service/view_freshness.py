@@ -147,6 +147,8 @@ def measure_view(
     record = replace(measure_source(platform, lake, view.source, readers), cut=online.cut)
     if not online.partitions:
         time = copy_caught_up_at(lake, view.source, online.snapshot, online.cut, FOREVER)
+        if time < FOREVER and has_changed_before(lake, view, online.snapshot, online.cut):
+            time = NEVER  # a late row matters even to a reader that looks back, as on a grid
         return replace(record, behind_since=time if time < FOREVER else None)
     newest = max(
         filter(None, [record.newest, *(head.newest for head in cells.positions)]), default=now

@@ -105,6 +105,16 @@ def open_environment(path: Path, *, create: bool = False, **options: Any) -> Any
         return new_environment
 
 
+def copy_file(path: Path, destination: Path) -> None:
+    """Copies a consistent state of an LMDB file, which this process may have open."""
+    with _OPEN_LOCK:
+        if (environment := _ENVIRONMENTS.get(_inode_key(path))) is not None:
+            environment.copy(str(destination))
+        else:
+            with _open_with_retry(path, readonly=True, create=False) as source:
+                source.copy(str(destination))
+
+
 def _open_or_raise(path: Path, options: dict[str, Any]) -> Any:
     try:
         return _open_with_retry(path, max_spare_txns=_SPARE_TXNS, **options)
