@@ -643,6 +643,13 @@ def _redis_request_reader(settings: OnlineSettings) -> tuple[int, OnlineReads]:
     return MAX_WAIT_US, redis_store(settings.model_copy(update={"deadline_s": timeout_s}))
 
 
+def copy_online_file(path: Path, destination: Path) -> None:
+    """Copies a file of the embedded online store, even while this process has it open."""
+    from tondo.features.online.lmdb.files import copy_file
+
+    copy_file(path, destination)
+
+
 def _require_primary(settings: OnlineSettings) -> None:
     if settings.is_fenced:
         cassandra_database(settings).require_primary()

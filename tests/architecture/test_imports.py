@@ -74,6 +74,7 @@ ONLY_HERE_MAY = {
     "features/stream/kafka/": {"confluent_kafka"},
     "features/stream/topics/": {"confluent_kafka", "fastavro", "google"},
     "features/stream/redis/": {"redis"},
+    "features/system/redis_replicas": {"redis"},
     "features/system/redis_server": {"redis"},
     "training/on_ray": {"ray", "xgboost"},
     "training/trainers/lightgbm": {"lightgbm"},

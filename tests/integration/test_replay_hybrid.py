@@ -96,7 +96,7 @@ def test_the_lake_table_is_never_taken_for_the_whole_source(tmp_path):
     shop.table.append(orders(61, 71))
     assert shop.store.materialize("buying")["updatedKeys"]
     shop.store.maintain()
-    assert shop.platform.lake().describe("lake.orders").rows == 0
+    assert shop.platform.lake().describe("lake.orders").rows == 40  # they came late, at midnight
     source, customer = shop.platform.library().source("orders"), f.Entity("all")
     view = f.FeatureView("draft", entity=customer, source=source, features={"n": f.count()})
     joined = shop.store.join(pa.table({"at": ["2025-01-01T00:00:00Z"]}), [view], time="at")

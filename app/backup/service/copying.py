@@ -19,8 +19,8 @@ import lmdb
 import orjson
 
 from tondo.app.errors import BadInput, DamagedData, NotFound
+from tondo.app.installation.compose import copy_online_file
 from tondo.app.times import format_time
-from tondo.features.online.lmdb.files import copy_file
 
 HOME_FOLDER = "home"
 """The subfolder of a backup that holds the copied files."""
@@ -156,7 +156,7 @@ def _copy_sqlite(file: Path, destination: Path) -> None:
 
 def _copy_lmdb(file: Path, destination: Path) -> None:
     if file.name != "data.mdb":
-        copy_file(file, destination)
+        copy_online_file(file, destination)
         return
     with lmdb.open(str(file.parent), readonly=True, create=False) as source:
         source.copy(str(destination.parent))

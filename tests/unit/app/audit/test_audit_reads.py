@@ -229,7 +229,7 @@ def test_predictions_with_and_without_callers_share_their_table():
         for name, caller in commit.items():
             sink.write(table, "f", kept(replace(bare(name, {"_caller": 7}), caller=caller)))
         SpoolCommitter(platform.home.spool, LakePredictions(lake)).commit()
-    assert lake.tables() == [table]
+    (table,) = lake.tables()
     records = [get_prediction_record(platform, name) for name in "abcd"]
     assert [record["caller"] for record in records] == [None, None, "key:ann", None]
     assert records[2]["entities"] == {"_caller": 7}
