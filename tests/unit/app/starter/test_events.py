@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.app.starter.events import purchases, query, run_init
+from tests.support.app.starter.structure import Draft
 from tondo.features.errors import TondoError
 
 ORDERS = purchases()
@@ -79,7 +80,7 @@ def test_mistaken_options_are_explained(tmp_path: Path, options: str, message: s
 def test_a_forecast_declares_that_its_label_is_known_at_once(tmp_path: Path) -> None:
     sales = query("SELECT ordered_at::DATE AS day, sum(amount) AS y FROM t GROUP BY 1", t=ORDERS)
     project = run_init(tmp_path, "--predict y --ahead 7d", sales=sales)
-    assert runpy.run_path(str(project / "models/y/model.py"))["MODEL"].spine.label_delay == 0
+    assert Draft(project).model.spine.label_delay == 0
 
 
 def test_dates_need_a_horizon_of_whole_days(tmp_path: Path) -> None:
