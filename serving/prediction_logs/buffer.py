@@ -114,7 +114,8 @@ class BufferedLog:
             return
         if self._check_room is not None:
             self._check_room()
-        if self._buffered_rows() >= self._capacity and (self._problem or self.flush().problem):
+        is_full = self._accepted_rows - self._written_rows >= self._capacity
+        if is_full and (self._problem or self.flush().problem):
             raise CannotLog(
                 f"the prediction log cannot be written: {self._problem}", CANNOT_WRITE_HINT
             )

@@ -53,9 +53,6 @@ class SpoolSink:
         self._directory = directory
         self._sequence = 0
 
-    def check_room(self) -> None:
-        """Raises CannotLog if the spool is at its size limit. Only a subclass has one."""
-
     def write(self, table: str, fingerprint: str, batch: bytes) -> None:
         """Writes a batch atomically. Batches with equal ``fingerprint`` can share a commit."""
         directory = self._directory / table

@@ -75,6 +75,7 @@ class ReplicaStores:
     refresh_freshness: Callable[[], None] | None = None
     keys_file: Path
     spool: SpoolSink
+    check_room: Callable[[], None] | None = None
     write_refusals: RefusalWriter
     read_counter: ReadCounter = field(default_factory=lambda: ReadCounter(log_reads, 3_600))
 
@@ -180,7 +181,7 @@ def create_replica(
         show=panels.export_responses,
     )
     prediction_log = BufferedLog(
-        stores.spool, rate=settings.serving.log_rate, check_room=stores.spool.check_room
+        stores.spool, rate=settings.serving.log_rate, check_room=stores.check_room
     )
     predictor = Predictor(
         platform.clock, traces.log(prediction_log) if traces else prediction_log, metrics, cache

@@ -69,6 +69,9 @@ class FreshnessCheck:
     def read(self, rows: Sequence[dict[str, Any]], q: Sequence[int]) -> Sequence[Served]:
         """Like ``FeatureReader.read``."""
         results: Sequence[Served] = self._reader.read(rows, q)
+        state = self._state  # the first test of _passed_deadlines, inlined for single rows
+        if len(q) == 1 and state[0] is self._latest.value and q[0] <= state[1]:
+            return results
         if q and (deadlines := self._passed_deadlines(max(q))):
             return [self._mark(row, deadlines) for row in results]
         return results

@@ -101,6 +101,7 @@ def create_follower(
         freshness=freshness,
         keys_file=home.keys,
         spool=outbox,
+        check_room=outbox.check_room,
         write_refusals=connection.report_refusals,
         read_counter=ReadCounter(connection.report_lookups),
     )

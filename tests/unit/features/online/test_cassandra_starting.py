@@ -43,6 +43,7 @@ class Session:
     number: int = 0
     ledger: bytes = b""
     asked: int = 0
+    cluster = SimpleNamespace(metadata=SimpleNamespace(keyspaces={}))
 
     def prepare(self, cql: str) -> Any:
         """A statement that has its text."""
