@@ -78,6 +78,22 @@ def service_view_names(service: FeatureService) -> set[str]:
     return names | {ref.partition(":")[0].partition("@")[0] for ref in service.key_references}
 
 
+def referenced_view_names(view: RequestView) -> set[str]:
+    """Returns the names of the other views that a request view reads."""
+    inputs = (name for feature in view.features.values() for name in feature.names())
+    refs = (ref[1:] for ref in inputs if ref.startswith("@") and ":" in ref)
+    return {ref.partition(":")[0].partition("@")[0] for ref in refs}
+
+
+def services_reading(library: Library, view: str) -> list[FeatureService]:
+    """Returns the services that have a view, or read it through their request views."""
+    references = {each.name: referenced_view_names(each) for each in library.request_views()}
+    names = {view}
+    while readers := {name for name, read in references.items() if read & names} - names:
+        names |= readers
+    return [each for each in library.services() if names & service_view_names(each)]
+
+
 def refresh_nested_definitions(
     changed: Sequence[Resource], others: Iterable[Resource]
 ) -> list[Resource]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from tondo.app.catalog.chains import chain_uses_deployment
-from tondo.app.catalog.definitions import service_view_names
+from tondo.app.catalog.definitions import referenced_view_names, service_view_names
 from tondo.app.catalog.experiment_status import experiment_uses_deployment
 from tondo.app.catalog.resources import Resource, is_default_monitor
 from tondo.app.catalog.selecting import is_glob_pattern
@@ -41,11 +41,7 @@ def direct_dependencies(resource: Resource) -> set[str]:
     if isinstance(definition, FeatureService):
         return _view_addresses(service_view_names(definition))
     if isinstance(definition, RequestView):
-        inputs = (name for feature in definition.features.values() for name in feature.names())
-        view_refs = (ref[1:] for ref in inputs if ref.startswith("@") and ":" in ref)
-        return _view_addresses(
-            view_ref.partition(":")[0].partition("@")[0] for view_ref in view_refs
-        )
+        return _view_addresses(referenced_view_names(definition))
     reference = referenced_resource(resource)
     if reference is None or is_glob_pattern(reference[1]):
         return set()

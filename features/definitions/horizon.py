@@ -131,12 +131,16 @@ class Horizon:
         """Returns the steps of a horizon such as ``"3d"``. Raises BadInput unless it is learned."""
         from tondo.features.definitions.periods import parse_months
 
-        steps = self._count_steps(parse_months(text) or parse_length(text) or -1)
-        if steps not in self.steps:
+        length = parse_months(text) or parse_length(text)
+        if (steps := self._count_steps(length or -1)) not in self.steps:
+            names = ", ".join(repr(self.format(each)) for each in self.steps[:3])
+            hint = f"Ask for {names}{' and so on' if len(self.steps) > 3 else ''}."
+            if not length:
+                raise BadInput(f"cannot read the horizon {text[:40]!r}", hint)
             raise BadInput(
                 f"this model forecasts {self.describe()} ahead, not {text[:40]!r}",
-                f"Ask for {self.format(self.steps[-1])!r}. To learn more horizons, set shortest= "
-                "and ahead= in the model's Horizon, and train again.",
+                f"{hint} To learn more horizons, set shortest= and ahead= in the model's Horizon, "
+                "and train again.",
             )
         return steps
 

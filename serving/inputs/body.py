@@ -90,6 +90,8 @@ def _for_each_horizon(rows: tuple[Row, ...], horizons: object) -> tuple[Row, ...
     if type(horizons) is not list or not horizons:
         raise BadInput('"horizons" must be a non-empty list', 'Send "horizons": ["1d", "7d"].')
     _check_row_count(len(rows) * len(horizons))
+    if any(row.request.get(HORIZON_FIELD) is not None for row in rows):
+        raise BadInput(f'the request has both "horizons" and "{HORIZON_FIELD}"', "Remove one.")
     return tuple(
         Row(row.entities, {**row.request, HORIZON_FIELD: each}) for row in rows for each in horizons
     )
@@ -116,6 +118,8 @@ def _parse_rows(rows: object) -> tuple[Row, ...]:
 def _parse_list_row(row: object) -> Row:
     if type(row) is not dict:
         raise BadInput("a row must be a JSON object", _FORMAT_HINT)
+    if "horizons" in row:
+        raise BadInput('a row cannot have "horizons"', 'Move it to the top level, beside "rows".')
     _reject_unknown_fields(row, _ROW_KEYS)
     return _parse_row(row)
 

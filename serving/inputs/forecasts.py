@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_right
 from collections.abc import Sequence
 from typing import Any
@@ -9,8 +10,12 @@ from typing import Any
 import numpy as np
 
 from tondo.features.definitions.horizon import FORECAST_TIME, HORIZON_FIELD, Horizon
+from tondo.features.durations import DAY
 from tondo.features.errors import BadInput
-from tondo.serving.inputs.fields import format_rfc3339
+from tondo.features.language.zones import utc_time
+from tondo.serving.inputs.fields import format_rfc3339, parse_time
+
+_DATE = re.compile(r"([12]\d{3}-\d\d-\d\d)(?:[T ]00:00:00)?")  # pandas adds the midnight
 
 
 class ForecastTimes:
@@ -19,6 +24,15 @@ class ForecastTimes:
     def __init__(self, horizon: Horizon) -> None:
         self._horizon, self._grid, self._steps = horizon, horizon.grid, horizon.steps
         self._period: tuple[int, int, list[int]] = 0, 0, []
+
+    def parse_time(self, text: object) -> int:
+        """Parses a ``forecast_time``. A date is accepted if that whole day is in one period."""
+        if self._grid and (match := _DATE.fullmatch(str(text))):
+            midnight, zone = parse_time(f"{match[1]}T00:00:00Z"), self._grid.zone or "UTC"
+            start, end = utc_time(midnight, zone), utc_time(midnight + DAY, zone)
+            if end <= self._grid.around(start)[2]:
+                return start
+        return parse_time(text)
 
     def fill(self, rows: Sequence[dict[str, Any]], now: int) -> None:
         """Completes the rows. Raises BadInput for a horizon that the model has not learned."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
@@ -24,8 +24,6 @@ from tondo.serving.inputs.fields import (
 )
 from tondo.serving.inputs.forecasts import ForecastTimes
 from tondo.serving.results import ServedPosition, ServedProvenance
-
-_FORECAST_FIELDS = (FORECAST_TIME, HORIZON_FIELD)
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,12 +145,13 @@ def request_shape(plan: ServicePlan) -> RequestShape:
     ids = (compile_field(n, t, is_optional=True) for n, t in plan.optional_columns.items())
     if plan.horizon:
         fields[HORIZON_FIELD] = "str"
-    compile_fields = partial(_compile_fields, optional=_FORECAST_FIELDS if plan.horizon else ())
+    forecast = ForecastTimes(plan.horizon) if plan.horizon else None
+    compile_fields = partial(_compile_fields, forecast=forecast)
     return RequestShape(
         service=plan.name,
         keys=compile_fields(keys),
         fields=(*compile_fields(fields), *ids),
-        forecast=ForecastTimes(plan.horizon) if plan.horizon else None,
+        forecast=forecast,
         grid=plan.grid,
         outputs=tuple(output.column for output in plan.outputs),
         dtypes=tuple(output.dtype for output in plan.outputs),
@@ -166,8 +165,13 @@ def request_shape(plan: ServicePlan) -> RequestShape:
     )
 
 
-def _compile_fields(types: Mapping[str, str], optional: Sequence[str]) -> tuple[Field, ...]:
-    return tuple(compile_field(n, dtype, is_optional=n in optional) for n, dtype in types.items())
+def _compile_fields(types: Mapping[str, str], forecast: ForecastTimes | None) -> tuple[Field, ...]:
+    fields = {name: compile_field(name, dtype) for name, dtype in types.items()}
+    if forecast:
+        for name, convert in ((FORECAST_TIME, forecast.parse_time), (HORIZON_FIELD, None)):
+            if each := fields.get(name):
+                fields[name] = replace(each, convert=convert or each.convert, is_optional=True)
+    return tuple(fields.values())
 
 
 def _format_if_time(value: object) -> object:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from functools import partial
 
-from tondo.app.catalog.definitions import service_view_names
+from tondo.app.catalog.definitions import services_reading
 from tondo.app.catalog.names import VIEW
 from tondo.app.catalog.view_versions import ActiveDefinitions, grids_in_use
 from tondo.app.data.results.online import MaterializeResult
@@ -75,7 +75,7 @@ def materialize_with_older_versions(
             platform.lake(), source, 0 if platform.cluster() is None else _TOPIC_TIMEOUT_S
         )
     cutoff = platform.clock.now() if until is None else until
-    is_used = any(main_view.name in service_view_names(s) for s in definitions.library.services())
+    is_used = bool(services_reading(definitions.library, main_view.name))
     load = partial(
         load_view,
         platform,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.app.catalog.definitions import service_view_names
+from tondo.app.catalog.definitions import services_reading
 from tondo.app.data.service.newest_events import NewestEvents
 from tondo.app.times import format_time
 from tondo.features.definitions.library import Library
@@ -22,7 +22,7 @@ def stale_data_warnings(
     The check is skipped if all of the view's services use ``clock="replay"``, because their
     requests specify a timestamp.
     """
-    clocks = {each.clock for each in library.services() if view.name in service_view_names(each)}
+    clocks = {each.clock for each in services_reading(library, view.name)}
     if clocks == {"replay"}:
         return []
     names, newest_at = events.outdated_features(view, version, now)

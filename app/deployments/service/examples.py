@@ -15,6 +15,7 @@ from tondo.app.data.service.visibility import get_visible_training_set
 from tondo.app.deployments.results import ExampleRequest
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
+from tondo.features.definitions.horizon import FORECAST_TIME
 from tondo.features.findings import Finding
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.training.gallery import ModelVersion
@@ -46,6 +47,9 @@ def build_example_request(
         )
         for section, columns in (("entities", plan.key_columns), ("request", plan.request_columns)):
             schema[section] = {n: dtype for n, dtype in columns.items() if n not in filled}
+    if "forecast" in version.inputs:  # a training row's time has passed
+        for section, fields in schema.items():
+            schema[section] = {n: dtype for n, dtype in fields.items() if n != FORECAST_TIME}
     types = {**schema["request"], **schema["entities"]}
     try:
         spine = get_visible_training_set(platform, caller, version.lineage.training_set).spine

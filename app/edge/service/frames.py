@@ -80,14 +80,15 @@ def request_rows(
 def forecast_rows(
     plan: RequestShape, entities: Any, request: Any, times: str, time_column: str
 ) -> list[dict[str, Any]]:
-    """Like ``request_rows``. As in training, a row is for its time in ``time_column``, if any."""
-    if not time_column or any(each.name == time_column for each in (*plan.keys, *plan.fields)):
-        return request_rows(plan, entities, request, times)
-    fields = (*plan.fields, compile_field(time_column, "time", is_optional=True))
+    """Like ``request_rows``. A row is for its time in ``time_column`` or ``event_time``."""
+    inputs = {each.name for each in (*plan.keys, *plan.fields)}
+    names = [n for n in dict.fromkeys([time_column, "event_time"]) if n and n not in inputs]
+    fields = (*plan.fields, *(compile_field(name, "time", is_optional=True) for name in names))
     rows = request_rows(replace(plan, fields=fields), entities, request, times)
     for values in (row["request"] for row in rows):
-        if (time := values.pop(time_column, None)) is not None:
-            values.setdefault(FORECAST_TIME, time)
+        for name in names:
+            if (time := values.pop(name, None)) is not None:
+                values.setdefault(FORECAST_TIME, time)
     return rows
 
 

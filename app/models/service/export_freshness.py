@@ -104,10 +104,12 @@ def features_current_at(
                 limit = time if frozen else now
                 time = copy_caught_up_at(lake, view.source, online.snapshot, online.cut, limit)
                 table_time = caught_up_at(lake, view.source, now)
+        record = read_online_records(platform.home, view.name).get(online.view)
+        if plan.grid and not (frozen or online.partitions or (record and record.until)):
+            time = table_time  # the export loads the grid's copy itself
         times[view.name] = time
         if frozen or time >= table_time:
             continue  # materializing would not help
-        record = read_online_records(platform.home, view.name).get(online.view)
         is_abandoned = record is not None and record.was_skipped
         if is_abandoned or now - time > min(plan.max_staleness or DAY, DAY):
             hint = f"`tondo features materialize {view.name}`, and export again."

@@ -120,7 +120,8 @@ def test_erasing_across_projects_is_an_explicit_choice(
     planned = tondo(*ERASE, "--dry-run", *JSON).data
     assert (planned["projects"], planned["acrossProjects"]) == (["ann", "bob"], True)
     assert planned["tables"] == ["lake.ann_taps", "lake.labels"]
-    assert planned["predictionLogs"] == ["lake.predictions_risk"]
+    (log,) = planned["predictionLogs"]
+    assert log.startswith("lake.predictions_risk")
     with pytest.raises(Conflict, match="projects ann, bob"):
         erase(shared, library, parse_subject(library, "ann_card", {"card": KEY}), lambda *_: None)
     refused = tondo(*ERASE)
@@ -132,7 +133,7 @@ def test_erasing_across_projects_is_an_explicit_choice(
         assert tondo(*hint).code == 0
     assert held(home, KEY) == []
     assert shared.lake().scan("lake.labels")["buyer"].to_pylist() == ["c1"]
-    assert shared.lake().scan("lake.predictions_risk").num_rows == 1
+    assert shared.lake().scan(log).num_rows == 1
     alerts, _ = AlertStore(shared.home.alerts).read(shared.clock.now())
     assert sorted(alert.resource for alert in alerts) == ["Project/ann", "Project/bob"]
     for project, listed in (("ann", [["ann"]]), ("bob", [["bob"]]), ("carl", [])):

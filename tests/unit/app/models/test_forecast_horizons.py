@@ -6,6 +6,7 @@ import pyarrow as pa
 import pytest
 
 import tondo
+from tondo.app.deployments.service.examples import build_example_request
 from tondo.app.errors import TondoError
 from tondo.app.monitoring.service.outcomes import REQUEST_ID_COLUMN, join_outcomes, load_live_model
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN
@@ -40,7 +41,7 @@ MODEL = CanvasModel(family="p.m", service="svc", answer="value", rounds=60,
 class Shop:
     """Sales follow the weekday and a promotion. The shop was closed yesterday, as every week."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, without_days=0):
         self.folder, self.today = folder, pd.Timestamp.now("UTC").normalize()
         (folder / "p/models/m").mkdir(parents=True)
         (folder / "p/definitions.py").write_text(DEFINITIONS)
@@ -57,7 +58,9 @@ class Shop:
             "plans", rows.assign(date=rows.day.dt.strftime("%F"))[["shop", "date", "promo"]]
         )
         is_open = (rows.day - self.today).dt.days % 7 != 6
-        self.store.ingest("sales", rows[is_open & (rows.day < self.today)].drop(columns="promo"))
+        sales = rows[is_open & (rows.day < self.today)].drop(columns="promo")
+        self.newest_rows = sales[sales.day >= self.today - without_days * DAY]
+        self.store.ingest("sales", sales.drop(self.newest_rows.index))
 
     def apply(self, ahead=5, shortest=1):
         (self.folder / "p/models/m/model.py").write_text(MODEL.format(**locals()))
@@ -98,6 +101,11 @@ def test_frames_and_batches_agree_with_requests(shop):
     assert [each.isoformat() for each in frame.forecast_time] == expected["forecast_times"]
     rows = frame[["shop"]].assign(day=frame.forecast_time)
     assert [*shop.model.predict_frame(rows).prediction] == expected["predictions"]
+    for name in ("day", "event_time"):
+        naive = frame.forecast_time.dt.tz_localize(None)
+        for days in (naive, naive.dt.date, naive.dt.strftime("%F")):
+            by_date = shop.model.predict_frame(pd.DataFrame({"shop": "a", name: days}))
+            assert [*by_date.prediction] == expected["predictions"]
     batch = shop.store.predict_rows("p.m@champion", rows, time="day").to_pandas()
     assert [*batch.prediction] == pytest.approx(expected["predictions"])
     assert {*batch.made_at} == {shop.today}
@@ -110,7 +118,8 @@ def test_frames_and_batches_agree_with_requests(shop):
     ("body", "message"),
     [
         ({"horizons": ["6d"]}, "forecasts 1d to 5d ahead, not '6d'"),
-        ({"horizons": ["soon"]}, "not 'soon'"),
+        ({"horizons": ["soon"]}, "cannot read the horizon 'soon'"),
+        ({"horizons": ["1d"], "request": {"horizon": "2d"}}, "has both"),
         ({"horizons": "1d"}, "must be a non-empty list"),
         ({"request": {"forecast_time": "2020-01-01T00:00:00Z"}}, "not for 2020-01-01"),
         ({"request": {"forecast_time": TOMORROW.isoformat()}, "horizons": ["5d"]}, "disagree"),
@@ -119,6 +128,29 @@ def test_frames_and_batches_agree_with_requests(shop):
 def test_a_horizon_that_was_not_learned_is_refused(shop, body, message):
     with pytest.raises(TondoError, match=message):
         shop.model.predict_raw({"entities": {"shop": "a"}, **body})
+
+
+def test_the_example_request_is_accepted(shop):
+    platform = shop.store._platform
+    with platform.gallery() as gallery:
+        version = gallery.get("p.m", 1)
+    request = build_example_request(platform, shop.store._identity, version, "")
+    assert shop.model.predict_raw(request)["degradation"]["level"] == 0
+
+
+def test_an_export_has_the_rows_that_were_loaded_after_materializing(shop, tmp_path):
+    late = Shop(tmp_path, without_days=4)
+    late.train(), late.store.materialize("past"), late.store.materialize("plan")
+    late.store.ingest("sales", late.newest_rows)
+    result = late.store.export_model("p.m@champion", tmp_path / "m.tondo", features="all")
+    assert "lacks the rows" not in str(result)
+    with tondo.load(tmp_path / "m.tondo") as model:
+        ours, theirs = (each.predict({"shop": "a"}, explain=True) for each in (model, shop.model))
+    assert ours["degradation"]["level"] == 0
+    assert (
+        ours["provenance"][0]["past__mean"]["value"]
+        == theirs["provenance"][0]["past__mean"]["value"]
+    )
 
 
 def test_an_outcome_is_the_row_of_the_day_that_was_forecast(shop):

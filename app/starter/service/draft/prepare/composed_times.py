@@ -104,9 +104,10 @@ def with_time_from_parts(table: Table, options: InitOptions) -> tuple[Table, str
         raise BadInput(f"--ahead requires an event time; the {problem}", hint)
     # A lone year of something that is no event, such as yearVeh, is rarely the row's time.
     is_likely = len(parts.columns) > 1 or _EVENT_NAME_PATTERN.fullmatch(parts.topic)
-    code = "uncertain-time" if is_likely or not is_main else "inferred"
     effect = "its rows are split at random" if is_main else "its later rows are used too"
-    finding = Finding(code, f"The {problem}, but {effect}", hint, table.name)
+    finding = Finding("uncertain-time", f"The {problem}, but {effect}", hint, table.name)
+    if is_main and not is_likely:
+        finding = Finding("inferred", f"The {problem}, but {effect}", hint, table.name)
     return table.with_findings(finding) if answer is None else table, ""
 
 

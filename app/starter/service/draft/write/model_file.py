@@ -210,7 +210,8 @@ def _render_split_constants(draft: Draft, outcome: Outcome) -> str:
             "placeholders such as 0001-01-01 or 9999-12-31",
             "Clear those cells, or choose another column with --time.",
         ) from None
-    lines = [
+    lines = ["# Rows from END on are not used. To retrain on new rows, change to a RollingSplit."]
+    lines += [
         f'{name.upper()} = datetime.fromisoformat("{timestamp.isoformat()}")'
         for name, timestamp in bounds.items()
     ]
