@@ -306,9 +306,10 @@ def logged(plan: ServicePlan, rows: Sequence[Event], served: Sequence[Served]) -
         output.column: as_column([s.values[i] for s in served], output.dtype)
         for i, output in enumerate(plan.outputs)
     }
+    computed = ("none", "stale", "ambiguous", "skewed")
     checked = {
         o.column: np.array(
-            [s.states[i] != "error" and s.substitutes[i] in ("none", "stale") for s in served]
+            [s.states[i] != "error" and s.substitutes[i] in computed for s in served]
         )
         for i, o in enumerate(plan.outputs)
     }
