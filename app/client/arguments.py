@@ -227,7 +227,7 @@ def format_duration_arg(duration: DurationLike | None) -> str | None:
 
 def format_durations_arg(durations: DurationLike | Sequence[DurationLike]) -> list[str | None]:
     """Formats a list of durations, or a single one."""
-    if isinstance(durations, str | int | timedelta):
+    if isinstance(durations, str) or not isinstance(durations, Iterable):
         return [format_duration_arg(durations)]
     return [*map(format_duration_arg, durations)]
 
