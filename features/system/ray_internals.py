@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
@@ -666,6 +667,21 @@ def prevent_reconnect() -> None:
 
     auto_init_hook.enable_auto_connect = False
     _stop_handles()
+    _pause_routers()
+
+
+def _pause_routers(seconds: float = 10) -> None:
+    """Keeps the thread of Serve's routers busy for the rest of the exit.
+
+    It polls the controller even without handles. Once Ray has shut down, that ends the process
+    with exit code 1.
+    """
+    router = sys.modules.get("ray.serve._private.router")
+    if loop := router and router.SingletonThreadRouter._asyncio_loop:
+        is_paused = threading.Event()
+        loop.call_soon_threadsafe(is_paused.set)
+        loop.call_soon_threadsafe(time.sleep, seconds)
+        is_paused.wait(seconds)
 
 
 def _stop_handles() -> None:
