@@ -194,6 +194,11 @@ def predict(platform, *cards):
         SpoolSink(platform.home.spool).write(LOG, "c", kept(bare("r", {"card": card})))
 
 
+def count_logged(platform):
+    (table,) = (name for name in platform.lake().tables() if name.startswith(LOG))
+    return platform.lake().describe(table).rows
+
+
 def test_cleaning_a_backup_leaves_the_shared_lake_alone(enter, tondo, tmp_path, monkeypatch):
     """The lake has the backup's spooled predictions already, in a batch with another digest."""
     enter("home")
@@ -205,7 +210,7 @@ def test_cleaning_a_backup_leaves_the_shared_lake_alone(enter, tondo, tmp_path, 
     monkeypatch.setattr(IcebergLake, "erase", erase)
     proof = tondo("features", "erase", "card", "--key", f"card={KEY}", "--yes", "-o", "json").data
     assert (proof["left"], [row["rows"] for row in proof["backups"]]) == ([], [1])
-    assert platform.lake().describe(LOG).rows == 2
+    assert count_logged(platform) == 2
     assert erase.call_count == 2, "once for each pass over the original"
     assert not list((tmp_path / "backups").rglob("*.records"))
 
@@ -239,7 +244,7 @@ def test_a_restore_logs_each_prediction_once(was_committed, enter, tondo, tmp_pa
     ran = tondo("restore", tmp_path / "backups", "--yes")
     assert ran.code == 0, ran.err
     committer.commit()
-    assert platform.lake().describe(LOG).rows == 2 + was_committed
+    assert count_logged(platform) == 2 + was_committed
 
 
 @pytest.mark.parametrize("copy", ["backup", "unreachable backup", "former home"])
