@@ -34,9 +34,9 @@ class PerCall:
         self._open_store = open_store
 
     def __getattr__(self, method):
-        def call(*arguments):
+        def call(*arguments, **options):
             with self._open_store() as store:
-                return getattr(store, method)(*arguments)
+                return getattr(store, method)(*arguments, **options)
 
         return call
 
