@@ -24,7 +24,7 @@ RECENT_EVENTS = "#recent"
 Each event is a text: a hash of each of the ``compared_columns``, then ``ID_MARK`` and its id.
 """
 RECENT_IDS = "#ids"
-"""What release 1.0 stored in its place: only the ids."""
+"""The aggregation that release 1.0 stored instead, which has only the ids."""
 ID_MARK = "="
 MAX_RECENT_EVENTS, _MAX_RECENT_IDS = 256, 64
 _HASH_BUCKETS = 10**7

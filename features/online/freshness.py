@@ -69,7 +69,7 @@ class Deadline(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Freshness:
-    """What a process knows about its views, by id.
+    """The freshness records of a process's views, by view id.
 
     A copy outside the platform was current at ``confirmed_at``, and stays so for at most
     ``max_age``.

@@ -11,12 +11,11 @@ from collections.abc import Collection
 from dataclasses import dataclass
 
 from tondo.app.automation.service.external_changes import ExternalChanges
-from tondo.app.catalog.definitions import service_view_names
+from tondo.app.catalog.definitions import services_reading
 from tondo.app.catalog.derivations import derived_sources
 from tondo.app.catalog.store import Catalog
 from tondo.app.data.service.derived_state import behind_reason
 from tondo.app.installation.compose import Platform
-from tondo.features import FeatureService
 from tondo.features.definitions.derivations import upstream_sources
 from tondo.features.definitions.fingerprint import derivation_digest
 from tondo.features.definitions.joined import with_joined_sources
@@ -73,14 +72,9 @@ class Backlogs:
 
     def _renewal(self, view: FeatureView) -> list[int]:
         """Changes before a view would turn stale, so that one whose source is quiet never does."""
-        services = (each.definition for each in self.catalog.resources("FeatureService"))
-        limits = [
-            each.max_staleness
-            for each in services
-            if isinstance(each, FeatureService)
-            and each.max_staleness
-            and view.name in service_view_names(each)
-        ]
+        resources = self.catalog.resources("FeatureService", "RequestView")
+        services = services_reading([each.definition for each in resources], view.name)
+        limits = [each.max_staleness for each in services if each.max_staleness]
         limits += [max(each.lookback, HOUR) for each in view.aggregations.values() if each.lookback]
         if not limits or view.source.stream is not None:
             return []

@@ -75,7 +75,7 @@ def materialize_with_older_versions(
             platform.lake(), source, 0 if platform.cluster() is None else _TOPIC_TIMEOUT_S
         )
     cutoff = platform.clock.now() if until is None else until
-    is_used = bool(services_reading(definitions.library, main_view.name))
+    is_used = bool(services_reading(definitions.library.definitions(), main_view.name))
     load = partial(
         load_view,
         platform,

@@ -40,7 +40,7 @@ _log = logging.getLogger("tondo.features")
 
 
 class Stamps(NamedTuple):
-    """What is known of a view's changes, for use from ``begins`` until ``ends`` (UTC µs).
+    """A view's change stamps, valid from ``begins`` until ``ends`` (UTC µs).
 
     ``buckets`` has a 32-bit stamp for each of a power of two of buckets. Before the stamp
     ``first``, any key may have changed.

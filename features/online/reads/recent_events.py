@@ -27,7 +27,7 @@ REQUEST_DELAY_US = 10 * MINUTE
 
 
 class StoredEvent(NamedTuple):
-    """What is remembered of an event. Times are in UTC µs."""
+    """The stored summary of a recent event. Times are in UTC µs."""
 
     time: int
     available_at: int
