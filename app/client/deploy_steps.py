@@ -45,7 +45,7 @@ class _Transcript:
         self.remarks += findings
         for line in format_findings(findings):
             self.say(f"# {line}")
-        raise_errors(findings, "the deployment stopped, because")
+        raise_errors(findings, "the deployment stopped")
 
 
 def deploy(

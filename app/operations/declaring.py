@@ -25,6 +25,7 @@ from tondo.app.access.roles import ALL_PROJECTS, Identity, Role, caller
 from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.names import STORED
 from tondo.app.errors import BadInput, Hidden, NotFound, TondoError
+from tondo.app.installation import entry_point
 from tondo.app.installation.audit_log.entries import ACCESS_KIND, REFUSED, failure_outcome
 from tondo.app.installation.audit_log.record import audit_attempt, record_failure
 from tondo.app.installation.compose import Platform
@@ -45,6 +46,7 @@ from tondo.app.operations.project_lookup import (
 )
 from tondo.app.operations.route import Route
 from tondo.app.operations.starting_runs import check_run_recorded
+from tondo.features.findings.reporting import FindingRules, finding_rules
 from tondo.features.findings.severities import with_project_severities
 from tondo.features.system.progress import ProgressCallback
 from tondo.serving.web.problem import error_status
@@ -229,7 +231,15 @@ class Operation(Generic[P, R]):
             scoped = scope_to_caller(platform, identity)
             return find_project_spec(scoped, self._path_params(arguments), _find_body(arguments))
 
-        function: Callable[..., R] = self.function
+        def function(**arguments: Any) -> Any:
+            is_automatic = entry_point.is_background
+            is_at_terminal = not (identity.name or is_automatic)
+            token = finding_rules.set(FindingRules(get_spec, is_at_terminal, not is_automatic))
+            try:
+                return cast(Callable[..., R], self.function)(**arguments)
+            finally:
+                finding_rules.reset(token)
+
         if self.changes:
             platform.require_primary()
             refuse_during_handover(platform.home)

@@ -54,7 +54,7 @@ class PendingChange:
             planned_at: The position of an earlier plan, to detect conflicts since that plan.
             reason: The reason to record with the change.
         """
-        raise_errors(read_findings(self.planned), "nothing was applied, because")
+        raise_errors(read_findings(self.planned), "nothing was applied")
         position = self.planned["position"]
         return self._apply(position if planned_at is None else min(position, planned_at), reason)
 

@@ -31,7 +31,8 @@ class Finding(str):
         hint: What to do about it, or "".
         subject: The name of the column, feature, source or resource that it is about, or "".
             Several names are separated by ", ".
-        severity: That of its code, unless the project has changed it.
+        severity: ``error`` for a proof, ``warning`` for a suspicion or ``note``, unless the
+            project has changed it.
     """
 
     code: str
@@ -58,7 +59,8 @@ class Finding(str):
 
     def about(self, subject: str, prefix: str = "") -> Finding:
         """Puts ``prefix`` before the message, and sets the subject unless it has one already."""
-        return Finding(self.code, prefix + self.message, self.hint, self.subject or subject)
+        subject = self.subject or subject
+        return Finding(self.code, prefix + self.message, self.hint, subject, self.severity)
 
     def reworded(self, edit: Callable[[str], str]) -> Finding:
         """Applies ``edit`` to the message and to the hint."""

@@ -2,20 +2,50 @@
 
 from __future__ import annotations
 
+import glob
+import json
 import sys
 import traceback
 import warnings
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextvars import ContextVar
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any
 
-from tondo.features.errors import TondoError
+from tondo.features.errors import BadInput
+from tondo.features.findings.codes import ABOUT_DEFINITIONS, MEANINGS
 from tondo.features.findings.finding import Finding
-from tondo.features.findings.severities import with_local_severities
+from tondo.features.findings.severities import with_local_severities, with_severities
 
 collected_findings: ContextVar[list[Finding] | None] = ContextVar("tondo_findings", default=None)
 """Set while a command runs, which prints the findings together."""
+_MAX_QUOTED_ERRORS = 6
+
+
+@dataclass(frozen=True, slots=True)
+class FindingRules:
+    """Whose settings decide which findings stop the running operation.
+
+    Attributes:
+        applied_spec: Returns the spec of the project whose resource the operation names.
+        reads_project_file: Whether the working directory is the user's, so its project counts too.
+        quotes_rows: False where errors go to logs, which an erasure does not reach.
+    """
+
+    applied_spec: Callable[[], Mapping[str, Any]] = dict
+    reads_project_file: bool = True
+    quotes_rows: bool = True
+
+    def rate(self, findings: Iterable[Finding]) -> list[Finding]:
+        """Returns the findings with the severities that the project gives them."""
+        rated = list(dict.fromkeys(findings))
+        rated = rated and with_severities(rated, self.applied_spec())
+        return with_local_severities(rated) if self.reads_project_file else rated
+
+
+_DEFAULT_RULES = FindingRules()
+finding_rules: ContextVar[FindingRules] = ContextVar("tondo_finding_rules", default=_DEFAULT_RULES)
 
 
 class TondoWarning(UserWarning):
@@ -30,8 +60,8 @@ class TondoWarning(UserWarning):
         return f"{code}: {self.finding}".removeprefix(": ")
 
 
-class FindingError(TondoError):
-    """The project treats a finding as an error. ``result`` is that of the work, if it was done."""
+class FindingError(BadInput):
+    """A finding is a proof, or the project's error. ``result`` is that of work that only reads."""
 
     result: Mapping[str, Any] | None = None
 
@@ -48,15 +78,47 @@ def report_findings(findings: Iterable[Finding]) -> None:
     raise_errors(rated)
 
 
-def raise_errors(findings: Iterable[Finding], outcome: str = "finished, but") -> None:
-    """Raises FindingError if any finding is an error. ``outcome`` begins its message."""
-    if errors := [finding for finding in findings if finding.severity == "error"]:
-        codes = ", ".join(sorted({finding.code for finding in errors}))
-        details = [each for each in errors if each not in (collected_findings.get() or ())]
-        raise FindingError(
-            "\n".join([f"{outcome} the project treats findings as errors: {codes}", *details]),
-            "Fix them, or list them under findings.acknowledge in project.yaml and apply it.",
-        )
+def stop_on_errors(findings: Iterable[Finding], outcome: str = "nothing was changed") -> None:
+    """Raises FindingError for a proof or a project's error. Call it before the commit."""
+    rules = finding_rules.get()
+    rated = rules.rate(findings)
+    raise_errors(rated if rules.quotes_rows else map(_without_rows, rated), outcome)
+
+
+def raise_errors(
+    findings: Iterable[Finding], outcome: str = "the result is not to be used"
+) -> None:
+    """Raises FindingError if any finding is rated as an error. ``outcome`` begins its message."""
+    if not (errors := [finding for finding in findings if finding.severity == "error"]):
+        return
+    codes = ", ".join(sorted({finding.code for finding in errors}))
+    unseen = [each for each in errors if each not in (collected_findings.get() or ())]
+    quoted = unseen[:_MAX_QUOTED_ERRORS]
+    lines = [f"{outcome}, because of {codes}", *(each.message for each in quoted)]
+    if unseen != quoted:
+        lines.append(f"and {len(unseen) - len(quoted):,} more")
+    fixes = dict.fromkeys(each.hint for each in quoted if each.hint)
+    raise FindingError("\n".join(lines), "\n".join([*fixes, _acknowledgement_hint(errors)]))
+
+
+def _acknowledgement_hint(errors: Sequence[Finding]) -> str:
+    selectors = [
+        f"{each.code}:{glob.escape(subject)}".removesuffix(":")
+        for each in errors
+        for subject in each.subject.split(", ")
+    ]
+    if len(set(selectors)) > _MAX_QUOTED_ERRORS:
+        selectors = [each.code for each in errors]
+    setting = f"findings: {{acknowledge: {json.dumps([*dict.fromkeys(selectors)])}}}"
+    return f"If this is intended, put it under spec in project.yaml, and apply that: {setting}"
+
+
+def _without_rows(finding: Finding) -> Finding:
+    if finding.code in ABOUT_DEFINITIONS:
+        return finding
+    message = f"{finding.subject}: {MEANINGS[finding.code]}".removeprefix(": ")
+    hint = "Run the command yourself to see the details."
+    return Finding(finding.code, message, hint, finding.subject, finding.severity)
 
 
 @lru_cache(maxsize=1_024)
