@@ -65,7 +65,7 @@ from tondo.genai_gateway.providers.adapter import (
     without_none,
 )
 from tondo.genai_gateway.providers.failures import failure_from_body
-from tondo.genai_gateway.usage_fields import parse_openai_usage
+from tondo.genai_gateway.usage_fields import extract_usage, parse_openai_usage
 
 # The domains of OpenAI and of Azure, which serves the same models.
 _AZURE_DOMAINS = (".openai.azure.", ".services.ai.azure.", ".cognitiveservices.azure.")
@@ -214,7 +214,6 @@ class OpenAIAdapter(Adapter):
         choices = tuple(_parse_choice(data) for data in body.get("choices") or ())
         if not choices:
             raise UnreadableAnswer("the upstream's response is empty")
-        usage = body.get("usage")
         # Clients need an ID to reply to a tool call. If one is missing, the response is rebuilt.
         has_ids = all(
             call.get("id")
@@ -226,7 +225,7 @@ class OpenAIAdapter(Adapter):
             model=str(body.get("model") or ""),
             created_s=int(body.get("created") or 0),
             choices=choices,
-            usage=parse_openai_usage(usage) if usage else None,
+            usage=extract_usage(OPENAI_CHAT, body) if body.get("usage") else None,
             schema=OPENAI_CHAT if "message" in body["choices"][0] else OPENAI_COMPLETIONS,
             document=body if has_ids else EMPTY_MAPPING,
         )
@@ -551,8 +550,8 @@ class OpenAIReader(StreamReader):
             self._parse_choice_delta(choice, events)
         if self._is_chunk_patched:
             self._is_chunk_patched, self.amended = False, orjson.dumps(chunk)
-        if chunk.get("usage"):
-            events.append(UsageReported(parse_openai_usage(chunk["usage"])))
+        if chunk.get("usage") and (usage := extract_usage(OPENAI_CHAT, chunk)):
+            events.append(UsageReported(usage))
         return events
 
     def _parse_choice_delta(self, choice: Json, events: list[Event]) -> None:

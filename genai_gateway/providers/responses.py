@@ -53,7 +53,7 @@ from tondo.genai_gateway.providers.adapter import (
 )
 from tondo.genai_gateway.providers.failures import failure_from_body
 from tondo.genai_gateway.providers.openai import OpenAIAdapter
-from tondo.genai_gateway.usage_fields import RESPONSES_USAGE_PATHS, parse_openai_usage
+from tondo.genai_gateway.usage_fields import extract_usage
 
 # Items that are complete without their ids.
 _SELF_CONTAINED_TYPES = frozenset({"message", "function_call", "function_call_output"})
@@ -105,9 +105,7 @@ class ResponsesAdapter(OpenAIAdapter):
         stop_reason, raw_reason = response_stop_reason(body)
         if stop_reason == "stop" and any(isinstance(part, ToolCall) for part in parts):
             stop_reason = "tools"
-        usage = (
-            parse_openai_usage(body["usage"], RESPONSES_USAGE_PATHS) if body.get("usage") else None
-        )
+        usage = extract_usage(OPENAI_RESPONSES, body) if body.get("usage") else None
         created_at, choices = (
             int(body.get("created_at") or 0),
             (Choice(parts, stop_reason, reason=raw_reason),),
@@ -335,8 +333,8 @@ class ResponsesReader(StreamReader):
         yield ChoiceFinished(
             "tools" if stop_reason == "stop" and self._tools else stop_reason, reason=raw_reason
         )
-        if response.get("usage"):
-            yield UsageReported(parse_openai_usage(response["usage"], RESPONSES_USAGE_PATHS))
+        if response.get("usage") and (usage := extract_usage(OPENAI_RESPONSES, response)):
+            yield UsageReported(usage)
 
 
 class _EventIndexer:
