@@ -23,7 +23,8 @@ from tondo.genai_gateway.money.allowance import Allowance
 from tondo.genai_gateway.money.layer import MeteringLayer
 from tondo.genai_gateway.money.ledger import Ledger
 from tondo.genai_gateway.money.price_data import PriceTable
-from tondo.genai_gateway.money.prices import Price
+from tondo.genai_gateway.money.prices import FREE, Price
+from tondo.genai_gateway.money.pricing import Pricing
 from tondo.genai_gateway.money.tokens import open_tokenizer
 from tondo.genai_gateway.prompts.calling import FeatureServiceClient, StoredPrompts
 from tondo.genai_gateway.prompts.readers import ServiceReadersFile
@@ -90,7 +91,7 @@ def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
         cache_layer, config.policies, cache_layer.evict, parts.pseudonym_key
     )
     urls = {p.name: p.base_url for p in config.providers if p.base_url and not p.private}
-    prices = PriceTable({config.hosting_provider: Price(), **config.prices}, urls)
+    prices = PriceTable({config.hosting_provider: FREE, **config.prices}, urls)
 
     def price(provider: str, model: str) -> Price | None:
         if provider == config.hosting_provider and (hosted := routes.hosted_model(model)):
@@ -98,7 +99,8 @@ def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
             model = hosted.name if f"{provider}/{hosted.name}" in config.prices else hosted.server
         return prices.price(provider, model)
 
-    metering_layer = MeteringLayer(guardrail_layer, allowance, price, config.projects)
+    pricing = Pricing(price, dispatcher.sends)
+    metering_layer = MeteringLayer(guardrail_layer, allowance, pricing, config.projects)
     handler = RecordingLayer(metering_layer, parts.recorders, clock)
     background_tasks = _BackgroundTasks(allowance, parts, handler)
 

@@ -264,7 +264,9 @@ def _check_references(config: GatewayConfig) -> None:
             continue
         if name not in providers and not any(fnmatchcase(name, model) for model in models):
             valid_names = ", ".join(sorted(providers | models))
-            _log.warning("prices.%s is not used: it matches none of %s", name, valid_names)
+            _log.warning(
+                "prices.%s is not used by any target: it matches none of %s", name, valid_names
+            )
 
 
 def _undefined_reference_error(

@@ -8,7 +8,7 @@ unchanged; other providers reject them.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from typing import Any, Literal
 
 Json = dict[str, Any]
@@ -196,11 +196,16 @@ def flatten_parts(parts: tuple[Part, ...]) -> Iterator[Part]:
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """The token and web search counts for one model call.
+    """The token and search counts of a response.
 
     ``input`` and ``output`` are totals, and the other token counts are subsets of them.
-    ``cache_written_long`` counts the cache writes with a one-hour TTL. ``audio_cached`` counts the
-    audio tokens in ``cached``.
+    ``cache_written_long`` counts the cache writes with the longer TTL. ``audio_cached`` and
+    ``image_cached`` count those tokens in ``cached``.
+
+    Attributes:
+        tier: The service tier or speed, if the provider reported it.
+        calls: The model calls that are billed, if a response took more than the one counted here.
+        model: For one of the ``calls``, its model, if that is not the requested one.
     """
 
     input: int = 0
@@ -214,14 +219,28 @@ class Usage:
     audio_output: int = 0
     image_output: int = 0
     searches: int = 0
+    file_searches: int = 0
+    image_input: int = 0
+    image_cached: int = 0
+    tier: str = ""
+    calls: tuple[Usage, ...] = ()
+    model: str = ""
 
     @property
     def total(self) -> int:
         """The sum of input and output tokens."""
         return self.input + self.output
 
+    def counts(self) -> dict[str, int]:
+        """Returns each count by its name."""
+        return {name: getattr(self, name) for name in _USAGE_COUNTS}
+
     def __add__(self, other: Usage) -> Usage:
-        return Usage(*(getattr(self, name) + getattr(other, name) for name in self.__slots__))
+        counts: Json = {name: n + getattr(other, name) for name, n in self.counts().items()}
+        return Usage(**counts, tier=self.tier or other.tier)
+
+
+_USAGE_COUNTS = tuple(each.name for each in fields(Usage) if each.type == "int")
 
 
 @dataclass(frozen=True, slots=True)

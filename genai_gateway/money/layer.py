@@ -15,7 +15,6 @@ from tondo.genai_gateway.conversation import (
     RerankAnswer,
     Usage,
 )
-from tondo.genai_gateway.errors import BadRequest
 from tondo.genai_gateway.events import (
     NativeEvent,
     ReasoningDelta,
@@ -30,12 +29,13 @@ from tondo.genai_gateway.exchange import Exchange, Handler, Reply
 from tondo.genai_gateway.keys import Caller, Limits, ProjectLimits
 from tondo.genai_gateway.money.allowance import Allowance, Reservation
 from tondo.genai_gateway.money.ledger import Meter, Unit
-from tondo.genai_gateway.money.prices import NANOS_PER_USD, Price
+from tondo.genai_gateway.money.options import requested_tier
+from tondo.genai_gateway.money.prices import NANOS_PER_USD
+from tondo.genai_gateway.money.pricing import Pricing
 from tondo.genai_gateway.money.tokens import estimate_input_tokens, max_input_tokens, part_text
-from tondo.genai_gateway.upstreams.routing import Route, Target
+from tondo.genai_gateway.upstreams.routing import Route
+from tondo.genai_gateway.usage_fields import is_web_search_event
 
-PriceLookup = Callable[[str, str], Price | None]
-"""A function that returns the price for (provider, model), or None if it is unknown."""
 _T = TypeVar("_T")
 _Computed = TypeVar("_Computed", EmbeddingAnswer, RerankAnswer)
 _NO_LIMITS, ANY_PROJECT = ProjectLimits(), "*"
@@ -59,12 +59,12 @@ class MeteringLayer:
         self,
         inner: Handler,
         allowance: Allowance,
-        lookup_price: PriceLookup,
+        pricing: Pricing,
         projects: Mapping[str, ProjectLimits],
     ) -> None:
         self._inner = inner
         self._allowance = allowance
-        self._lookup_price = lookup_price
+        self.pricing = pricing
         self._projects = projects
         self._meters: dict[Caller, tuple[Meter, ...]] = {}
 
@@ -72,7 +72,7 @@ class MeteringLayer:
         """Reserves quota, calls the next layer and charges for the actual usage.
 
         Raises Limited or OutOfBudget if a limit would be exceeded, or BadRequest if a budget
-        applies and the model's price is unknown.
+        applies and the price of the model or of an option is unknown.
         """
         charge_key = charge_id(exchange.caller, exchange.id)
         quota = self._chat_quota(exchange)
@@ -102,7 +102,7 @@ class MeteringLayer:
         Raises Limited or OutOfBudget if a limit would be exceeded, or BadRequest if a budget
         applies and the model's price is unknown.
         """
-        quota = self._required_quota(exchange.route, self._get_meters(exchange.caller), request)
+        quota = self._required_quota(exchange, self._get_meters(exchange.caller), request)
         charge_key = charge_id(exchange.caller, exchange.id)
         bill = _Bill(self, exchange, await self._allowance.reserve(charge_key, quota), request)
         result = await bill.settle_on_failure(compute())
@@ -115,17 +115,6 @@ class MeteringLayer:
         reservation = await self._allowance.reserve(charge_id(caller, request_id), quota)
         self.settle(reservation, 0, Usage())
 
-    def cost(self, target: Target | None, usage: Usage) -> int:
-        """Returns the cost in nano-dollars, or 0 if the target is None or has no known price."""
-        if target is None:
-            return 0
-        price = self._lookup_price(target.provider, target.model)
-        return price.cost(usage) if price is not None else 0
-
-    def has_price(self, target: Target | None) -> bool:
-        """Checks whether a price is available for the target model."""
-        return target is not None and self._lookup_price(target.provider, target.model) is not None
-
     def settle(self, reservation: Reservation, cost: int, usage: Usage) -> int:
         """Settles a reservation and returns any excess cost in nano-dollars."""
         amounts: dict[Unit, int] = {"usd": cost, "requests": 1, "tokens": usage.total}
@@ -137,7 +126,7 @@ class MeteringLayer:
         if meters and request.max_tokens is None:
             max_tokens = exchange.route.max_output_tokens
             request = exchange.request = replace(request, max_tokens=max_tokens)
-        return self._required_quota(exchange.route, meters, request)
+        return self._required_quota(exchange, meters, request)
 
     def _get_meters(self, caller: Caller) -> tuple[Meter, ...]:
         meters = self._meters.get(caller)
@@ -153,32 +142,15 @@ class MeteringLayer:
         return meters
 
     def _required_quota(
-        self, route: Route, meters: tuple[Meter, ...], request: ChatRequest | EmbeddingRequest
+        self, exchange: Exchange, meters: tuple[Meter, ...], request: ChatRequest | EmbeddingRequest
     ) -> dict[Meter, int]:
         if not meters:
             return {}
-        max_input = max_input_tokens(request, _max_context_window(route))
-        max_output = _max_output_tokens(request)
-        amounts: dict[Unit, int] = {"requests": 1, "tokens": max_input + max_output, "usd": 0}
+        limits = _max_usage(request, exchange.route)
+        amounts: dict[Unit, int] = {"requests": 1, "tokens": limits.total, "usd": 0}
         if any(meter.unit == "usd" for meter in meters):
-            amounts["usd"] = max(
-                price.most(max_input, max_output) for price in self._target_prices(route)
-            )
+            amounts["usd"] = self.pricing.most(exchange, limits)
         return {meter: amounts[meter.unit] for meter in meters}
-
-    def _target_prices(self, route: Route) -> list[Price]:
-        """Returns each target's price. Raises BadRequest if a required price is unknown."""
-        prices: list[Price] = []
-        for target in route.targets:
-            price = self._lookup_price(target.provider, target.model)
-            if price is None and not route.allow_unpriced:
-                raise BadRequest(
-                    f"the price of {target.name} is unknown, so the budget cannot be enforced",
-                    "Ask the operator to configure a price or set allow_unpriced for the model.",
-                    "model",
-                )
-            prices.append(price or Price())
-        return prices
 
 
 class _Bill:
@@ -217,37 +189,51 @@ class _Bill:
 
         Failed targets are charged for their reported usage, or else for the estimated input.
         """
-        exchange, compute_cost = self._exchange, self._metering_layer.cost
+        exchange, pricing = self._exchange, self._metering_layer.pricing
         if exchange.cache == "hit":
             usage, exchange.estimated = Usage(), False
-        exchange.usage = usage
-        exchange.cost_nano_usd = compute_cost(exchange.served, usage) + sum(
-            compute_cost(target, reported_usage or Usage(estimate_input_tokens(self._request)))
-            for target, reported_usage in exchange.unpaid
+        elif usage.total:
+            usage = self._add_unreported(usage)
+        exchange.cost_nano_usd = pricing.cost(exchange, exchange.served, usage) + sum(
+            pricing.cost(exchange, target, self._add_unreported(reported or self._estimate()))
+            for target, reported in exchange.unpaid
         )
-        exchange.is_priced = self._metering_layer.has_price(exchange.served)
+        if usage.calls:
+            usage = sum(usage.calls, Usage(tier=usage.tier))
+        exchange.usage, exchange.is_priced = usage, pricing.has_price(exchange.served)
         exchange.excess_nano_usd = self._metering_layer.settle(
             self._reservation, exchange.cost_nano_usd, usage
         )
 
+    def _add_unreported(self, usage: Usage) -> Usage:
+        """Adds what the request asked for and the response does not mention."""
+        request, ignored = self._exchange.request, self._exchange.ignored
+        if not usage.tier and (tier := requested_tier(request, ignored)):
+            usage = replace(usage, tier=tier)
+        if "web_search_options" in request.extra and "web_search_options" not in ignored:
+            usage = replace(usage, searches=usage.searches or 1)
+        return usage
+
+    def _estimate(self, output_tokens: int = 0) -> Usage:
+        return Usage(estimate_input_tokens(self._request), output_tokens)
+
     def settle_response(
-        self, usage: Usage | None, char_count: int, is_initial_usage: bool = False
+        self, usage: Usage | None, char_count: int, is_partial: bool = False, searches: int = 0
     ) -> None:
         """Charges for the reported usage, or for an estimate if it is missing or too low.
 
-        ``char_count`` is the response length, used to estimate output tokens. ``is_initial_usage``
-        means that the provider reported usage only at the start of the stream.
+        ``char_count`` is the response length, used to estimate output tokens. ``is_partial`` means
+        that a stream ended before its final usage, after reporting that many ``searches``.
         """
         exchange, min_output = self._exchange, -(-char_count // _BYTES_PER_TOKEN)
         if exchange.request.max_tokens:
             min_output = min(min_output, _max_output_tokens(exchange.request))
         if usage is None or not usage.total:
-            exchange.estimated, usage = (
-                True,
-                Usage(estimate_input_tokens(self._request), min_output),
-            )
-        elif usage.output < min_output and (is_initial_usage or usage.output <= 1):
+            exchange.estimated, usage = True, self._estimate(min_output)
+        elif usage.output < min_output and (is_partial or usage.output <= 1):
             exchange.estimated, usage = True, replace(usage, output=min_output)
+        if is_partial and searches > usage.searches:
+            exchange.estimated, usage = True, replace(usage, searches=searches)
         self._settle(usage)
 
     def _settle_failed(self) -> None:
@@ -271,29 +257,34 @@ class _Bill:
             self._settle(Usage())
             return
         exchange.served, exchange.estimated = exchange.served or exchange.route.targets[0], True
-        max_input = max_input_tokens(request, _max_context_window(exchange.route))
-        self._settle(Usage(max_input, _max_output_tokens(request)))
+        self._settle(_max_usage(request, exchange.route))
 
 
 async def _meter_stream(stream: Stream, bill: _Bill) -> Stream:
     """Forwards a stream and charges for its output when it ends, even on failure."""
     usage: Usage | None = None
-    char_count, has_only_initial_usage = 0, False
+    char_count, searches, is_partial = 0, 0, True
     try:
         async for events in stream:
             for event in events:
                 if type(event) is NativeEvent:
-                    continue
-                if isinstance(event, (TextDelta, ReasoningDelta, RefusalDelta)):
+                    if event.name:
+                        searches += is_web_search_event(event.name, event.data)
+                elif isinstance(event, (TextDelta, ReasoningDelta, RefusalDelta)):
                     char_count += len(event.text)
                 elif isinstance(event, ToolDelta):
                     char_count += len(event.arguments)
                 elif isinstance(event, (UsageReported, StreamStarted)):
-                    usage, has_only_initial_usage = event.usage, isinstance(event, StreamStarted)
+                    usage, is_partial = event.usage, isinstance(event, StreamStarted)
             yield events
     finally:
-        bill.settle_response(usage, char_count, has_only_initial_usage)
+        bill.settle_response(usage, char_count, is_partial, searches)
         await stream.aclose()  # type: ignore[attr-defined]
+
+
+def _max_usage(request: ChatRequest | EmbeddingRequest, route: Route) -> Usage:
+    """Returns the most tokens that one model call can use."""
+    return Usage(max_input_tokens(request, _max_context_window(route)), _max_output_tokens(request))
 
 
 def _max_context_window(route: Route) -> int:

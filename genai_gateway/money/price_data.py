@@ -5,23 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import Any
+from decimal import Decimal
+from functools import lru_cache
 
 from genai_prices.data_snapshot import get_snapshot
+from genai_prices.types import Provider
 
-from tondo.genai_gateway.money.prices import Price, build_price, to_nano_usd_per_token
-
-_PRICE_FIELDS = {
-    "input": "input_mtok",
-    "output": "output_mtok",
-    "cached": "cache_read_mtok",
-    "cache_written": "cache_write_mtok",
-    "cache_written_long": "cache_write_1h_mtok",
-    "audio_input": "input_audio_mtok",
-    "audio_cached": "cache_audio_read_mtok",
-    "audio_output": "output_audio_mtok",
-    "image_output": "output_image_mtok",
-}
+from tondo.genai_gateway.money.prices import Price
 
 
 class PriceTable:
@@ -34,57 +24,35 @@ class PriceTable:
     def __init__(self, prices: Mapping[str, Price], base_urls: Mapping[str, str]) -> None:
         self._prices = prices
         self._base_urls = base_urls
-        self._price_cache: dict[tuple[str, str], Price | None] = {}
 
     def price(self, provider: str, model: str) -> Price | None:
         """Returns the price of a provider's model, or None if it is unknown."""
-        key = provider, model
-        if key not in self._price_cache:
-            price = self._prices.get(f"{provider}/{model}") or self._prices.get(provider)
-            self._price_cache[key] = price or _published_price(
-                self._base_urls.get(provider, ""), model
-            )
-        return self._price_cache[key]
+        price = self._prices.get(f"{provider}/{model}") or self._prices.get(provider)
+        return price or _published_price(self._base_urls.get(provider, ""), model)
 
 
+@lru_cache(maxsize=1_024)  # callers can name models too, such as an advisor
 def _published_price(base_url: str, model: str) -> Price | None:
-    """Returns a model's published price, or None if its input or output price is unknown."""
-    if not base_url:
-        return None
+    """Returns a model's published price, or None if it has no rate for input tokens."""
+    snapshot = get_snapshot()
     try:
-        _, entry = get_snapshot().find_provider_model(model, None, None, base_url)
+        seller = snapshot.find_provider(None, None, base_url)
     except LookupError:
         return None
-    prices = entry.get_prices(datetime.now(UTC))
-    rates_by_kind = {name: getattr(prices, field, None) for name, field in _PRICE_FIELDS.items()}
-    if rates_by_kind["input"] is None or rates_by_kind["output"] is None:
+    entry = seller.find_model(model.lower(), all_providers=snapshot.providers)
+    if entry is None or entry.get_prices(datetime.now(UTC)).input_mtok is None:
         return None
-    thresholds = sorted({tier.start for value in rates_by_kind.values() for tier in _tiers(value)})
-    tiers = tuple((start, _price_at(start + 1, rates_by_kind, prices)) for start in thresholds)
-    return replace(_price_at(0, rates_by_kind, prices), above=tiers)
+    maker = next(p for p in snapshot.providers if any(entry is other for other in p.models))
+    if maker is not seller:  # as in the library: a cloud has its own tiers
+        entry = replace(entry, price_variants=None)
+    return Price(entry, _tool_rates(maker))
 
 
-def _price_at(tokens: int, rates_by_kind: Mapping[str, Any], prices: Any) -> Price:
-    """Returns the price tier that applies to ``tokens`` input tokens."""
+def _tool_rates(provider: Provider) -> dict[str, Decimal]:
+    """Returns the rates of hosted tools that are the same for all models that list them."""
+    prices = [model.get_prices(datetime.now(UTC)) for model in provider.models]
     rates = {
-        name: to_nano_usd_per_token(_tier_rate(value, tokens))
-        for name, value in rates_by_kind.items()
-        if value is not None
+        key: {rate for price in prices if isinstance(rate := getattr(price, key), Decimal)}
+        for key in ("web_searches_kcount", "storage_searches_kcount")
     }
-    request_price, search_price = (
-        round(_tier_rate(getattr(prices, name, None) or 0.0, tokens) * 1_000_000)
-        for name in ("requests_kcount", "web_searches_kcount")
-    )
-    return build_price(rates, request_price, search_price)
-
-
-def _tiers(value: Any) -> list[Any]:
-    return list(getattr(value, "tiers", ()))
-
-
-def _tier_rate(value: Any, tokens: int) -> float:
-    amount = getattr(value, "base", value)
-    for tier in _tiers(value):
-        if tokens > tier.start:
-            amount = tier.price
-    return float(amount)
+    return {key: values.pop() for key, values in rates.items() if len(values) == 1}

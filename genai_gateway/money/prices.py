@@ -1,81 +1,125 @@
-"""Prices in nano-dollars per token, from the configuration or from ``genai-prices``.
+"""A model's price, which ``genai-prices`` applies whether it is published or configured.
 
-Money is counted in whole nano-dollars (10⁻⁹ USD): sums are exact, and even the cheapest token
-costs more than 1.
+Money is counted in whole nano-dollars (10⁻⁹ USD), so that sums are exact.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from decimal import Decimal
+from typing import Any
 
+from genai_prices import types as library
+
+from tondo.genai_gateway.clock import SECOND
 from tondo.genai_gateway.conversation import Usage
 from tondo.genai_gateway.reading import FieldReader
 
 NANOS_PER_USD = 1_000_000_000
 _log = logging.getLogger("tondo.gateway")
-_MILLION = 1_000_000
-_BASE_TOKEN_TYPES = {"input", "output", "cached", "cache_written"}
-# Token types that some models price separately, mapped to the base type that includes them.
-_SURCHARGE_BASES = {
-    "cache_written_long": "cache_written",
-    "audio_input": "input",
-    "audio_cached": "cached",
-    "audio_output": "output",
-    "image_output": "output",
+# The library's name for each setting, and how many of the setting's units its rate is for.
+_RATE_SETTINGS = {
+    "input_usd_per_million": ("input_mtok", 1),
+    "output_usd_per_million": ("output_mtok", 1),
+    "cached_usd_per_million": ("cache_read_mtok", 1),
+    "cache_written_usd_per_million": ("cache_write_mtok", 1),
+    "cache_written_long_usd_per_million": ("cache_write_1h_mtok", 1),
+    "audio_input_usd_per_million": ("input_audio_mtok", 1),
+    "audio_cached_usd_per_million": ("cache_audio_read_mtok", 1),
+    "audio_output_usd_per_million": ("output_audio_mtok", 1),
+    "image_output_usd_per_million": ("output_image_mtok", 1),
+    "usd_per_request": ("requests_kcount", 1_000),
+    "usd_per_search": ("web_searches_kcount", 1_000),
+    "usd_per_file_search": ("storage_searches_kcount", 1_000),
 }
 
 
 @dataclass(frozen=True, slots=True)
 class Price:
-    """A model's per-token and per-request rates, in nano-dollars.
+    """A model's rates, which can depend on the time, the service tier and the input's length.
 
-    Reasoning tokens are billed as output. ``above`` lists long-context tiers as (input token
-    threshold, price) pairs in ascending order. ``surcharges`` lists additional rates for usage such
-    as audio tokens and web searches.
+    ``tool_rates`` are the provider's rates for hosted tools, for a model that lists none. Times are
+    in UTC microseconds.
     """
 
-    input: int = 0
-    output: int = 0
-    cached: int = 0
-    cache_written: int = 0
-    request: int = 0
-    above: tuple[tuple[int, Price], ...] = ()
-    surcharges: tuple[tuple[str, int], ...] = ()
+    model: library.ModelInfo
+    tool_rates: Mapping[str, Decimal] = field(default_factory=dict)
 
-    def cost(self, usage: Usage) -> int:
-        """Returns the cost of ``usage`` in nano-dollars."""
-        for threshold, price in reversed(self.above):
-            if usage.input > threshold:
-                return price.cost(usage)
-        uncached_tokens = usage.input - usage.cached - usage.cache_written
-        surcharge: int = sum(getattr(usage, name) * rate for name, rate in self.surcharges)
-        return (
-            max(uncached_tokens, 0) * self.input
-            + usage.cached * self.cached
-            + usage.cache_written * self.cache_written
-            + usage.output * self.output
-            + self.request
-            + surcharge
+    def rates(self, at: int, tier: str = "") -> dict[str, Any]:
+        """Returns the rates by the library's names. A tier without rates has the standard ones."""
+        context = {"service_tier": tier, "speed": tier} if tier else None
+        rates = vars(self.model.get_prices(datetime.fromtimestamp(at / SECOND, UTC), context))
+        return {**self.tool_rates, **{key: rate for key, rate in rates.items() if rate is not None}}
+
+    def has_tier(self, at: int, tier: str) -> bool:
+        """Checks whether a service tier has rates of its own."""
+        moment = datetime.fromtimestamp(at / SECOND, UTC)
+        return any(
+            tier in variant.when.values()
+            and (variant.constraint is None or variant.constraint.active(moment))
+            for variant in self.model.price_variants or ()
         )
 
-    def most(self, input_tokens: int, output_tokens: int) -> int:
-        """Returns a request's maximum cost in nano-dollars, given its token limits."""
-        surcharges = dict(self.surcharges)
-        uncached_rate = self.input + surcharges.get("audio_input", 0)
-        cache_write_rate = self.cache_written + surcharges.get("cache_written_long", 0)
-        input_price = max(
-            self.input, self.cached, self.cache_written, uncached_rate, cache_write_rate
+    def cost(self, usage: Usage, at: int) -> int:
+        """Returns the cost of one model call, in nano-dollars."""
+        prices = library.ModelPrice(**self.rates(at, usage.tier))
+        return math.ceil(prices.calc_price(_library_usage(usage))["total_price"] * NANOS_PER_USD)
+
+    def most(self, limits: Usage, at: int) -> int:
+        """Returns the cost of a call in nano-dollars, if each token is of the dearest kind."""
+        rates = self.rates(at, limits.tier)
+
+        def usd(key: str, count: int, per: int) -> Decimal:
+            return library.calc_unit_price(rates.get(key), count, limits.input, per)
+
+        token_keys = [key for key in rates if key.endswith("_mtok")]
+        input_usd = (usd(k, limits.input, 10**6) for k in token_keys if "output" not in k)
+        output_usd = (usd(k, limits.output, 10**6) for k in token_keys if "output" in k)
+        total = (
+            max(input_usd, default=0)
+            + max(output_usd, default=0)
+            + usd("requests_kcount", 1, 1_000)
+            + usd("web_searches_kcount", limits.searches, 1_000)
+            + usd("storage_searches_kcount", limits.file_searches, 1_000)
         )
-        output_price = self.output + max(
-            0, surcharges.get("audio_output", 0), surcharges.get("image_output", 0)
-        )
-        cost = input_tokens * input_price + output_tokens * output_price + self.request
-        tier_costs = (
-            p.most(input_tokens, output_tokens) for n, p in self.above if input_tokens > n
-        )
-        return max([cost, *tier_costs])
+        return math.ceil(total * NANOS_PER_USD)
+
+
+FREE = Price(library.ModelInfo("free", library.ClauseEquals(""), prices=library.ModelPrice()))
+"""The price of a model that costs nothing, with any option."""
+
+
+def _library_usage(usage: Usage) -> library.Usage:
+    """Converts usage for the library, which raises if a server's parts exceed their total."""
+    cached, written = usage.cached, max(usage.cache_written, usage.cache_written_long)
+    uncached = max(usage.input - cached - written, 0)
+    fresh_audio = min(max(usage.audio_input - usage.audio_cached, 0), uncached)
+    fresh_images = min(max(usage.image_input - usage.image_cached, 0), uncached - fresh_audio)
+    cached_audio = min(usage.audio_input - fresh_audio, cached)
+    cached_images = min(usage.image_input - fresh_images, cached - cached_audio)
+    output = max(usage.output, usage.audio_output + usage.image_output)
+    return library.Usage(
+        input_tokens=uncached + cached + written,
+        cache_read_tokens=cached,
+        cache_write_tokens=written,
+        cache_write_1h_tokens=usage.cache_written_long,
+        input_audio_tokens=fresh_audio + cached_audio,
+        cache_audio_read_tokens=cached_audio,
+        cache_audio_write_tokens=0,
+        cache_audio_write_1h_tokens=0,
+        input_image_tokens=fresh_images + cached_images,
+        cache_image_read_tokens=cached_images,
+        output_tokens=output,
+        output_reasoning_tokens=min(usage.reasoning, output),
+        output_audio_tokens=usage.audio_output,
+        output_image_tokens=usage.image_output,
+        web_searches=usage.searches,
+        storage_searches=usage.file_searches,
+    )
 
 
 def read_price(fields: FieldReader) -> Price:
@@ -83,45 +127,40 @@ def read_price(fields: FieldReader) -> Price:
     if fields.flag("free"):
         for name in fields.unread_fields():
             _log.warning("%s has no effect because the model is marked as free", fields.place(name))
-        return Price()
-    usd_rates = {
-        name: fields.number(f"{name}_usd_per_million")
-        for name in _BASE_TOKEN_TYPES | _SURCHARGE_BASES.keys()
+        return FREE
+    tiers = fields.named("tiers")
+    rates = _read_rates(fields)
+    variants = [
+        library.PriceVariant({"service_tier": name}, _complete(rates | _read_rates(tier)))
+        for name, tier in tiers
+    ]
+    match = library.ClauseEquals("")
+    return Price(library.ModelInfo("", match, prices=_complete(rates), price_variants=variants))
+
+
+def _read_rates(fields: FieldReader) -> dict[str, Decimal]:
+    rates = {
+        key: Decimal(repr(usd)) * units
+        for name, (key, units) in _RATE_SETTINGS.items()
+        if (usd := fields.number(name)) is not None
     }
-    prices = {
-        name: to_nano_usd_per_token(value) for name, value in usd_rates.items() if value is not None
-    }
-    for name in ("input", "output"):
-        if name not in prices:
-            raise fields.missing(f"{name}_usd_per_million")
-    request_usd, search_usd = fields.number("usd_per_request"), fields.number("usd_per_search")
+    for kind in ("input", "output"):
+        if f"{kind}_mtok" not in rates:
+            raise fields.missing(f"{kind}_usd_per_million")
     fields.done()
-    return build_price(
-        prices, round((request_usd or 0) * NANOS_PER_USD), round((search_usd or 0) * NANOS_PER_USD)
-    )
+    return rates
 
 
-def build_price(prices: Mapping[str, int], request_price: int = 0, search_price: int = 0) -> Price:
-    """Builds a Price from nano-dollar rates by token type. Omitted types use the base rate."""
-    input_rate = prices["input"]
-    rates = {"cached": input_rate, "cache_written": input_rate, **prices}
-    token_surcharges = {
-        name: rates[name] - rates[base] for name, base in _SURCHARGE_BASES.items() if name in rates
-    }
-    if "audio_cached" in token_surcharges:
-        # Cached audio is part of both counts.
-        token_surcharges["audio_cached"] -= token_surcharges.get("audio_input", 0)
-    surcharges = {**token_surcharges, "searches": search_price}
-    return Price(
-        input_rate,
-        rates["output"],
-        rates["cached"],
-        rates["cache_written"],
-        request_price,
-        surcharges=tuple((name, amount) for name, amount in surcharges.items() if amount),
-    )
-
-
-def to_nano_usd_per_token(usd_per_million: float) -> int:
-    """Converts USD per million tokens to nano-dollars per token, rounding up."""
-    return -(-round(usd_per_million * NANOS_PER_USD) // _MILLION)
+def _complete(given_rates: Mapping[str, Decimal]) -> library.ModelPrice:
+    """Adds the rates that the library requires wherever two priced kinds of token overlap."""
+    rates, base = dict(given_rates), given_rates["input_mtok"]
+    if "cache_write_1h_mtok" in rates:
+        rates.setdefault("cache_write_mtok", base)
+    if "input_audio_mtok" in rates or "cache_audio_read_mtok" in rates:
+        surcharge = max(rates.setdefault("input_audio_mtok", base) - base, Decimal(0))
+        cached = rates.setdefault("cache_read_mtok", base)
+        rates.setdefault("cache_audio_read_mtok", cached + surcharge)
+        for kind in ("write", "write_1h"):
+            if f"cache_{kind}_mtok" in rates:
+                rates[f"cache_audio_{kind}_mtok"] = rates[f"cache_{kind}_mtok"]
+    return library.ModelPrice(**rates)

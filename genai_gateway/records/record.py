@@ -66,9 +66,8 @@ class ExchangeRecord:
 
     def data(self) -> Json:
         """Returns the record as a JSON object for the audit log."""
-        usage = {name: getattr(self.usage, name) for name in self.usage.__slots__}
         fields = {name: getattr(self, name) for name in self.__slots__ if name != "usage"}
-        return {**fields, "usage": usage}
+        return {**fields, "usage": {**self.usage.counts(), "tier": self.usage.tier}}
 
 
 def build_record(

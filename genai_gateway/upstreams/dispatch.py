@@ -108,6 +108,14 @@ class Dispatcher:
             exchange.usage = result.reply.usage
         return result.reply
 
+    def sends(self, target: Target, request: ChatRequest, option: str) -> bool:
+        """Checks whether a target would receive a request's field or hosted tool."""
+        try:
+            chat = self._backends[target.provider].prepare_chat(request, target.model)
+        except CannotTranslate:
+            return False
+        return all(name.partition(".")[0] != option for name in chat.ignored)
+
     async def embed(self, exchange: Exchange, request: EmbeddingRequest) -> EmbeddingAnswer:
         """Computes embeddings, with failover. Raises UpstreamFailed or CannotTranslate."""
         return await self._call_unary(

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from genai_prices.data_snapshot import get_snapshot
 
+from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.conversation import Json, Usage
 from tondo.genai_gateway.money.price_data import PriceTable
 from tondo.genai_gateway.money.prices import NANOS_PER_USD, read_price
@@ -145,10 +146,9 @@ def test_the_cost_is_that_of_the_price_library(name: str) -> None:
     due = prices.calc_price(provider.extract_usage(body, api_flavor=flavour)[1])["total_price"]
     price = PriceTable({}, {"p": url}).price("p", model)
     assert price is not None
-    assert price.cost(read(usage)) / NANOS_PER_USD == pytest.approx(float(due), abs=0.005)
-    assert price.most(read(usage).input, read(usage).output) >= price.cost(
-        Usage(**{n: getattr(read(usage), n) for n in Usage.__slots__ if n != "searches"})
-    )
+    cost = price.cost(counts := read(usage), now := SystemClock().now())
+    assert cost / NANOS_PER_USD == pytest.approx(float(due), abs=1e-9)
+    assert price.most(counts, now) >= cost
 
 
 @pytest.mark.parametrize(
@@ -178,4 +178,6 @@ def test_an_operator_can_price_every_kind() -> None:
     fields = {f"{name}_usd_per_million": usd for name, usd in given.items()}
     price = read_price(FieldReader({**fields, "usd_per_search": 0.01}))
     usage = Usage(100, 10, cache_written=60, cache_written_long=20, audio_input=30, searches=2)
-    assert price.cost(usage) == 40_000 + 40 * 3_000 + 20 * 5_000 + 20_000 + 2 * NANOS_PER_USD // 100
+    assert (
+        price.cost(usage, 0) == 40_000 + 40 * 3_000 + 20 * 5_000 + 20_000 + 2 * NANOS_PER_USD // 100
+    )

@@ -41,7 +41,6 @@ from tondo.genai_gateway.conversation import (
 )
 from tondo.genai_gateway.errors import CannotTranslate, ConfigurationError
 from tondo.genai_gateway.money.price_data import PriceTable
-from tondo.genai_gateway.money.prices import Price
 from tondo.genai_gateway.money.tokens import estimate_input_tokens, max_input_tokens
 from tondo.genai_gateway.surfaces.chat import ChatSurface
 from tondo.genai_gateway.upstreams.addresses import is_address_allowed, validate_base_url
@@ -253,18 +252,14 @@ def test_wrong_configuration_is_refused(change: Json) -> None:
 
 
 def test_prices() -> None:
-    """Cached tokens, dearer long turns, published prices by address, and none for a look-alike."""
-    price = Price(10, 30, 1, 12, above=((1_000, Price(20, 60, 2, 24)),))
-    assert price.cost(Usage(100, 10, cached=40, cache_written=10)) == 50 * 10 + 40 + 120 + 300
-    assert price.cost(Usage(2_000, 10)) == 2_000 * 20 + 600
-    assert price.most(2_000, 10) >= price.cost(Usage(2_000, 10, cache_written=2_000))
+    """Published prices go by the address, and a look-alike has none."""
     table = PriceTable({}, {"o": "https://api.openai.com/v1", "mine": "http://10.0.0.1/v1"})
     known = table.price("o", "gpt-4o-mini")
     assert known is not None
-    assert (known.input, known.output, known.cached) == (150, 600, 75)
+    assert known.cost(Usage(3, 1, cached=1), 0) == 2 * 150 + 75 + 600
     assert table.price("mine", "gpt-4o-mini") is None
     assert table.price("o", "no-such-model-at-all") is None
-    assert PriceTable({"o/x": price}, {}).price("o", "x") == price
+    assert PriceTable({"o/x": known}, {}).price("o", "x") is known
 
 
 def test_the_bound_of_tokens_is_one() -> None:
