@@ -19,8 +19,9 @@ from tondo.features.values.dtypes import DType
 
 DERIVED_KEY = f"{MARK_PREFIX}derived"
 """The summary key of the state, as JSON."""
-_FORMAT = 2
-"""Format 2 adds ``signatures``, ``read_settings`` and ``type_changes``."""
+_FORMAT = 3
+"""Format 2 adds ``signatures``, ``read_settings`` and ``type_changes``. It has only the first half
+of each signature, until the next run."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +95,9 @@ class DerivedState:
             return False
         return self.digest == derivation_digest(source) or (
             source.schema is not None
-            and all(self.signatures.get(name) == signature(source, name) for name in source.schema)
+            and all(
+                signature(source, n).startswith(self.signatures.get(n, "-")) for n in source.schema
+            )
         )
 
     def to_summary(self) -> dict[str, str]:

@@ -43,18 +43,22 @@ def columns_read(source: Source) -> dict[str, list[str]]:
 def signature(source: Source, column: str) -> str:
     """Returns a hash of everything that a column's values and rows depend on.
 
-    Unlike ``derivation_digest``, it ignores other columns. It may differ between releases.
+    Unlike ``derivation_digest``, it ignores other columns. It may differ between releases. Its
+    first half covers the printed SQL, and the second what that may have lost.
     """
     if source.derived is None:
         return ""
     if (query := _query(source, [column])) is None:
-        return derivation_digest(source)
-    part, inputs = query.slice([column.lower()]), {}
+        return derivation_digest(source) * 2
+    part, inputs, upstream = query.slice([column.lower()]), {}, {}
     for alias, input in _inputs(source).items():
         names = {name for table, name in part.reads if table == alias}
         names |= {name.lower() for name in input.named_columns} if input.derived else set()
-        inputs[alias] = input_options(input) | {"derived": {n: signature(input, n) for n in names}}
-    return fingerprint_of([query.text(part), inputs, source.times])
+        upstream[alias] = {name: signature(input, name) for name in names}
+        halves = {name: each[: len(each) // 2] for name, each in upstream[alias].items()}
+        inputs[alias] = input_options(input) | {"derived": halves}
+    printed = fingerprint_of([query.text(part), inputs, source.times])
+    return printed + fingerprint_of([query.spelling(part), upstream])
 
 
 def dependencies(source: Source, columns: Iterable[str]) -> dict[TableColumn, int]:

@@ -13,6 +13,8 @@ from sqlglot.errors import SqlglotError
 from sqlglot.optimizer.qualify import qualify
 from sqlglot.optimizer.scope import Scope, traverse_scope
 
+from tondo.features.lineage.spelling import attach_spellings, drops_a_column, format_sql, spellings
+
 InputColumn = tuple[str, str]
 """The names of an input and of one of its columns, in lower case as everywhere in this module."""
 Node = Any
@@ -68,6 +70,10 @@ class Query:
         uses_positions = tree.find(exp.SetOperation) or any(
             each.columns for each in tree.find_all(exp.TableAlias)
         )
+        declared = {name.lower() for columns in inputs.values() for name in columns}
+        if drops_a_column(tree, sql, names | declared):
+            raise LookupError("the parser has lost a column reference")
+        rest = attach_spellings(tree, sql)
         self.root: Node = qualify(tree, "duckdb", schema=schema).unnest()
         if any(map(_is_untraceable, self.root.walk())):
             raise LookupError("the query reads columns that it does not name")
@@ -84,7 +90,8 @@ class Query:
         outline = self.root.copy()
         for select in list(outline.find_all(exp.Select)):
             select.set("expressions", [])
-        self._outline = _format(outline)
+        self._outline = format_sql(outline)
+        self._outline_spellings = [rest, *spellings(outline)]
 
     def slice(self, columns: Iterable[str]) -> Slice:
         """Returns what these result columns depend on."""
@@ -93,9 +100,13 @@ class Query:
         return part
 
     def text(self, part: Slice) -> list[Any]:
-        """Returns data that is equal for two slices only if they compute the same values."""
+        """Returns a slice as sqlglot prints it, with every column reference resolved."""
         items = sorted(part.items.items(), key=lambda item: item[0])
-        return [self._outline, *((number, _format(item)) for (number, _), item in items)]
+        return [self._outline, *((number, format_sql(item)) for (number, _), item in items)]
+
+    def spelling(self, part: Slice) -> list[Any]:
+        """Returns what ``text`` may have lost. Slices that are equal in both have equal values."""
+        return [self._outline_spellings, *(spellings(part.items[at]) for at in sorted(part.items))]
 
     def definitions(self, column: Node) -> list[Node | InputColumn]:
         """Returns the expressions or input columns behind a reference or a result column."""
@@ -152,8 +163,11 @@ class Query:
     def _origin(self, column: Node) -> Node:
         """Returns the table, query or table function that a reference reads."""
         query = column.find_ancestor(exp.Select, exp.SetOperation)
-        if not column.table:  # an alias in ORDER BY
-            return query
+        if not column.table:
+            # sqlglot leaves the arguments of a table function unresolved.
+            if isinstance(column.find_ancestor(exp.From, exp.Join, exp.Query), exp.From | exp.Join):
+                raise LookupError(column.name)
+            return query  # an alias in ORDER BY
         scope: Scope | None = self._scopes[id(query)]
         while scope is not None:
             if (origin := scope.sources.get(column.table)) is not None and column.table in _aliases(
@@ -251,10 +265,6 @@ def _shapes_rows(select: Node, item: Node) -> bool:
         isinstance(node, exp.Column)
         for node in item.walk(prune=lambda each: isinstance(each, aggregates))
     )
-
-
-def _format(node: Node) -> str:
-    return str(node.sql("duckdb", comments=False, unsupported_level=sqlglot.ErrorLevel.IGNORE))
 
 
 def _quote(name: str) -> str:

@@ -49,6 +49,11 @@ def generate(shape, extra, depth=2):
     return shape.choice(["{}", "WITH w AS ({}) SELECT * FROM w"]).format(query)
 
 
+def identity(query, columns):
+    part = query.slice(columns)
+    return query.text(part), query.spelling(part)
+
+
 @pytest.mark.sampled
 @pytest.mark.parametrize("first", range(0, 400, 40))
 def test_nothing_outside_a_columns_lineage_changes_it(first):
@@ -73,7 +78,7 @@ def test_nothing_outside_a_columns_lineage_changes_it(first):
         part = query.slice("ab")
         assert result(sql) == result(sql, part.reads), sql
         counts["pruned"] += part.reads < query.reads
-        if sql != edited and query.text(part) == other.text(other.slice("ab")):
+        if sql != edited and identity(query, "ab") == identity(other, "ab"):
             counts["equal"] += 1
             assert result(sql) == result(edited), (sql, edited)
     assert counts["pruned"]
