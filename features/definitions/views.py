@@ -229,12 +229,20 @@ class FeatureView(Computed, SuggestsAttributes):
                 continue
             actual_type = columns.get(key)
             if actual_type != dtype:
+                hint = (
+                    f"Declare the entity with type={actual_type}, or correct the source's schema."
+                )
+                if actual_type is None:
+                    hint = did_you_mean(key, columns, "columns")
+                elif actual_type == "float":
+                    hint = (
+                        "A key cannot be a float. If pandas turned ids into floats, give the "
+                        f"source schema={{{key!r}: int, …}} and the entity type=int."
+                    )
                 raise DefinitionError(
                     f"view {self.name!r}: entity {self.entity.name!r} requires {key}: {dtype}, "
                     f"but source {self.source.name!r} has {actual_type or 'no such column'}",
-                    f"Declare the entity with type={actual_type}, or correct the source's schema."
-                    if actual_type
-                    else did_you_mean(key, columns, "columns"),
+                    hint,
                 )
 
     @property

@@ -16,6 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.errors import BadInput
+from tondo.features.findings import Finding
 from tondo.features.reading.cells import apply_read_as, strip_unit
 from tondo.features.reading.column import BadColumn, ColumnContext
 from tondo.features.reading.numbers import HINTS_BY_DTYPE, parse_bools, parse_floats, parse_ints
@@ -27,10 +28,10 @@ from tondo.features.reading.times import (
     times_from_text,
 )
 from tondo.features.values.dtypes import DType, as_dtype, element_dtype, to_arrow
+from tondo.features.values.integers import INT_MAX
 
 CastFunction = Callable[[ColumnContext, pa.Array], pa.Array]
-_MAX_EXACT_INT = 2**53
-_MAX_EXACT_INT_BY_BITS = {16: 2**11, 32: 2**24}
+_MAX_EXACT_INT_BY_BITS = {16: 2**11, 32: 2**24, 64: 2**53}
 
 
 def cast_column(
@@ -60,9 +61,13 @@ def _convert(column: ColumnContext, values: Any, dtype: DType) -> pa.Array:
         return pa.nulls(len(values), to_arrow(dtype))
     if "<" in dtype:
         return _cast_nested(column, values, dtype, kind)
+    if (values.type, dtype) == (pa.uint64(), "str"):
+        return as_dtype(values, dtype)
     cast = CASTS.get((kind, dtype))
     if cast is None:
         hint = "Cast the column to the declared type, or correct the source's schema."
+        if (kind, dtype) == ("float", "str"):
+            hint = "If these are ids that pandas turned into floats, declare them as int."
         if pa.types.is_duration(values.type):
             hint = "Convert the column to seconds. In pandas, use .dt.total_seconds()."
         raise column.column_error(f" has type {values.type}, but the source declares {dtype}", hint)
@@ -83,7 +88,8 @@ def _cast_directly(column: ColumnContext, values: pa.Array, dtype: DType) -> pa.
     try:
         return as_dtype(values, dtype)
     except BadInput as error:
-        raise column.column_error(f": {error.what}", HINTS_BY_DTYPE[dtype]) from None
+        hint = error.hint if values.type == pa.uint64() else HINTS_BY_DTYPE[dtype]
+        raise column.column_error(f": {error.what}", hint) from None
 
 
 def _parse_floats(column: ColumnContext, values: pa.Array) -> pa.Array:
@@ -128,11 +134,13 @@ def _ints_as_floats(column: ColumnContext, numbers: pa.Array) -> pa.Array:
 
 def _floats_as_ints(column: ColumnContext, numbers: pa.Array) -> pa.Array:
     """Casts integral floats to int64. Integer columns with nulls are often stored as floats."""
-    numbers = _widen_floats(column, numbers)
-    is_exact = pc.and_(
-        pc.equal(pc.floor(numbers), numbers), pc.less_equal(pc.abs(numbers), _MAX_EXACT_INT)
-    )
-    bad_row = pc.index(pc.fill_null(is_exact, True), False).as_py()
+    bit_width, numbers = numbers.type.bit_width, _nan_as_null(numbers)
+    is_rounded = pc.greater_equal(pc.abs(numbers), float(_MAX_EXACT_INT_BY_BITS[bit_width]))
+    if (bad_row := pc.index(is_rounded, True).as_py()) >= 0:
+        reason = f"is too large to be an exact integer in a {bit_width}-bit float"
+        hint = "Load the column as integers (in pandas, pass dtype='Int64')."
+        raise column.value_error(bad_row, numbers[bad_row].as_py(), reason, hint)
+    bad_row = pc.index(pc.equal(pc.floor(numbers), numbers), False).as_py()
     if bad_row >= 0:
         raise column.value_error(
             bad_row, numbers[bad_row].as_py(), "is not int", HINTS_BY_DTYPE["int"]
@@ -204,13 +212,22 @@ CASTS: Mapping[tuple[str, DType], CastFunction] = {
 
 
 def _widen_floats(column: ColumnContext, numbers: pa.Array) -> pa.Array:
-    """Widens floats that represent integers or times to float64, replacing NaN with null."""
-    bit_width, numbers = numbers.type.bit_width, pc.cast(numbers, pa.float64())
-    if limit := _MAX_EXACT_INT_BY_BITS.get(bit_width):
+    """Widens floats that represent times to float64, replacing NaN with null."""
+    bit_width, numbers = numbers.type.bit_width, _nan_as_null(numbers)
+    limit = _MAX_EXACT_INT_BY_BITS[bit_width]
+    if bit_width < 64 and pc.greater(pc.abs(numbers), limit).true_count:
         message = (
-            f"column {column.name!r} is stored as float{bit_width}, which rounds numbers above"
+            f"column {column.name!r} is stored as float{bit_width}, which rounds numbers above "
+            f"{limit:,}"
         )
-        column.remarks.add(f"{message} {limit:,},", pc.greater(pc.abs(numbers), limit).true_count)
+        hint = "Store the times as timestamps or integers."
+        proof = Finding("converted-values", message, hint, column.name, "error")
+        column.remarks.sentences.append(proof)
+    return numbers
+
+
+def _nan_as_null(numbers: pa.Array) -> pa.Array:
+    numbers = pc.cast(numbers, pa.float64())
     return pc.if_else(pc.is_nan(numbers), pa.scalar(None, pa.float64()), numbers)
 
 
@@ -268,6 +285,10 @@ def _cast_json(column: ColumnContext, values: Sequence[Any], dtype: DType) -> pa
     value_types = {type(value) for value in values} - {type(None)}
     if value_types <= {str}:
         return _convert(column, pa.array(values, pa.string()), dtype)
+    if dtype == "str" and (ids := large_ids(values)) is not None:
+        return as_dtype(ids, dtype)
+    if dtype == "bool" and {bool, int} <= value_types:
+        return _cast_json(column, [int(v) if type(v) is bool else v for v in values], dtype)
     if not value_types <= _ALLOWED_JSON_TYPES[dtype]:
         invalid_types = value_types - _ALLOWED_JSON_TYPES[dtype]
         row = next(row for row, value in enumerate(values) if type(value) in invalid_types)
@@ -293,8 +314,16 @@ def _cast_json(column: ColumnContext, values: Sequence[Any], dtype: DType) -> pa
         raise column.value_error(row, values[row], "has too many digits to store", hint) from None
 
 
+def large_ids(values: Sequence[Any]) -> pa.Array | None:
+    """Returns JSON integers as uint64 if only that type holds them, as it does hashed ids."""
+    numbers = [value for value in values if value is not None]
+    if {*map(type, numbers)} == {int} and min(numbers) >= 0 and INT_MAX < max(numbers) < 2**64:
+        return pa.array(values, pa.uint64())
+    return None
+
+
 _ALLOWED_JSON_TYPES: Mapping[DType, set[type]] = {
-    "bool": {bool, str},
+    "bool": {bool, int, str},
     "float": {float, int, str},
     "int": {int, float, str},
     "str": {str},
@@ -339,7 +368,7 @@ _PREDICATES_BY_KIND: Mapping[str, Sequence[Callable[[pa.DataType], bool]]] = {
     "local time": (pa.types.is_timestamp,),
     "day": (pa.types.is_date,),
     "uuid": (lambda arrow: str(arrow) == "extension<arrow.uuid>",),
-    "bytes": (pa.types.is_binary, pa.types.is_large_binary),
+    "bytes": (pa.types.is_binary, pa.types.is_large_binary, pa.types.is_binary_view),
     "list": (pa.types.is_list, pa.types.is_large_list, pa.types.is_fixed_size_list),
     "map": (pa.types.is_map,),
 }

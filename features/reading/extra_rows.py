@@ -79,8 +79,9 @@ _MIN_SIGNIFICANT_DIGITS = 4
 
 @dataclass(frozen=True, slots=True)
 class ExtraRow:
-    """A row that appears not to be data. ``is_kept`` means it is loaded anyway.
+    """A row that appears not to be data. ``is_kept`` means that it is not skipped.
 
+    ``is_proven`` marks a kept total that adds up: loading it would count values twice.
     ``place`` is a location such as ``row 7``, and ``text`` is the row's first cell.
     """
 
@@ -88,15 +89,26 @@ class ExtraRow:
     kind: str
     text: str
     is_kept: bool = False
+    is_proven: bool = False
 
 
 def describe_extra_rows(file: str, rows: Sequence[ExtraRow]) -> Iterator[Finding]:
     """Yields one message per kind of skipped or suspicious row."""
-    for (kind, is_kept), count in Counter((row.kind, row.is_kept) for row in rows).items():
-        first_row = next(row for row in rows if (row.kind, row.is_kept) == (kind, is_kept))
-        suffix = f", and {count - 1:,} more like it" if count > 1 else ""
-        if is_kept:
-            label = f" ({first_row.text[:60]!r})" if first_row.text else ""
+    groups: dict[tuple[str, bool, bool], list[ExtraRow]] = {}
+    for row in rows:
+        groups.setdefault((row.kind, row.is_kept, row.is_proven), []).append(row)
+    for (kind, is_kept, is_proven), (first_row, *others) in groups.items():
+        suffix = f", and {len(others):,} more like it" if others else ""
+        label = f" ({first_row.text[:60]!r})" if first_row.text else ""
+        if is_proven:
+            yield Finding(
+                "non-data-rows",
+                f"{file}: {first_row.place} is a total of other rows{label}{suffix}",
+                "Remove the totals, or their values count twice.",
+                subject=file,
+                severity="error",
+            )
+        elif is_kept:
             yield Finding(
                 "non-data-rows",
                 f"{file}: kept {first_row.place}, which looks like "
@@ -158,7 +170,7 @@ def find_extra_rows(
     skipped_rows = [index for index, row in rows_by_index.items() if not row.is_kept]
     for row, label in classifier.subtotal_labels(skipped_rows).items():
         rows_by_index.setdefault(
-            row, ExtraRow(f"row {first_row + row}", TOTALS_ROW, label, is_kept=True)
+            row, ExtraRow(f"row {first_row + row}", TOTALS_ROW, label, is_kept=True, is_proven=True)
         )
     return dict(sorted(rows_by_index.items()))
 

@@ -26,7 +26,9 @@ from tondo.features.reading.json_text import (
 )
 from tondo.features.reading.names import normalize_name
 from tondo.features.reading.piece import FileBatch, FileReader
+from tondo.features.reading.unnamed import holds_data, is_unnamed, name_columns
 from tondo.features.values.dtypes import DType
+from tondo.features.values.frozen import FrozenMap
 
 _PIECE_ROWS = 50_000
 _BATCH_LINES = 1_000
@@ -35,6 +37,7 @@ _CHARACTERS = 1 << 20
 _MAX_OBJECT_CHARS = 32 << 20
 """The size limit for one object of an array, in characters."""
 _ITEM_SEPARATOR = re.compile(r"[\s,]+")
+_ROW_LABEL_PATTERN = re.compile(r"-?\d+|\d{4}-\d\d-\d\d.*")
 _JSON_FORMAT_HINT = "Use one JSON object per line, or an array of objects."
 NumberedRows = Iterator[tuple[int, dict[str, Any]]]
 KeyCheck = Callable[[str, Sequence[str]], None]
@@ -62,7 +65,7 @@ class JsonRows(FileReader):
         document_rows = None if single_object is None else extract_rows(single_object, columns)
         rows = _iter_objects(file, encoding, document_rows, lambda position, keys: None)
         sample = [row for _, row in itertools.islice(rows, _PIECE_ROWS)]
-        top_level_names = dict.fromkeys(name for row in sample for name in row)
+        top_level_names = [*dict.fromkeys(name for row in sample for name in row)]
         names = dict.fromkeys(name for row in sample for name in field_paths(row, columns))
         has_objects = any(
             isinstance(get_nested_value(r, n), dict) for r in sample[:_BATCH_LINES] for n in columns
@@ -71,10 +74,18 @@ class JsonRows(FileReader):
         reads_every_key = has_objects or (
             document_rows is not None and document_rows != [single_object]
         )
+
+        def has_data(position: int) -> bool:
+            key = top_level_names[position]
+            return holds_data((row.get(key) for row in sample), may_number_rows=True)
+
+        top = name_columns(top_level_names, columns, has_data)
+        renamed = {old: new for old, new in zip(top_level_names, top, strict=True) if old != new}
         return cls(
             file,
-            list(top_level_names),
-            list(names),
+            top,
+            [renamed.get(name, name) for name in names],
+            stored_names=FrozenMap({new: old for old, new in renamed.items()}),
             encoding=encoding,
             document=document_rows,
             repeated=duplicate_keys,
@@ -97,7 +108,8 @@ class JsonRows(FileReader):
 
         reject_duplicates("", self.repeated)
         rows = _iter_objects(self.file, self.encoding, self.document, reject_duplicates)
-        seen_fields = {*self.top, *names, *(name.partition(".")[0] for name in names)}
+        seen_fields = {*self.top, *self.stored_names.values(), *names}
+        seen_fields.update(name.partition(".")[0] for name in names)
         while batch := list(itertools.islice(rows, _PIECE_ROWS)):
             objects = [row for _, row in batch]
             columns = {name: column_values(objects, name) for name in names}
@@ -281,15 +293,16 @@ def extract_rows(document: _Row, columns: Collection[str]) -> Sequence[_Row]:
 
     ``columns`` lists the expected columns, if known.
     """
-    if (frame := _read_split_layout(document)) is not None:
+    if (frame := _read_split_layout(document, columns)) is not None:
         return frame
-    column_names = {normalize_name(name) for name in columns}
+    column_names = {normalize_name(name) for name in columns if not is_unnamed(name)}
     cells = list(document.values())
     if cells and all(isinstance(cell, dict) and cell.keys() == cells[0].keys() for cell in cells):
         if _are_row_labels(cells[0], column_names) and not _are_row_labels(document, column_names):
-            return [{name: document[name][row] for name in document} for row in cells[0]]
+            rows = [{name: document[name][row] for name in document} for row in cells[0]]
+            return _with_labels(rows, [*cells[0]], columns)
         if _are_row_labels(document, column_names) and not _are_row_labels(cells[0], column_names):
-            return cells
+            return _with_labels(cells, [*document], columns)
     if column_names.isdisjoint(map(normalize_name, document)):
         tables = list(_find_tables(document))
         non_empty_tables = [table for table in tables if table]
@@ -298,21 +311,31 @@ def extract_rows(document: _Row, columns: Collection[str]) -> Sequence[_Row]:
     return [document]
 
 
-def _read_split_layout(document: _Row) -> Sequence[_Row] | None:
+def _with_labels(rows: Sequence[_Row], labels: Any, columns: Collection[str]) -> Sequence[_Row]:
+    """Adds the labels that pandas gives the rows, as a column without a name."""
+    if not isinstance(labels, list) or len(labels) != len(rows):
+        return rows
+    if not (holds_data(labels, may_number_rows=True) or any(map(is_unnamed, columns))):
+        return rows
+    return [{"": label, **row} for label, row in zip(labels, rows, strict=True)]
+
+
+def _read_split_layout(document: _Row, columns: Collection[str]) -> Sequence[_Row] | None:
     """Reads pandas' orient="split" layout. Returns None for any other layout."""
     names, rows = document.get("columns"), document.get("data")
     if not (isinstance(names, list) and isinstance(rows, list)):
         return None
     if not all(isinstance(row, list) and len(row) == len(names) for row in rows):
         return None
-    return [dict(zip(map(str, names), row, strict=True)) for row in rows]
+    objects = [dict(zip(map(str, names), row, strict=True)) for row in rows]
+    return _with_labels(objects, document.get("index"), columns)
 
 
 def _are_row_labels(names: Mapping[str, Any], column_names: Collection[str]) -> bool:
     """Checks whether the keys are row labels rather than column names."""
     if column_names:
         return not any(normalize_name(name) in column_names for name in names)
-    return all(name.isdigit() for name in names)
+    return all(map(_ROW_LABEL_PATTERN.fullmatch, names))
 
 
 def _find_tables(value: Any) -> Iterator[Sequence[_Row]]:

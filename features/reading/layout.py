@@ -5,12 +5,13 @@ from __future__ import annotations
 import csv
 import io
 import itertools
+import operator
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import lru_cache, partial
 
 import numpy as np
 import pyarrow as pa
@@ -21,6 +22,7 @@ from tondo.features.reading.extra_rows import ExtraRow, Mask, describe_extra_row
 from tondo.features.reading.names import normalize_name
 from tondo.features.reading.numbers import infer_decimal_separator
 from tondo.features.reading.piece import FileBatch, FileReader
+from tondo.features.reading.unnamed import holds_data, name_columns
 from tondo.features.values.dtypes import DType
 
 _SEPARATORS = ",;\t|"
@@ -38,6 +40,8 @@ class TextLayout:
     """The detected dialect and header position of a delimited text file.
 
     Attributes:
+        header: The cells of the header, some of which may be empty.
+        names: The names of the columns.
         lines: The number of lines up to and including the header.
         spaced: Whether separators are followed by spaces.
         has_blank: Whether the file contains whitespace-only lines.
@@ -46,6 +50,7 @@ class TextLayout:
     """
 
     separator: str
+    header: tuple[str, ...]
     names: tuple[str, ...]
     lines: int
     spaced: bool
@@ -72,8 +77,9 @@ class TextTableReader(FileReader):
         ``skipped_rows`` lists the lines that the parser already skipped, which are included in the
         batch's warnings.
         """
-        values = {name: columns[self.names.index(name)] for name in names}
-        non_data_rows = find_extra_rows(self.names, columns, first_row, self.layout.decimal)
+        columns_by_name = dict(zip(self.names[::-1], columns[::-1], strict=True))
+        values = {name: columns_by_name[name] for name in names}
+        non_data_rows = find_extra_rows(self.layout.header, columns, first_row, self.layout.decimal)
         remarks = tuple(
             describe_extra_rows(self.file.name, [*non_data_rows.values(), *skipped_rows])
         )
@@ -135,6 +141,8 @@ def detect_layout(
         for index, score in enumerate(_score_headers(sample[:_MAX_HEADER_ROWS], declared_names))
     }
     separator, header_index = max(scores, key=scores.__getitem__)
+    if not scores[separator, header_index][0]:
+        header_index = _header_above(rows[separator], header_index)
     (header_lines, names), data_rows = (
         rows[separator][header_index],
         rows[separator][header_index + 1 :],
@@ -143,16 +151,44 @@ def detect_layout(
     has_leading_spaces = all(
         cell.startswith(" ") for row in (names, *cells) for cell in row[1:] if cell
     )
-    decimal_mark = decimal or detect_decimal(names, cells, columns, separator)
+    header = tuple(name.strip() for name in names)
+    full_names = name_columns(header, columns, partial(_has_data, cells))
+    decimal_mark = decimal or detect_decimal(full_names, cells, columns, separator)
     return TextLayout(
         separator,
-        tuple(name.strip() for name in names),
+        header,
+        full_names,
         header_lines,
         spaced=has_leading_spaces and len(names) > 1,
         has_blank=_BLANK_LINE.search(text) is not None,
         escaped=re.search(rf'\\"(?=[^"{separator}\r\n])', text) is not None,
         decimal=decimal_mark,
     )
+
+
+def _header_above(rows: Sequence[NumberedRow], index: int) -> int:
+    """Moves up from a row of data, which has more cells than a header with unnamed columns."""
+    shape, *shapes_below = ([*map(_shape, cells)] for _, cells in rows[index : index + 4])
+    if any(shape) and shape in shapes_below:
+        for above in reversed(range(index)):
+            if not any(map(_shape, cells := rows[above][1])):
+                names = [*itertools.dropwhile(operator.not_, cells)]
+                has_names = any(cells[1:]) and sum(map(bool, names)) >= len(names) / 2
+                return above if has_names and len(cells) == len(shape) else index
+    return index
+
+
+def _shape(cell: str) -> str:
+    """Returns the form of a number or time, such as 0.0 or 0-0-0, or "" for other text."""
+    return re.sub(r"\d+", "0", cell.lstrip("-")) if re.match(r"-?\d", cell) else ""
+
+
+def _has_data(rows: Sequence[Sequence[str]], position: int) -> bool:
+    cells = [row[position].strip() for row in rows if position < len(row)]
+    # Notes beside a table are no column, and a sheet's table need not start in column A.
+    is_filled = sum(map(bool, cells)) > sum(map(any, rows)) / 2
+    is_first = not any(any(row[:position]) for row in rows)
+    return is_filled and holds_data(cells, may_number_rows=is_first)
 
 
 def detect_decimal(

@@ -282,7 +282,7 @@ def _check_values(column: ColumnContext, strings: pa.Array, is_valid: pa.Array, 
 HINTS_BY_DTYPE = {
     "bool": "Use true or false, or leave the field empty for null.",
     "float": "Use a number such as 1.5 or NaN, or leave the field empty for null.",
-    "int": "Write a whole number below 2^63; leave the field empty for null.",
+    "int": "Write a whole number below 2^63, or declare larger ids as str. An empty field is null.",
     "str": "Put the value in quotes.",
     "time": "Use ISO 8601 with a time zone, such as 2013-01-01T10:00:00Z.",
 }

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import pyarrow as pa
 
 from tondo.features.findings import Finding
 from tondo.features.reading.files import DataFile
+from tondo.features.values.frozen import FrozenMap
 
 BATCH_ROWS = 500_000
 
@@ -62,6 +63,7 @@ class FileReader(ABC):
         top: The top-level column names.
         schema: The types of the flattened and top-level columns, or None for text and JSON.
         rows: The row count, or 0 if the file does not record it.
+        stored_names: The file's own spelling of the names given to columns without one.
     """
 
     file: DataFile
@@ -69,6 +71,7 @@ class FileReader(ABC):
     names: Sequence[str]
     schema: pa.Schema | None = None
     rows: int = 0
+    stored_names: Mapping[str, str] = field(default=FrozenMap(), kw_only=True)
 
     @abstractmethod
     def read_batches(

@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 
 from tondo.features.errors import BadInput
 from tondo.features.reading.arrow_files import ArrowRows, ParquetRows
-from tondo.features.reading.casts import cast_column
+from tondo.features.reading.casts import arrow_type_kind, cast_column
 from tondo.features.reading.column import ColumnContext, ConversionWarnings
 from tondo.features.reading.delimited import DelimitedRows
 from tondo.features.reading.files import DataFile, wrap_read_errors
@@ -27,7 +27,8 @@ from tondo.features.reading.type_inference import (
     cast_to_inferred_type,
     to_logical_type,
 )
-from tondo.features.reading.typed_totals import total_row_warnings
+from tondo.features.reading.typed_totals import total_row_findings
+from tondo.features.reading.unnamed import name_columns
 from tondo.features.reading.workbook import SheetRows
 from tondo.features.values.dtypes import DType, from_arrow, to_arrow
 from tondo.features.values.frozen import FrozenMap
@@ -49,7 +50,30 @@ def open_file(file: DataFile, format: Format, columns: Mapping[str, DType]) -> F
     """
     with wrap_read_errors(file):
         reader: FileReader = _READERS_BY_KIND[file.kind].open(file, format, columns)
+    return reader if reader.schema is None else _with_all_names(reader, reader.schema, columns)
+
+
+def _with_all_names(reader: FileReader, schema: pa.Schema, declared: Collection[str]) -> FileReader:
+    """Names the columns of a typed file that have no name."""
+
+    def has_data(position: int) -> bool:
+        name = reader.top[position]
+        if schema.get_field_index(name) < 0:  # several have the same empty name
+            return False
+        kind = arrow_type_kind(schema.field(name).type)
+        return kind != "null" and not (kind == "int" and (position == 0 or is_pandas_index(name)))
+
+    top = name_columns(reader.top, declared, has_data)
+    renamed = {old: new for old, new in zip(reader.top, top, strict=True) if old != new}
+    if not renamed:
         return reader
+    return replace(
+        reader,
+        top=top,
+        names=[renamed.get(name, name) for name in reader.names],
+        schema=pa.schema([each.with_name(renamed.get(each.name, each.name)) for each in schema]),
+        stored_names=FrozenMap({new: old for old, new in renamed.items()}),
+    )
 
 
 def read_file_batches(
@@ -57,13 +81,15 @@ def read_file_batches(
 ) -> Iterator[FileBatch]:
     """Yields the named columns of an open file in batches. Raises BadInput if it is corrupt."""
     with wrap_read_errors(reader.file):
-        for batch in reader.read_batches(names, groups):
+        stored_names = {name: reader.stored_names.get(name, name) for name in names}
+        for batch in reader.read_batches([*stored_names.values()], groups):
             remarks = (
                 ()
                 if isinstance(reader, TextTableReader)
-                else total_row_warnings(reader.file.name, batch)
+                else total_row_findings(reader.file.name, batch)
             )
-            yield replace(batch, remarks=(*batch.remarks, *remarks))
+            columns = {name: batch.columns[stored] for name, stored in stored_names.items()}
+            yield replace(batch, columns=columns, remarks=(*batch.remarks, *remarks))
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,7 @@ from tondo.features.reading.compact_times import parse_compact_times
 from tondo.features.reading.format import DATE_ORDERS, MONTH_DATES, SERIAL_DATES, TICKS_PER_SECOND
 from tondo.features.reading.numbers import HINTS_BY_DTYPE, clean_strings, strict_cast
 from tondo.features.reading.spelled_dates import CENTURY_PIVOT, format_compact_date, normalize_date
-from tondo.features.reading.utc_offsets import check_utc_offsets
+from tondo.features.reading.utc_offsets import check_offsets_match_zone, find_doubtful_offsets
 from tondo.features.values.dtypes import SCALAR_TYPES, as_dtype
 
 TimestampParts = dict[str, pa.Array]
@@ -69,7 +69,14 @@ _MIN_UNIX_SECONDS, _MAX_UNIX_SECONDS = 100_000_000, 4_200_000_000
 
 def times_from_text(column: ColumnContext, strings: pa.Array) -> pa.Array:
     """Parses timestamps from ISO 8601, localized date or numeric strings."""
-    check_utc_offsets(column, strings)
+    is_doubtful = find_doubtful_offsets(column, strings)
+    times = _parse_text(column, strings)
+    if is_doubtful is not None:
+        check_offsets_match_zone(column, strings, times, is_doubtful)
+    return times
+
+
+def _parse_text(column: ColumnContext, strings: pa.Array) -> pa.Array:
     if (instants := strict_cast(strings, UTC)) is not None:
         return instants
     normalized_strings = clean_strings(strings)

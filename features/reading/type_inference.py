@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.findings import Finding
-from tondo.features.reading.casts import arrow_type_kind
+from tondo.features.reading.casts import arrow_type_kind, large_ids
 from tondo.features.reading.column import AmbiguousValue, BadColumn, ColumnContext
 from tondo.features.reading.numbers import (
     NULL_MARKERS,
@@ -20,6 +20,7 @@ from tondo.features.reading.numbers import (
 )
 from tondo.features.reading.times import UTC, is_outside_calendar, times_from_text
 from tondo.features.values.dtypes import SCALAR_TYPES, DType
+from tondo.features.values.integers import INT_MAX
 
 _CODE_PREFIX_PATTERN = r"^\s*(?:[+-]?0\d|\+|-?\d{2,}[eE]\+?\d)"
 """Text that parses as a number but would lose characters, such as 007, +44 or the id 12E5.
@@ -159,6 +160,15 @@ def to_logical_type(arrow_type: pa.DataType) -> tuple[DType | None, str]:
     return _DTYPE_BY_KIND.get(kind), "it has no values" if kind == "null" else f"it is {arrow_type}"
 
 
+def infer_logical_type(values: pa.Array | pa.ChunkedArray) -> tuple[DType | None, str]:
+    """Is ``to_logical_type``, but finds that ids beyond int64 and binary text are ``str``."""
+    is_large = values.type == pa.uint64() and (pc.max(values).as_py() or 0) > INT_MAX
+    is_binary = arrow_type_kind(values.type) == "bytes"
+    if is_large or (is_binary and strict_cast(values, pa.string()) is not None):
+        return "str", ""
+    return to_logical_type(values.type)
+
+
 def is_naive_time_type(arrow_type: pa.DataType) -> bool:
     """Checks whether the type is a date or a naive timestamp."""
     return arrow_type_kind(arrow_type) in ("day", "local time")
@@ -172,7 +182,7 @@ def suggested_type(column: ColumnContext, values: Any) -> tuple[DType | None, st
     if isinstance(values, list):
         values = _to_array(column, values)
     if arrow_type_kind(values.type) != "text":
-        return to_logical_type(values.type)
+        return infer_logical_type(values)
     strings = values.cast(pa.string())
     inference = TypeInference()
     inference.update(column, strings)
@@ -200,6 +210,8 @@ def _to_array(column: ColumnContext, values: list[Any]) -> pa.Array:
     try:
         return pa.array(values)
     except OverflowError:
+        if (ids := large_ids(values)) is not None:
+            return ids
         raise column.column_error(
             " contains integers that exceed 64 bits", "Store them as strings."
         ) from None

@@ -1,6 +1,7 @@
-"""Warns about total rows in Parquet, Arrow and JSON, such as pandas margins or SQL ROLLUP.
+"""Finds total rows in Parquet, Arrow and JSON, such as pandas margins or SQL ROLLUP.
 
-These files are machine-generated, so no rows are skipped. Only requested columns are inspected.
+No rows are skipped: only the requested columns are inspected, so two readings of a file would
+differ. A total that adds up is a proof instead, which stops a load.
 """
 
 from __future__ import annotations
@@ -25,10 +26,12 @@ _MAX_CANDIDATES = 8
 """If more rows than this tie for the most missing values, gaps are considered normal."""
 _MIN_TERMS = 3
 """The minimum number of terms in a total. Fewer could match by chance."""
+_PROVING_TERMS = 10
+"""From this many terms, a matching sum needs no label to be a proof."""
 
 
-def total_row_warnings(file: str, batch: FileBatch) -> tuple[Finding, ...]:
-    """Returns a warning if some rows in a batch look like totals."""
+def total_row_findings(file: str, batch: FileBatch) -> tuple[Finding, ...]:
+    """Returns a finding if some rows in a batch look like totals."""
     if batch.rows <= _MIN_TERMS or len(batch.columns) < 2:
         return ()
     columns = [_to_array(values) for values in batch.columns.values()]
@@ -37,17 +40,22 @@ def total_row_warnings(file: str, batch: FileBatch) -> tuple[Finding, ...]:
     ]
     if not number_columns:
         return ()
-    rows = (
-        _find_total_rows(columns, number_columns)
-        or _find_subtotals(columns, number_columns)
-        or _find_margin_row(columns)
-    )
+    sum_rows = _find_total_rows(columns, number_columns)
+    subtotal_rows = [] if sum_rows else _find_subtotals(columns, number_columns)
+    rows = sum_rows or subtotal_rows or _find_margin_row(columns)
     if not rows:
         return ()
     cells = (column[rows[0]].as_py() for column in columns if column.type == pa.string())
     label = next((cell for cell in cells if cell in TOTAL_LABELS), "")
+    if sum_rows:
+        keys = [column for column in columns if arrow_type_kind(column.type) not in _NUMERIC_KINDS]
+        has_no_key = bool(keys) and all(_missing_key_mask(column)[rows[0]] for column in keys)
+        is_proven = bool(label) or has_no_key or _has_many_terms(number_columns, rows)
+    else:
+        is_proven = bool(subtotal_rows) or any(map(_ends_with_mean, number_columns))
     total_rows = [
-        ExtraRow(f"row {batch.first_row + row}", TOTALS_ROW, label, is_kept=True) for row in rows
+        ExtraRow(f"row {batch.first_row + n}", TOTALS_ROW, label, is_kept=True, is_proven=is_proven)
+        for n in rows
     ]
     return tuple(describe_extra_rows(file, total_rows))
 
@@ -103,20 +111,31 @@ def _missing_key_mask(column: pa.Array) -> Mask:
     return np.asarray(is_missing.to_numpy(zero_copy_only=False))
 
 
-def _is_sum(column: pa.Array, row: int, is_term: Mask) -> bool:
+def _is_sum(column: pa.Array, row: int, is_term: Mask, min_terms: int = _MIN_TERMS) -> bool:
     numbers = _to_floats(column)
     terms = numbers[is_term & np.isfinite(numbers) & (numbers != 0)]
-    if len(terms) < _MIN_TERMS or not abs(numbers[row]) > np.abs(terms).max():
+    if len(terms) < min_terms or not abs(numbers[row]) > np.abs(terms).max():
         return False
     with np.errstate(over="ignore", invalid="ignore"):
         return math.isclose(numbers[row], terms.sum(), rel_tol=1e-6)
 
 
+def _has_many_terms(number_columns: Sequence[pa.Array], total_rows: Sequence[int]) -> bool:
+    is_term = np.isin(np.arange(len(number_columns[0])), total_rows, invert=True)
+    return any(_is_sum(each, total_rows[0], is_term, _PROVING_TERMS) for each in number_columns)
+
+
+def _ends_with_mean(column: pa.Array) -> bool:
+    numbers = _to_floats(column)
+    with np.errstate(over="ignore", invalid="ignore"):
+        return bool(np.ptp(numbers)) and math.isclose(numbers[-1], numbers[:-1].mean())
+
+
 def _find_margin_row(columns: Sequence[pa.Array]) -> list[int]:
     """Returns the last row's index if it looks like a pivot table margin, else [].
 
-    Only the label is checked. Margins are means by default, and cannot be recomputed from the other
-    rows.
+    Only the label is checked. Margins are means by default, which only follow from the other rows
+    if their groups are equally large.
     """
     string_columns = [
         column for column in columns if column.type == pa.string() and column[-1].as_py()

@@ -14,6 +14,8 @@ _TEXT_DATE_PATTERN = r"^\s*(?P<first>\d\d?)[-./](?P<second>\d\d?)[-./](?:\d\d){1
 _MAX_MONTH = 12
 _MIN_FRACTION = 0.9
 """The fraction of cells that must fit the pattern, since some may be edited by hand."""
+_PROVING_DATES = 5
+"""So many different dates would rarely all be in the first twelve days of their months."""
 
 
 def swapped_date_warnings(file: str, name: str, strings: pa.Array) -> Iterator[Finding]:
@@ -43,6 +45,7 @@ def swapped_date_warnings(file: str, name: str, strings: pa.Array) -> Iterator[F
             "the spreadsheet assumed the wrong date order",
             "Use the original export, or reimport it with the correct date order",
             subject=name,
+            severity="error" if len(set(ambiguous_dates)) >= _PROVING_DATES else "warning",
         )
 
 

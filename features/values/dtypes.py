@@ -20,6 +20,7 @@ SCALAR_TYPES: dict[str, pa.DataType] = {
     "str": pa.string(),
     "time": pa.timestamp("us", tz="UTC"),
 }
+LARGE_ID_HINT = "For ids of 2^63 or more, declare the column and its entity as str."
 _PYTHON_DTYPES: dict[Any, DType] = {
     bool: "bool",
     float: "float",
@@ -104,13 +105,14 @@ def _timestamp_dtype(arrow_type: pa.TimestampType) -> DType:
 def as_dtype(array: pa.Array | pa.ChunkedArray, dtype: DType) -> pa.Array:
     """Casts an array to the Arrow type for ``dtype``, rounding nanoseconds down to µs.
 
+    Unsigned 64-bit integers, which hashed ids are, can be ``str``: ``int`` holds only half of them.
     Raises BadInput if the array has another logical type, or integers beyond 64 bits.
     """
     if isinstance(array, pa.ChunkedArray):
         array = array.chunk(0) if array.num_chunks == 1 else array.combine_chunks()
     if array.type == to_arrow(dtype):
         return array
-    if from_arrow(array.type) != dtype:
+    if from_arrow(array.type) != dtype and (array.type, dtype) != (pa.uint64(), "str"):
         raise BadInput(
             f"expected type {dtype}, got {array.type}",
             "Cast the column; values are never cast silently.",
@@ -120,7 +122,8 @@ def as_dtype(array: pa.Array | pa.ChunkedArray, dtype: DType) -> pa.Array:
     try:
         return array.cast(to_arrow(dtype))
     except pa.ArrowInvalid as error:
-        raise BadInput(f"cannot convert values to {dtype}: {error}", "Cast the column.") from None
+        hint = LARGE_ID_HINT if array.type == pa.uint64() else "Cast the column."
+        raise BadInput(f"cannot convert values to {dtype}: {error}", hint) from None
 
 
 def as_list(array: pa.Array | pa.ChunkedArray) -> list[Any]:

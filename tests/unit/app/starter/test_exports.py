@@ -79,4 +79,4 @@ def test_init_names_a_total_in_parquet(tmp_path: Path) -> None:
     total = {"booking_id": "All", "price": sum(row["price"] for row in rows)}
     pq.write_table(pa.Table.from_pylist([*rows, total]), tmp_path / "bookings.parquet")
     output = draft(tmp_path / "project", tmp_path / "bookings.parquet")
-    assert "kept row 241, which looks like a total ('All')" in output
+    assert "row 241 is a total of other rows ('All')" in output

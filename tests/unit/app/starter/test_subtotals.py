@@ -31,4 +31,4 @@ def test_subtotals_are_reported_in_any_order(
     path = tmp_path / f"sales.{kind}"
     getattr(pd.concat([rows, totals]).sort_values(order), f"to_{kind}")(path, index=False)
     said = "\n".join(draft_project(tmp_path / "p", "p", [path], "y", format=Format()))
-    assert (f"looks like a total ('{label}'), and 79 more" in said) == (how == "sum")
+    assert (f"is a total of other rows ('{label}'), and 79 more" in said) == (how == "sum")

@@ -5,6 +5,7 @@ import json
 import pyarrow as pa
 import pytest
 
+from tondo.features.errors import BadInput
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import BadColumn, ColumnContext
 
@@ -45,9 +46,11 @@ def test_a_text_is_not_a_list_of_its_letters():
     assert convert([["a"], "abc"], "list<str>") == 1
 
 
-@pytest.mark.parametrize("dtype", ["int", "time"])
-def test_large_numbers_in_float32_get_a_remark(dtype):
+def test_large_numbers_in_float32_are_errors():
     """Neighbouring ids become one, and times move by up to a minute."""
-    column = ColumnContext("a.parquet", "x")
-    cast_column(column, pa.array([1_740_000_001.0], pa.float32()), dtype)
-    assert "float32, which rounds" in column.remarks.messages()[0]
+    column, numbers = ColumnContext("a.parquet", "x"), pa.array([1_740_000_001.0], pa.float32())
+    with pytest.raises(BadInput, match="too large to be an exact integer in a 32-bit float"):
+        cast_column(column, numbers, "int")
+    cast_column(column, numbers, "time")
+    (finding,) = column.remarks.messages()
+    assert (finding.severity, "float32, which rounds" in finding) == ("error", True)

@@ -48,18 +48,39 @@ def sales(seed: int) -> pd.DataFrame:
 
 @pytest.mark.parametrize("name", ["a.parquet", "a.json"])
 @pytest.mark.parametrize("seed", range(3))
-def test_totals_in_typed_files_are_kept_and_named(tmp_path: Path, name: str, seed: int) -> None:
+def test_totals_in_typed_files_are_proven(tmp_path: Path, name: str, seed: int) -> None:
     """Those of ROLLUP in any order, and margins that are sums or means."""
     frame, path = sales(seed), tmp_path / name
     subtotals = frame.groupby("shop", as_index=False)["fee"].sum()
     rollup = pd.concat([frame, subtotals, pd.DataFrame({"fee": [frame["fee"].sum()]})])
     rollup = rollup.sample(frac=1, random_state=seed)
     row = rollup["shop"].isna().argmax() + 1
-    expected = f"kept row {row}, which looks like a total, and 5 more"
+    expected = f"row {row} is a total of other rows, and 5 more"
     assert expected in remarks_on(rollup, path)
     for function in ("sum", "mean"):
         pivot = frame.pivot_table("fee", "shop", aggfunc=function, margins=True).reset_index()
-        assert "kept row 6, which looks like a total ('All')" in remarks_on(pivot, path)
+        assert "row 6 is a total of other rows ('All')" in remarks_on(pivot, path)
+
+
+@pytest.mark.parametrize(
+    ("shops", "notes", "fees", "severity"),
+    [
+        ([*"abc", "All"], [*"xyz", None], [1, 2, 4, 7], "error"),
+        ([*"abc", None], [*"xyz", None], [1, 2, 4, 7], "error"),
+        ([*"abcd"], [*"xyz", None], [1, 2, 4, 7], "warning"),
+        ([*"abcdefghijk"], [*"qrstuvwxyz", None], [*range(1, 11), 55], "error"),
+        ([*"abc", "All"], [*"xyz", None], [1, 2, 4, 3], "warning"),
+    ],
+)
+def test_a_total_that_may_be_a_coincidence_is_only_a_warning(
+    tmp_path: Path, shops: list[Any], notes: list[Any], fees: list[int], severity: str
+) -> None:
+    """An error stops the load."""
+    pd.DataFrame({"shop": shops, "note": notes, "fee": fees}).to_parquet(tmp_path / "a.parquet")
+    schema = {"shop": "str", "note": "str", "fee": "float"}
+    file = TypedRows.from_file(data_file(tmp_path / "a.parquet"), schema, Format())
+    assert sum(map(len, file.tables())) == len(shops)
+    assert [finding.severity for finding in file.remarks.messages()] == [severity]
 
 
 @pytest.mark.parametrize("name", ["a.parquet", "a.json"])

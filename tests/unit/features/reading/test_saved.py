@@ -101,13 +101,13 @@ def test_a_row_that_only_resembles_totals_or_a_note_is_data(
     assert (len(rows), remarks) == (len(lines) - 1, "")
 
 
-def test_a_category_that_sums_the_others_is_loaded_with_a_remark(tmp_path: Path) -> None:
+def test_a_category_that_sums_the_others_is_kept_and_reported(tmp_path: Path) -> None:
     """It may be wanted, but a sum over the table would count everything twice."""
     lines = [f"{y},{s}" for y in range(2000, 2005) for s in ("f,2", "m,3", "Total,5")]
     schema = dict.fromkeys(["year", "sex", "n"], "str")
     rows, remarks = read(tmp_path, ["year,sex,n", *lines], schema)
     assert len(rows) == len(lines)
-    assert "kept row 3, which looks like a total ('Total'), and 4 more" in remarks
+    assert "row 3 is a total of other rows ('Total'), and 4 more" in remarks
 
 
 @pytest.mark.parametrize("end", ["s12,Bergen,2024-05\n", "s12\n", "The rest of a te"])

@@ -69,7 +69,7 @@ def test_a_value_with_one_meaning_is_converted(values: Any, dtype: str, expected
     [
         (pa.array([7]), "str", "'x' has type int64, but the source declares str"),
         (pa.array([1.5]), "int", "row 1: 1.5 is not int"),
-        (pa.array([1e17]), "int", "is not int"),
+        (pa.array([1e17]), "int", "too large to be an exact integer"),
         (pa.array([Decimal("19.5")]), "int", "'19.5' is not int"),
         (pa.array([2**53 + 1]), "float", "9007199254740993 is too large for a float"),
         (pa.array([0, 2]), "bool", "2 is not bool"),
