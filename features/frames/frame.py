@@ -13,6 +13,7 @@ import pyarrow as pa
 from tondo.features.errors import BadInput, TondoError
 from tondo.features.findings.reporting import warn_once_about_nan
 from tondo.features.frames.columns import FrameColumn, read_column
+from tondo.features.frames.single_use import read_once
 from tondo.features.frames.values import is_library_instance, is_nan, python_value
 from tondo.features.reading.names import duplicate_names, is_pandas_index
 from tondo.features.system.boundary import is_from_user_code, summarize_exception
@@ -53,14 +54,14 @@ def read_frame(rows: Any) -> Frame:
         return _from_mapping({name: rows[name] for name in rows.dtype.names})
     if is_library_instance("pyarrow", rows, "Dataset", "Scanner"):
         return read_frame(_collect_lazy_rows(rows, rows.to_table))
+    if is_library_instance("ray", rows, "Dataset"):
+        return read_frame(_collect_lazy_rows(rows, lambda: _collect_blocks(rows)))
     if _is_arrow(rows) and not isinstance(rows, Sequence):
-        table = (
-            rows if isinstance(rows, pa.Table) else _collect_lazy_rows(rows, lambda: pa.table(rows))
-        )
+        table = _collect_lazy_rows(rows, lambda: read_once(rows, pa.table))
         columns = zip(table.column_names, table.columns, strict=True)
         return _from_columns([(n, c) for n, c in columns if not is_pandas_index(n)], table.num_rows)
     if isinstance(rows, Iterable) and not isinstance(rows, str | bytes):
-        return _from_rows(_to_mappings(rows))
+        return _from_rows(read_once(rows, _to_mappings))
     raise BadInput(f"cannot read rows of type {type(rows).__name__} as a table", _TABLE_HINT)
 
 
@@ -73,6 +74,7 @@ def is_table(rows: Any) -> bool:
         or is_library_instance("pandas", rows, "DataFrame", "Series")
         or is_library_instance("polars", rows, "LazyFrame")
         or is_library_instance("pyarrow", rows, "Dataset", "Scanner")
+        or is_library_instance("ray", rows, "Dataset")
         or (isinstance(rows, np.ndarray) and bool(rows.dtype.names))
     )
 
@@ -92,7 +94,7 @@ def read_rows(rows: Any, required_columns: Collection[str] | None = None) -> lis
     if isinstance(rows, Iterable) and not (
         is_table(rows) or isinstance(rows, Mapping | str | bytes)
     ):
-        return [python_value(row) for row in _to_mappings(rows)]
+        return [python_value(row) for row in read_once(rows, _to_mappings)]
     frame = read_frame(rows)
     columns = {}
     for column in frame.columns:
@@ -138,6 +140,12 @@ def _floor_to_micros(values: Any) -> Any:
 
 def _is_arrow(rows: Any) -> bool:
     return hasattr(rows, "__arrow_c_stream__") or hasattr(rows, "__arrow_c_array__")
+
+
+def _collect_blocks(dataset: Any) -> pa.Table:
+    """Returns a Ray dataset's rows. Each block has its own types, such as null for no values."""
+    blocks = [*dataset.iter_batches(batch_format="pyarrow", batch_size=None)]
+    return pa.concat_tables(blocks or [pa.table({})], promote_options="permissive")
 
 
 def _collect_lazy_rows(rows: Any, evaluate: Any) -> Any:
@@ -262,7 +270,8 @@ def _from_mapping(columns: Mapping[Any, Any]) -> Frame:
             message = f"column {name!r} must be a list of values, got {type(values).__name__}"
             raise BadInput(message, "Pass a list of values for each column, in row order.")
     sized_columns = {
-        n: v if hasattr(v, "__len__") else list(v) for n, v in _align_series(columns).items()
+        name: values if hasattr(values, "__len__") else read_once(values, list)
+        for name, values in _align_series(columns).items()
     }
     first_name = next(iter(sized_columns), None)
     for name, values in sized_columns.items():
