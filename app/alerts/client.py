@@ -8,6 +8,7 @@ from tondo.app.client.arguments import DurationLike, format_duration_arg
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
 from tondo.app.client.lazy_operations import lazy_operations
+from tondo.app.client.objects import object_address
 
 if TYPE_CHECKING:
     from tondo.app.alerts import operations
@@ -15,6 +16,8 @@ if TYPE_CHECKING:
         ListedAlert,
         SilencedResource,
     )
+    from tondo.features.definitions.views import Definition
+    from tondo.training.canvas import CanvasModel
 else:
     operations = lazy_operations("tondo.app.alerts.operations")
 
@@ -26,7 +29,9 @@ class AlertMethods(OperationClient):
         """Returns the alerts from the last 30 days, newest first."""
         return Listing(self._run_operation(operations.alerts))
 
-    def silence(self, resource: str, length: DurationLike, reason: str = "") -> SilencedResource:
+    def silence(
+        self, resource: str | Definition | CanvasModel, length: DurationLike, reason: str = ""
+    ) -> SilencedResource:
         """Silences a resource's alerts temporarily.
 
         Args:
@@ -34,6 +39,7 @@ class AlertMethods(OperationClient):
             length: How long to silence it, such as ``2h``. Pass ``0s`` to remove the silence.
             reason: The reason, recorded in the audit log.
         """
+        resource = object_address(resource)
         request = {"resource": resource, "for": format_duration_arg(length), "reason": reason}
         return as_result(self._run_operation(operations.silence, request=request))
 

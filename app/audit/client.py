@@ -9,10 +9,13 @@ from tondo.app.client.arguments import DurationLike, format_since_arg
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing
 from tondo.app.client.lazy_operations import lazy_operations
+from tondo.app.client.objects import object_address
 
 if TYPE_CHECKING:
     from tondo.app.audit import operations
     from tondo.app.audit.results import AuditLogEntry, AuditLogVerification
+    from tondo.features.definitions.views import Definition
+    from tondo.training.canvas import CanvasModel
 else:
     operations = lazy_operations("tondo.app.audit.operations")
 
@@ -21,7 +24,10 @@ class AuditMethods(OperationClient):
     """Audit log methods shared by ``Store`` and ``Remote``."""
 
     def audit(
-        self, of: str = "", actor: str = "", since: datetime | DurationLike = ""
+        self,
+        of: str | Definition | CanvasModel = "",
+        actor: str = "",
+        since: datetime | DurationLike = "",
     ) -> Listing[AuditLogEntry]:
         """Lists changes to resources and model versions, oldest first.
 
@@ -31,12 +37,16 @@ class AuditMethods(OperationClient):
             actor: Only list changes by this user.
             since: A start time, or a duration such as ``7d`` for the last week.
         """
+        of = object_address(of)
         return Listing(
             self._run_operation(operations.audit, of=of, actor=actor, since=format_since_arg(since))
         )
 
     def audit_reads(
-        self, of: str = "", actor: str = "", since: datetime | DurationLike = ""
+        self,
+        of: str | Definition | CanvasModel = "",
+        actor: str = "",
+        since: datetime | DurationLike = "",
     ) -> Listing[AuditLogEntry]:
         """Lists who joined, looked up, exported or downloaded which data, oldest first.
 
@@ -45,7 +55,7 @@ class AuditMethods(OperationClient):
             actor: Only list reads by this user.
             since: A start time, or a duration such as ``7d`` for the last week.
         """
-        start = format_since_arg(since)
+        of, start = object_address(of), format_since_arg(since)
         return Listing(self._run_operation(operations.audit_reads, of=of, actor=actor, since=start))
 
     def verify_audit(self) -> Listing[AuditLogVerification]:

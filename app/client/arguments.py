@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from math import isnan
 from os import PathLike
 from pathlib import Path
-from typing import Any, TypedDict, cast
+from typing import TYPE_CHECKING, Any, TypeAlias, TypedDict, TypeGuard, cast
 from uuid import UUID
 
 from tondo.app.errors import BadInput
@@ -20,6 +21,9 @@ from tondo.features.values.checks import duration_hint, lacks_unit
 from tondo.features.values.rows import not_a_row_error
 from tondo.features.values.timestamps import to_epoch_micros
 
+if TYPE_CHECKING:
+    from tondo.training.canvas import CanvasModel
+
 _PLAIN_TYPES = (type(None), bool, int, float, str, date, datetime, timedelta, UUID)
 
 TimestampLike = datetime | str | int
@@ -28,8 +32,8 @@ TimeRangeLike = date | str | tuple[date | TimestampLike, date | TimestampLike]
 """A time range: a day, a ``FROM/UNTIL`` string, or a (start, exclusive end) pair."""
 DurationLike = timedelta | str | int
 """A duration: a timedelta, a string such as ``7d``, or µs."""
-VersionLike = str | Mapping[str, Any]
-"""A model version: ``FAMILY[:VERSION|@ALIAS]``, or the result of the run that registered it."""
+VersionLike: TypeAlias = "str | Mapping[str, Any] | CanvasModel"
+"""A model version: ``FAMILY[:VERSION|@ALIAS]``, a run's result, or a model for its family."""
 
 
 class Written(TypedDict, total=False):
@@ -150,10 +154,21 @@ def stringify_values(values: Mapping[str, Any]) -> dict[str, str]:
     return {name: str(value) for name, value in values.items()}
 
 
+def is_model(value: object) -> TypeGuard[CanvasModel]:
+    """Whether a value is a model. This imports nothing: without its module, there are no models."""
+    module = sys.modules.get("tondo.training.canvas")
+    return module is not None and isinstance(value, module.CanvasModel)
+
+
+def family_name(model: str | CanvasModel) -> str:
+    """Returns a model's family. Names pass through."""
+    return model.family if is_model(model) else cast(str, model)
+
+
 def format_version_arg(version: VersionLike) -> str:
-    """Returns the version that a result names. Strings pass through."""
+    """Returns the version that a result names, or a model's family. Strings pass through."""
     if not isinstance(version, Mapping):
-        return version
+        return family_name(version)
     family, number = version.get("family") or version.get("model"), version.get("version")
     if isinstance(number, str):  # already a reference, as in a comparison's rows
         return number

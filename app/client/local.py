@@ -5,7 +5,7 @@ Each method mirrors a CLI command and returns the same data as its ``-o json`` o
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from tondo.app.access.roles import Identity
     from tondo.app.audit.results import WatchedChange
     from tondo.app.catalog.resources import Resource
+    from tondo.app.client.feature_arguments import FeatureSelection
     from tondo.app.installation.compose import Platform
     from tondo.app.operations.declaring import AnyOperation
     from tondo.app.runs.results import FinishedRun
@@ -91,7 +92,7 @@ class Store(Installation):
     def create_set(
         self,
         rows: Any,
-        features: str | Iterable[str],
+        features: FeatureSelection,
         **options: Any,
     ) -> TrainingSet:
         """Calls ``create_training_set``, and opens the new set for reading.
@@ -100,7 +101,7 @@ class Store(Installation):
 
         Args:
             rows: The spine, as an in-memory table or a file path.
-            features: A feature service name, or references such as ``"view:feature"``.
+            features: An applied service or views, or references such as ``"view:feature"``.
             **options: Passed to ``create_training_set``.
         """
         from tondo.app.data.service.retrieval import find_set

@@ -4,30 +4,27 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeGuard
+from typing import TYPE_CHECKING, Any, TypeGuard, cast
 
+from tondo.app.client.arguments import family_name, is_model, join_names
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import as_result
 from tondo.app.client.lazy_operations import lazy_operations
-from tondo.app.errors import Conflict, NotFound
+from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.features.findings import Finding
 
 if TYPE_CHECKING:
     from tondo.app.catalog.resources import Resource
+    from tondo.app.client.feature_arguments import FeatureSelection
     from tondo.app.projects import operations
+    from tondo.features.definitions.sources import Source
     from tondo.features.definitions.views import Definition
     from tondo.training.canvas import CanvasModel
 else:
     operations = lazy_operations("tondo.app.projects.operations")
-
-
-def is_model(value: object) -> TypeGuard[CanvasModel]:
-    """Whether a value is a model. This imports nothing: without its module, there are no models."""
-    module = sys.modules.get("tondo.training.canvas")
-    return module is not None and isinstance(value, module.CanvasModel)
 
 
 def is_definition(value: object) -> TypeGuard[Definition]:
@@ -43,6 +40,18 @@ def flatten(arguments: Sequence[Any]) -> list[Any]:
     """Flattens arguments that were passed one by one or in lists."""
     lists = (flatten(each) if isinstance(each, list | tuple) else [each] for each in arguments)
     return [item for items in lists for item in items]
+
+
+def object_name(value: str | Definition | CanvasModel) -> str:
+    """Returns the name of a definition or a model, whether or not it is applied."""
+    return value.name if is_definition(value) else family_name(value)  # type: ignore[arg-type]
+
+
+def object_address(value: str | Definition | CanvasModel) -> str:
+    """Returns an object's ``Kind/name``. Strings pass through."""
+    if is_model(value):
+        return f"ModelFamily/{value.family}"
+    return f"{type(value).__name__}/{value.name}" if is_definition(value) else cast(str, value)
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,13 +92,13 @@ class ObjectClient(OperationClient):
             return owners.pop()
         return re.sub(r"[^A-Za-z0-9_.-]+", "_", Path.cwd().name).strip("_.-") or "default"
 
-    def _applied_name(self, value: str | Definition, *, create: bool = False) -> str:
+    def _applied_name(self, value: str | Definition | CanvasModel, *, create: bool = False) -> str:
         """Returns a name as it is, or the name of a definition that equals the applied one.
 
         With ``create``, a new definition is applied first. Raises NotFound or Conflict.
         """
         if not is_definition(value):
-            return value  # type: ignore[return-value]
+            return object_name(value)
         from tondo.app.catalog.changes import CREATE, MEANING
 
         loaded = self._load_objects([value])
@@ -106,3 +115,25 @@ class ObjectClient(OperationClient):
             body["plannedAt"] = plan["position"]
             as_result(self._run_operation(operations.apply, wanted=body))
         return f"{loaded.project}/{value.name}" if loaded.project else value.name
+
+    def _applied_features(self, features: FeatureSelection) -> str:
+        """Returns a service's name or references, for features that must have been applied."""
+        is_single = isinstance(features, str) or not isinstance(features, Iterable)
+        names: list[Any] = []
+        for each in [features] if is_single else features:  # type: ignore[union-attr]
+            if type(each).__name__ == "ViewRole":
+                raise BadInput(
+                    "a role can be read here only through an applied service",
+                    "Put it into FeatureService(name, views), apply that, and pass the service.",
+                )
+            is_view = is_definition(each) and hasattr(type(each), "features")
+            name = self._applied_name(each)  # type: ignore[arg-type]
+            names.append(f"{name}:*" if is_view else name)
+        return join_names(names)
+
+    def _table_name(self, table: str | Source) -> str:
+        """Returns a name as it is, or the lake table of a source that equals the applied one."""
+        if isinstance(table, str) or not hasattr(table, "table"):
+            return table  # type: ignore[return-value]
+        project, slash, _ = self._applied_name(table).rpartition("/")
+        return f"{project}{slash}{table.table}" if table.has_lake_table else table.table

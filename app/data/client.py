@@ -20,10 +20,11 @@ from tondo.app.client.arguments import (
     nest_format_options,
     to_json_row,
 )
+from tondo.app.client.calls import as_documents
 from tondo.app.client.display import Listing, as_result
 from tondo.app.client.input_files import as_paths
 from tondo.app.client.lazy_operations import lazy_operations
-from tondo.app.client.objects import ObjectClient
+from tondo.app.client.objects import ObjectClient, is_definition
 from tondo.app.client.summarized import as_ingest
 from tondo.app.errors import BadInput
 
@@ -53,7 +54,7 @@ if TYPE_CHECKING:
     from tondo.app.data.results.statistics import ComputedStatistics
     from tondo.features.definitions.labels import Label
     from tondo.features.definitions.sources import Source
-    from tondo.features.definitions.views import FeatureView
+    from tondo.features.definitions.views import FeatureService, FeatureView
 else:
     loading_operations = lazy_operations("tondo.app.data.operations.loading")
     join_operations = lazy_operations("tondo.app.data.operations.joins")
@@ -67,7 +68,7 @@ class DataMethods(ObjectClient):
     def preview(
         self,
         rows: Any,
-        source: str | None = None,
+        source: str | Source | None = None,
         *,
         limit: int = 3,
         project: str | Path | None = None,
@@ -84,6 +85,9 @@ class DataMethods(ObjectClient):
         """
         request: dict[str, Any] = {"source": source, "limit": limit, "written": written}
         request["definitions"] = self._definitions(project)
+        if is_definition(source):  # it need not be applied
+            resources = self._load_objects([source]).resources
+            request |= {"source": source.name, "definitions": as_documents(resources)}
         return as_result(
             self._run_long_operation(
                 loading_operations.preview, "preview", files={"rows": rows}, request=request
@@ -97,6 +101,7 @@ class DataMethods(ObjectClient):
         *,
         stream: bool = False,
         again: bool = False,
+        allow_duplicates: bool = False,
         replace: TimeRangeLike | None = None,
         sync: bool = False,
         project: str | Path | None = None,
@@ -109,6 +114,7 @@ class DataMethods(ObjectClient):
             rows: Files, folders or an in-memory table.
             stream: Send the rows through the source's event log.
             again: Load data that was already ingested, instead of skipping it.
+            allow_duplicates: Add rows without an id even if equal rows are stored.
             replace: The event time range to overwrite: a local day, ``FROM/UNTIL``, a pair,
                 or ``all``.
             sync: Treat ``rows`` as all of the source's files, like ``tondo deploy``. Edited
@@ -123,6 +129,8 @@ class DataMethods(ObjectClient):
             "replace": format_range_arg(replace),
         }
         request |= {"written": written, "definitions": self._definitions(project)}
+        if allow_duplicates:  # servers of earlier releases reject the field
+            request["allow_duplicates"] = allow_duplicates
         if sync:
             paths = rows if isinstance(rows, list | tuple) else [rows]
             request["sync"] = [str(p) if isinstance(p, str | Path) else "FILE" for p in paths]
@@ -238,7 +246,7 @@ class DataMethods(ObjectClient):
 
     def get(
         self,
-        service: str | Iterable[str],
+        service: FeatureSelection,
         keys: Mapping[str, Any] | None = None,
         *,
         request: Mapping[str, Any] | None = None,
@@ -249,16 +257,16 @@ class DataMethods(ObjectClient):
         """Returns one entity's online feature ``values`` and their ``states``.
 
         Args:
-            service: A feature service, or feature references.
+            service: An applied feature service or views, or references.
             keys: The entity keys, such as ``{"user_id": 7}``.
             request: The values of request fields.
             at: Read the values as of this time (default: now).
             explain: Include where each value came from.
             text: Parse keys and request fields from strings.
         """
-        query: dict[str, Any] = {"features": join_names(service), "keys": to_json_row("keys", keys)}
-        query |= {"request": to_json_row("request", request), "at": format_time_arg(at)}
-        query |= {"explain": explain, "text": text}
+        query: dict[str, Any] = {"features": self._applied_features(service)}
+        query |= {"keys": to_json_row("keys", keys), "request": to_json_row("request", request)}
+        query |= {"at": format_time_arg(at), "explain": explain, "text": text}
         return as_result(self._run_operation(feature_operations.read_values, request=query))
 
     def stats(
@@ -320,8 +328,9 @@ class DataMethods(ObjectClient):
             "definitions": self._definitions(project),
         }
 
-    def offline_views(self, service: str) -> list[str]:
+    def offline_views(self, service: str | FeatureService) -> list[str]:
         """Lists the service's views that have not been materialized."""
+        service = self._applied_features(service)
         return list(self._run_operation(feature_operations.offline_views, service=service))
 
     def sets(self) -> Listing[TrainingSetRecord]:
@@ -335,7 +344,7 @@ class DataMethods(ObjectClient):
     def create_training_set(
         self,
         rows: Any,
-        features: str | Iterable[str],
+        features: FeatureSelection,
         *,
         splits: Mapping[str, tuple[TimestampLike | None, TimestampLike | None]] | None = None,
         shares: Mapping[str, float] | None = None,
@@ -345,7 +354,7 @@ class DataMethods(ObjectClient):
 
         Args:
             rows: A file or table with entity keys and a time column.
-            features: A service, or feature references.
+            features: An applied service or views, or references.
             splits: Maps split names to ``(from, until)`` periods.
             shares: Maps split names to percentages of entities.
             **options: The options of ``write_join``.
@@ -359,15 +368,9 @@ class DataMethods(ObjectClient):
             name: f"{format_time_arg(start) or ''}..{format_time_arg(end) or ''}"
             for name, (start, end) in (splits or {}).items()
         }
-        request = self._build_join_request(features, **options) | {
-            "splits": periods,
-            "shares": shares or {},
-        }
-        if "drafts" in request:  # permissions and erasure find stored sets through the catalog
-            raise BadInput(
-                "a training set requires the names of applied features, not definitions",
-                "Apply the views and pass references such as 'view:*', or use join().",
-            )
+        # Permissions and erasure find stored sets through the catalog, so drafts would not do.
+        request = self._build_join_request(self._applied_features(features), **options)
+        request |= {"splits": periods, "shares": shares or {}}
         return as_result(
             self._run_long_operation(
                 join_operations.create_set, "join", files={"rows": rows}, request=request
@@ -389,7 +392,7 @@ class DataMethods(ObjectClient):
 
     def dataset(
         self,
-        table: str,
+        table: str | Source,
         *,
         columns: str | Iterable[str] | None = None,
         since: TimestampLike | None = None,
@@ -402,9 +405,9 @@ class DataMethods(ObjectClient):
         It works with ``tondo.open()``, also inside a Ray job, but not over a remote connection.
 
         Args:
-            table: A source's name, for the rows that features count, without duplicates and late
-                rows; a lake table such as ``"lake.orders"``, for all stored rows; or the id of a
-                training set.
+            table: A source or its name, for the rows that features count, without duplicates and
+                late rows; a lake table such as ``"lake.orders"``, for all stored rows; or the id
+                of a training set.
             columns: The columns to read (default: all).
             since: Only read rows with an event time at or after this time.
             until: Only read rows with an event time before this time.
@@ -415,18 +418,24 @@ class DataMethods(ObjectClient):
         from tondo.app.data.service.datasets import RowSelection, open_dataset
 
         times = map(format_time_arg, (since, until, as_of))
+        table = self._applied_name(table)
         return open_dataset(platform, caller, table, RowSelection.parse(columns, split, *times))
 
     def tables(self) -> Listing[ListedTable]:
         """Lists the lake's tables with their sizes and snapshot counts."""
         return Listing(self._run_operation(lake_operations.list_tables))
 
-    def table_history(self, table: str) -> Listing[TableSnapshot]:
+    def table_history(self, table: str | Source) -> Listing[TableSnapshot]:
         """Lists a table's snapshots, newest first."""
+        table = self._table_name(table)
         return Listing(self._run_operation(lake_operations.table_history, table=table))
 
     def maintain(
-        self, table: str | None = None, *, dry_run: bool = False, project: str | Path | None = None
+        self,
+        table: str | Source | None = None,
+        *,
+        dry_run: bool = False,
+        project: str | Path | None = None,
     ) -> Listing[MaintainedTable]:
         """Compacts small files and expires old snapshots.
 
@@ -435,6 +444,7 @@ class DataMethods(ObjectClient):
             dry_run: Report the changes without applying them.
             project: A project to read the definitions from.
         """
+        table = table and self._table_name(table)
         request = {"table": table, "dryRun": dry_run, "definitions": self._definitions(project)}
         return Listing(
             self._run_long_operation(lake_operations.maintain, "maintain", request=request)

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Literal, cast, overload
 
-from tondo.app.client.arguments import DurationLike, format_durations_arg, to_json_row
+from tondo.app.client.arguments import DurationLike, family_name, format_durations_arg, to_json_row
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import as_result
 from tondo.app.client.lazy_operations import lazy_operations
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     )
     from tondo.app.resources.client import ResourceMethods
     from tondo.serving.results import PredictionResponse
+    from tondo.training.canvas import CanvasModel
 else:
     operations = lazy_operations("tondo.app.deployments.operations")
 
@@ -118,7 +119,7 @@ class DeploymentMethods(OperationClient):
 
     def predict(
         self,
-        model: str,
+        model: str | CanvasModel,
         entities: Mapping[str, Any] | None = None,
         *,
         request: Mapping[str, Any] | None = None,
@@ -129,7 +130,7 @@ class DeploymentMethods(OperationClient):
         """Returns one online prediction, with the model version and degradation level.
 
         Args:
-            model: The name under which the model is served.
+            model: The name under which the model is served, by default its family's.
             entities: The entity keys, such as ``{"carrier": "UA"}``.
             request: The values of the request fields, if the model has any.
             k: The number of items to recommend, for a model with candidates. The result then
@@ -147,17 +148,19 @@ class DeploymentMethods(OperationClient):
         return self.predict_raw(model, body, explain=explain)
 
     def predict_raw(
-        self, model: str, body: Mapping[str, Any], *, explain: bool = False
+        self, model: str | CanvasModel, body: Mapping[str, Any], *, explain: bool = False
     ) -> PredictionResponse:
         """Sends a raw request to a served model.
 
         Args:
-            model: The name under which the model is served.
+            model: The name under which the model is served, by default its family's.
             body: The JSON body, in the prediction service's format.
             explain: Whether to include where each feature value came from.
         """
         return as_result(
-            self._run_operation(operations.predict, model=model, request=body, explain=explain)
+            self._run_operation(
+                operations.predict, model=family_name(model), request=body, explain=explain
+            )
         )
 
     def explain(self, request_id: str, *, of: str = "") -> PredictionExplanation:
@@ -172,6 +175,6 @@ class DeploymentMethods(OperationClient):
             self._run_operation(operations.explain_prediction, request=request_id, of=of)
         )
 
-    def example(self, model: str) -> PredictionExample:
+    def example(self, model: str | CanvasModel) -> PredictionExample:
         """Returns an example request for a served model, taken from its training set."""
-        return as_result(self._run_operation(operations.example, model=model))
+        return as_result(self._run_operation(operations.example, model=family_name(model)))

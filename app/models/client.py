@@ -13,6 +13,7 @@ from tondo.app.client.arguments import (
     TimestampLike,
     VersionLike,
     Written,
+    family_name,
     format_duration_arg,
     format_time_arg,
     format_version_arg,
@@ -50,6 +51,7 @@ if TYPE_CHECKING:
         RebuiltModel,
     )
     from tondo.app.runs.results import TrainingResult
+    from tondo.training.canvas import CanvasModel
 else:
     operations = lazy_operations("tondo.app.models.operations")
 
@@ -57,9 +59,9 @@ else:
 class ModelMethods(OperationClient):
     """Model registry methods shared by ``Store`` and ``Remote``."""
 
-    def models(self, family: str | None = None) -> Listing[ListedModel]:
+    def models(self, family: str | CanvasModel | None = None) -> Listing[ListedModel]:
         """Lists model versions, optionally for one family."""
-        return Listing(self._run_operation(operations.versions, family=family or ""))
+        return Listing(self._run_operation(operations.versions, family=family_name(family or "")))
 
     def search_models(
         self, *conditions: str, sort: str = "", limit: int = 50, after: str = ""
@@ -143,9 +145,11 @@ class ModelMethods(OperationClient):
             )
         )
 
-    def aliases(self, family: str, at: str = "") -> Listing[ListedAliasMove | AliasAtTime]:
+    def aliases(
+        self, family: str | CanvasModel, at: str = ""
+    ) -> Listing[ListedAliasMove | AliasAtTime]:
         """Returns a family's alias history, or the alias targets at the time ``at``."""
-        return Listing(self._run_operation(operations.aliases, family=family, at=at))
+        return Listing(self._run_operation(operations.aliases, family=family_name(family), at=at))
 
     def predict_rows(
         self,
@@ -242,7 +246,7 @@ class ModelMethods(OperationClient):
 
     def import_model(
         self,
-        family: str,
+        family: str | CanvasModel,
         file: str | Path,
         *,
         project: str | Path | None = None,
@@ -287,7 +291,7 @@ class ModelMethods(OperationClient):
             title, files = f"import {path.name}", {"file": path, "code": project}
             return as_result(
                 self._run_long_operation(
-                    operation, title, files=files, family=family, request=request
+                    operation, title, files=files, family=family_name(family), request=request
                 )
             )
 

@@ -7,27 +7,31 @@ from typing import TYPE_CHECKING
 from tondo.app.client.arguments import (
     DurationLike,
     TimestampLike,
+    family_name,
     format_duration_arg,
     format_time_arg,
 )
-from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
 from tondo.app.client.lazy_operations import lazy_operations
+from tondo.app.client.objects import ObjectClient
 
 if TYPE_CHECKING:
     from tondo.app.monitoring import operations
     from tondo.app.monitoring.results.drift import MonitorCheck
     from tondo.app.monitoring.results.quality import LiveQuality, ModelHealth
     from tondo.app.monitoring.results.served import ConsistencyCheck
+    from tondo.features.definitions.views import FeatureService
+    from tondo.training.canvas import CanvasModel
 else:
     operations = lazy_operations("tondo.app.monitoring.operations")
 
 
-class MonitoringMethods(OperationClient):
+class MonitoringMethods(ObjectClient):
     """Monitoring methods shared by ``Store`` and ``Remote``."""
 
-    def check(self, service: str) -> ConsistencyCheck:
+    def check(self, service: str | FeatureService) -> ConsistencyCheck:
         """Compares served feature values with their offline recomputation."""
+        service = self._applied_name(service)
         return as_result(
             self._run_long_operation(operations.check, f"check {service}", service=service)
         )
@@ -49,7 +53,7 @@ class MonitoringMethods(OperationClient):
 
     def quality(
         self,
-        family: str,
+        family: str | CanvasModel,
         *,
         since: TimestampLike | None = None,
         until: TimestampLike | None = None,
@@ -68,15 +72,16 @@ class MonitoringMethods(OperationClient):
         """
         request = {"from": format_time_arg(since), "until": format_time_arg(until)}
         request |= {"every": format_duration_arg(every), "within": format_duration_arg(within)}
+        family = family_name(family)
         title = f"quality {family}"
         return as_result(
             self._run_long_operation(operations.quality, title, family=family, request=request)
         )
 
-    def model_health(self, family: str = "") -> Listing[ModelHealth]:
+    def model_health(self, family: str | CanvasModel = "") -> Listing[ModelHealth]:
         """Returns the health findings for each champion, least healthy first.
 
         Args:
             family: The model family to check. Defaults to all families.
         """
-        return Listing(self._run_operation(operations.health, family=family))
+        return Listing(self._run_operation(operations.health, family=family_name(family)))

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
 from tondo.app.client.lazy_operations import lazy_operations
+from tondo.app.client.objects import object_name
 
 if TYPE_CHECKING:
     from tondo.app.catalog.results import (
@@ -14,6 +15,8 @@ if TYPE_CHECKING:
     )
     from tondo.app.resources import operations
     from tondo.app.resources.results import ResourceDetails
+    from tondo.features.definitions.views import Definition
+    from tondo.training.canvas import CanvasModel
 else:
     operations = lazy_operations("tondo.app.resources.operations")
 
@@ -40,25 +43,25 @@ class ResourceMethods(OperationClient):
             if len(page) < _PAGE_SIZE:
                 return Listing(rows)
 
-    def resource(self, kind: str, name: str) -> ResourceDetails:
+    def resource(self, kind: str, name: str | Definition | CanvasModel) -> ResourceDetails:
         """Returns a resource with its status and history (``events``).
 
         Args:
             kind: The resource kind, such as ``"Deployment"``.
-            name: The resource name.
+            name: The resource name, or the definition or model.
 
         Example:
             phase = store.resource("Deployment", "fraud")["status"]["phase"]
         """
-        return as_result(self._run_operation(operations.show, kind=kind, name=name))
+        return as_result(self._run_operation(operations.show, kind=kind, name=object_name(name)))
 
-    def delete(self, kind: str, name: str) -> None:
+    def delete(self, kind: str, name: str | Definition | CanvasModel) -> None:
         """Deletes a resource from the catalog.
 
         Raises NotFound if it does not exist, or Conflict if other resources depend on it.
 
         Args:
             kind: The resource kind, such as ``"Deployment"``.
-            name: The resource name.
+            name: The resource name, or the definition or model.
         """
-        as_result(self._run_operation(operations.delete, kind=kind, name=name))
+        as_result(self._run_operation(operations.delete, kind=kind, name=object_name(name)))

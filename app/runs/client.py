@@ -12,10 +12,16 @@ from time import sleep
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.catalog.run_phases import ACTIVE_PHASES, CANCELLED, FAILED
-from tondo.app.client.arguments import DurationLike, format_duration_arg, stringify_values
+from tondo.app.client.arguments import (
+    DurationLike,
+    family_name,
+    format_duration_arg,
+    is_model,
+    stringify_values,
+)
 from tondo.app.client.display import Listing, as_result
 from tondo.app.client.lazy_operations import lazy_operations
-from tondo.app.client.objects import ObjectClient, is_model
+from tondo.app.client.objects import ObjectClient
 from tondo.app.client.summarized import as_run
 from tondo.app.errors import AppError, TondoError, Usage
 from tondo.app.installation.cluster import in_ray_job
@@ -276,9 +282,11 @@ class RunMethods(ObjectClient):
         finished_run: FinishedRun = {**run, **run.get("result", empty_result)}
         return as_run(finished_run, self)
 
-    def runs(self, family: str = "", limit: int = 100) -> Listing[ListedRun]:
+    def runs(self, family: str | CanvasModel = "", limit: int = 100) -> Listing[ListedRun]:
         """Lists training runs, newest first."""
-        return Listing(self._run_operation(operations.list_runs, family=family, limit=limit))
+        return Listing(
+            self._run_operation(operations.list_runs, family=family_name(family), limit=limit)
+        )
 
     def run(self, name: str) -> RunDetails:
         """Returns a run's details. ``name`` is its ID, an ID suffix or its model version."""

@@ -31,8 +31,14 @@ _TYPES_BY_ANNOTATION: Mapping[str, tuple[Any, str]] = {
     "int": (Integral, "an integer"),
     "str": (str, "a string"),
 }
-_DEFINITION_CLASSES = frozenset({"CanvasModel", "FeatureView", "Source"})
+_DEFINITION_CLASSES = frozenset(
+    {"CanvasModel", "Entity", "FeatureService", "FeatureView", "RequestView", "Source"}
+)
 """Objects that can stand in for their names."""
+_CLASSES_BY_ALIAS = {
+    "Definition": sorted(_DEFINITION_CLASSES - {"CanvasModel"}),
+    "VersionLike": ["VersionLike", "CanvasModel"],
+}
 
 
 def diagnose_wrong_argument(
@@ -66,6 +72,7 @@ def _expand_argument(parameter: inspect.Parameter, argument: Any) -> list[tuple[
 def _describe_expected_type(value: Any, annotation: str) -> str:
     """Describes the expected type. Returns "" if the value fits or cannot be checked."""
     names = re.sub(r"\[.*\]", "", annotation).split(" | ")
+    names = [each for name in names for each in _CLASSES_BY_ALIAS.get(name, [name])]
     if type(value).__name__ in _DEFINITION_CLASSES.intersection(names):
         return ""
     names = [name for name in names if name not in _DEFINITION_CLASSES] or names

@@ -63,7 +63,8 @@ def maintain(
 ) -> list[MaintainedTable]:
     """Compacts small files and expires old snapshots. Also runs automatically."""
     library = build_caller_library(platform, who, request.definitions)
-    return lake.maintain(platform, library, request.table, request.dry_run, advance)
+    table = request.table and scope_to_caller(platform, who).resolve_name(TABLE, request.table)
+    return lake.maintain(platform, library, table, request.dry_run, advance)
 
 
 @operation("POST", "/tables/publication", Role.OPERATOR, noted="Table")

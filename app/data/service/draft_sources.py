@@ -103,7 +103,7 @@ class DraftSources:
     def _bind_source(self, source: Source) -> Source:
         source = map_inputs(source, self._with_stored_tables)
         table = self._stored_table(source.table) if source.has_lake_table else source.table
-        source = replace(source, table=table, joins=[*map(self.bind, source.joined_views)])
+        source = replace(source, table=table, joins=[*map(self.bind, source.joined_views)] or None)
         for each in (source, *upstream_sources(source)):
             check_source_readable(self._platform, self._caller, each)
         self.remarks += self._difference_remarks(source)
