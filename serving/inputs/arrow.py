@@ -23,6 +23,8 @@ from tondo.serving.inputs.plan import RequestShape
 from tondo.serving.inputs.tensors import STRING_DATATYPE, Tensor, text_array
 
 ARROW_MEDIA_TYPE = b"application/vnd.apache.arrow.stream"
+_CHECKED_BY_VALUE = frozenset({("float", "int"), ("float", "bool"), ("int", "bool")})
+"""Pairs of a column's and a field's type that fit for some numbers; see ``read_fields``."""
 
 
 def warm_up_arrow() -> None:
@@ -157,6 +159,8 @@ def _read_column(field: Field, table: pa.Table) -> list[object]:
             f"column {field.name!r} is missing", f"Add it with type {field.dtype}."
         ) from None
     dtype = from_arrow(column.type)
+    if (dtype, field.dtype) in _CHECKED_BY_VALUE:
+        return list(column.to_pylist())
     if dtype != field.dtype and (dtype, field.dtype) != ("int", "float"):
         raise BadInput(
             f"column {field.name!r} has the wrong type: {dtype}", f"Send {field.dtype} values."

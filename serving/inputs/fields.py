@@ -1,4 +1,4 @@
-"""Strict type checks for request values."""
+"""Type checks for request values."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta
 from difflib import get_close_matches
 
 from tondo.features.errors import BadInput
+from tondo.features.values.integers import convert_whole_number
 
 INT64_LIMIT = 1 << 63
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -75,9 +76,10 @@ def read_fields(
                 raise _missing_field_error(spec, row, label) from None
             value, row = None, {**row, spec.name: None}
         if type(value) not in spec.kinds:
-            if value == value:
+            # pandas uses NaN for missing values of any type
+            value = convert_whole_number(value, spec.dtype) if value == value else None
+            if type(value) not in spec.kinds:
                 raise _wrong_type_error(spec, value, label)
-            value = None  # pandas uses NaN for missing values of any type
         if spec.convert is not None and value is not None:
             value = _convert(spec, value, label)
         values[spec.name] = value
@@ -153,6 +155,8 @@ def _map_converter(item_type: str) -> ValueConverter:
 
 
 def _convert_item(spec: Field, value: object) -> object:
+    if type(value) not in spec.kinds:
+        value = convert_whole_number(value, spec.dtype)
     if type(value) not in spec.kinds:
         raise BadInput(f"invalid {spec.name}: got {_json_type_name(value)}")
     return spec.convert(value) if spec.convert is not None and value is not None else value

@@ -72,7 +72,7 @@ def test_a_client_may_bring_the_features(replica: Any) -> None:
     ("changed", "status", "says"),
     [
         ({"hour": None}, 400, "'hour' is missing"),
-        ({"hour": [18.0, 3.0]}, 400, "'hour' has the wrong type: float"),
+        ({"hour": [18.5, 3.0]}, 400, "'hour' is a number"),
         ({"hour": ["18", "3"]}, 400, "'hour' has the wrong type: str"),
         ({"hour": pa.array([1 << 63, 3], pa.uint64())}, 400, "'hour'"),
         ({"ours": [18, 3]}, 400, "unknown column 'ours'"),
