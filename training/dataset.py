@@ -32,7 +32,11 @@ from tondo.training.package.columns import (
     token_columns,
 )
 from tondo.training.package.manifest import serialize_column
-from tondo.training.package.own_code.values import build_model_frame, unexpanded_columns
+from tondo.training.package.own_code.values import (
+    build_model_frame,
+    large_integer_columns,
+    unexpanded_columns,
+)
 from tondo.training.rows.frame_files import Mask, read_selected_rows, read_selections
 from tondo.training.rows.groups import group_ids, retrieved_mask
 from tondo.training.rows.spilling import collect_array
@@ -122,9 +126,20 @@ class Dataset:
     def frame(self, part: str) -> Any:
         """Returns a split as a data frame, in the form that a ``custom_model`` class receives.
 
-        Numbers and bools are floats; every missing value is NaN.
+        Numbers and bools are floats, and missing values are NaN. A column with integers beyond
+        2**53 is ``Int64``, which keeps them exact.
         """
+        table = self.splits()[part].table
+        return build_model_frame(self.plan, self.inputs, table, self.exact_columns())
+
+    def float_frame(self, part: str) -> Any:
+        """Like ``frame``, but all numbers are floats, as a scikit-learn estimator receives them."""
         return build_model_frame(self.plan, self.inputs, self.splits()[part].table)
+
+    def exact_columns(self) -> list[str]:
+        """Returns the inputs that have integers beyond 2**53 in any split."""
+        tables = [split.table for split in self.splits().values()]
+        return large_integer_columns(self.plan, self.inputs, tables)
 
     def reading(
         self, columns: Sequence[MatrixColumn], build_matrix: Callable[[Split], Matrix]

@@ -18,7 +18,7 @@ from tondo.training.package.columns import output_types
 from tondo.training.package.file_columns import join_names
 from tondo.training.package.own_code.archive import read_metadata, with_metadata
 from tondo.training.package.own_code.independence import scores_match
-from tondo.training.package.own_code.main import DECLARED
+from tondo.training.package.own_code.main import DECLARED, NUMBER
 from tondo.training.package.own_code.process import CodeFailed, ProcessEnded
 from tondo.training.package.own_code.runtime import OwnCodeRuntime
 from tondo.training.package.runtimes import FILES
@@ -33,7 +33,11 @@ def declared_type_remarks(package: Package, rows: Matrix) -> Iterator[Finding]:
     file, columns = package.path / FILES["python"], package.manifest.columns
     metadata, schema = read_metadata(file), output_types(package.plan)
     dtypes = [infer_dtype(column.expr, schema) for column in columns]
-    indexes = [index for index, dtype in enumerate(dtypes) if dtype in _CONVERSIONS]
+    indexes = [
+        index
+        for index, dtype in enumerate(dtypes)
+        if dtype in _CONVERSIONS and metadata["columns"][columns[index].name] == NUMBER
+    ]
     # An estimator gets the types that it was fitted on.
     if (
         not indexes

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import platform
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from os import PathLike
 from pathlib import Path
@@ -18,7 +18,6 @@ from tondo.training.definition.argument_types import check_argument
 from tondo.training.package.columns import output_types
 from tondo.training.package.own_code.archive import write_archive
 from tondo.training.package.own_code.main import CODE, FILES
-from tondo.training.package.own_code.rounding import lossy_sample_columns, rounding_warning
 from tondo.training.package.own_code.values import column_kinds
 from tondo.training.trainers.packed_files import pack_files
 from tondo.training.trainers.port import FittedModel
@@ -59,9 +58,9 @@ def custom_model(
         time_limit: The prediction timeout, in microseconds.
         batch_time: The time budget for one batch of queued requests, in microseconds.
         declared_types: Pass integers as ``Int64`` and booleans as ``boolean``, not as floats.
+            Columns with integers beyond 2**53 in the dataset are always ``Int64``.
     """
     from tondo.training.dataset import Dataset
-    from tondo.training.trainers.native_import import family_rows
 
     for name, value, annotation in (
         ("kind", kind, type),
@@ -88,17 +87,18 @@ def custom_model(
         "paths": list(
             dict.fromkeys(p.relative_to(project).as_posix() for p in (class_dir, project))
         ),
+        "refuses_rounding": True,
         "requirements": list(requirements),
         "time_limit": validate_duration("custom_model", "time_limit", time_limit),
     }
+    exact_columns = dataset.exact_columns()
     if declared_types:
         schema, types = output_types(dataset.plan), {"bool": "boolean", "int": "Int64"}
         dtypes = {column.name: infer_dtype(column.expr, schema) for column in dataset.inputs}
         spec["frame_types"] = {name: types[each] for name, each in dtypes.items() if each in types}
-    remark = rounding_warning(lossy_sample_columns(dataset.inputs, family_rows(dataset)))
-    return replace(
-        pack_code(spec, dataset, code_files, model_files), files=packed_files
-    ).with_remarks(remark)
+        exact_columns = [name for name, dtype in dtypes.items() if dtype == "int"]
+    model = pack_code(spec, dataset, code_files, model_files, exact_columns)
+    return replace(model, files=packed_files)
 
 
 def pack_code(
@@ -106,9 +106,11 @@ def pack_code(
     dataset: Dataset,
     code_files: Mapping[str, Path],
     files: Mapping[str, Path],
+    exact_columns: Collection[str] = (),
 ) -> FittedModel:
     """Archives a class spec, its code and its files (keyed by archive name) as a model."""
-    spec = {**spec, "columns": column_kinds(dataset.plan, dataset.inputs), "load_limit": 2 * MINUTE}
+    kinds = column_kinds(dataset.plan, dataset.inputs, exact_columns)
+    spec = {**spec, "columns": kinds, "load_limit": 2 * MINUTE}
     archive_entries = {f"{CODE}/{name}": file for name, file in code_files.items()}
     archive_entries |= {f"{FILES}/{name}": file for name, file in files.items()}
     return FittedModel(

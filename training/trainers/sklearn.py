@@ -116,7 +116,7 @@ def fit_sklearn(estimator: Any, dataset: Dataset) -> FittedModel:
     start_time, train_split, name = time.perf_counter(), dataset.train, type(estimator).__name__
     uses_names, answer = _selects_by_name(estimator), dataset.answer
     is_classifier = answer.kind in ("probability", "classes")
-    rows = dataset.frame("train") if uses_names else train_split.matrix
+    rows = dataset.float_frame("train") if uses_names else train_split.matrix
     label = train_split.label.astype(np.int64) if is_classifier else train_split.label
     weight = normalize_weights(train_split.weight)
     options = {} if weight is None else {_weight_argument(estimator): weight}
@@ -282,7 +282,11 @@ def _input_spec(dataset: Dataset, usage: EstimatorUsage) -> dict[str, Any]:
 
 def _predict_split(reference: ReferenceEstimator, dataset: Dataset, split: str) -> Floats:
     """Predicts a split. Raises BadInput unless every row gets a valid output for the family."""
-    name, answer, rows = type(reference.estimator).__name__, dataset.answer, dataset.frame(split)
+    name, answer, rows = (
+        type(reference.estimator).__name__,
+        dataset.answer,
+        dataset.float_frame(split),
+    )
     try:
         scores = reference.answers(rows)
     except NoAnswer as error:
@@ -318,7 +322,7 @@ def _check_batch_independence(
     reference: ReferenceEstimator, dataset: Dataset, batch_scores: Floats
 ) -> None:
     """Raises BadInput if a row's prediction differs between a single request and a batch."""
-    rows = dataset.frame("validate")
+    rows = dataset.float_frame("validate")
     incomplete_rows = np.flatnonzero(rows.isna().any(axis=1))[:_SINGLE_ROW_CHECKS]
     for row in {*range(min(_SINGLE_ROW_CHECKS, len(rows))), *incomplete_rows.tolist()}:
         with suppress(NoAnswer):
@@ -360,7 +364,7 @@ def _export_onnx(
 
     columns = dataset.columns
     if usage.is_named:
-        frame = dataset.frame("train")
+        frame = dataset.float_frame("train")
         vocabularies = {
             name: _vocabulary(frame[name], probe_columns[name].known)
             for name in frame

@@ -16,7 +16,10 @@ from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION
 from tondo.training.package.arrays import Floats
 from tondo.training.package.contributions import compute_contributions, feature_names
 from tondo.training.package.library_models import library_input_names
+from tondo.training.package.own_code.archive import read_metadata
+from tondo.training.package.own_code.main import INTEGER
 from tondo.training.package.own_code.values import build_model_frame
+from tondo.training.package.runtimes import FILES
 from tondo.training.rows.spine import LABEL
 
 
@@ -68,7 +71,9 @@ def tabulate_explanations(holdout: Holdout, limit: int) -> tuple[pa.Table, str]:
 def tabulate_inputs(package: Package, rows: pa.Table) -> pa.Table:
     """Returns the rows as the model receives them."""
     if package.has_own_code:
-        frame = build_model_frame(package.plan, package.manifest.columns, rows)
+        kinds = read_metadata(package.path / FILES["python"])["columns"]
+        exact_columns = [name for name, kind in kinds.items() if kind == INTEGER]
+        frame = build_model_frame(package.plan, package.manifest.columns, rows, exact_columns)
         return pa.Table.from_pandas(frame, preserve_index=False)
     return pa.table([*package.prepare_table(rows).T], names=library_input_names(package))
 

@@ -22,7 +22,7 @@ from sklearn.preprocessing import OneHotEncoder
 from tests.support.training.generated_models import weighted_sum
 from tests.support.training.import_cases import OWN, TREES, case_of
 from tests.support.training.import_errors import save_function
-from tests.support.training.model_checks import in_a_batch, prepared, table_of
+from tests.support.training.model_checks import in_a_batch, prepared
 from tondo.features import col
 from tondo.features.errors import BadInput
 from tondo.training import custom_model, steps
@@ -30,6 +30,7 @@ from tondo.training.dataset import make_dataset
 from tondo.training.package.columns import compile_table
 from tondo.training.package.input_remarks import position_warning
 from tondo.training.package.mlflow import pack_mlflow_model
+from tondo.training.package.own_code.process import CodeFailed
 from tondo.training.trainers.estimators.imported import load_in_process, select_inputs
 from tondo.training.trainers.estimators.imputation import impute_missing
 from tondo.training.trainers.estimators.pickled import import_pickle_in_process, is_pickle
@@ -141,27 +142,31 @@ def test_catboost_and_statsmodels_are_matched_by_name(
     assert [name for c in inputs for name in c.expr.names()] == [f"form__{n}" for n in order]
 
 
-@pytest.mark.parametrize(("first", "is_text"), [(0, False), (2**53, False), (2**53, True)])
-def test_a_class_gets_no_rounded_integer_without_a_warning(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture, first: int, is_text: bool
+@pytest.mark.parametrize(("first", "is_declared"), [(0, False), (0, True), (2**53, False)])
+def test_a_class_never_gets_a_rounded_integer(
+    tmp_path: Path, first: int, is_declared: bool
 ) -> None:
-    """In training and in predictions. As text, which the warning suggests, it is exact."""
+    """It is exact if the training had such integers or declared the types, or else refused."""
     source = "class Rule:\n def predict(self, rows):\n  return rows.id.fillna(0).map(int) % 10"
     (tmp_path / "rule.py").write_text(source)
     case = case_of(b"", tmp_path / "m.pkl", ["items"], "value")
     case.rows["items"] = range(first, first + len(case.rows))
     context, _, _ = prepared(case, tmp_path)
-    column = col("form__items").cast(str) if is_text else col("form__items")
-    dataset = make_dataset(replace(context.model, columns={"id": column}), context.frame)
-    fitted = custom_model(runpy.run_path(str(tmp_path / "rule.py"))["Rule"], dataset)
-    assert ("2**53 in id" in "; ".join(fitted.remarks)) == (first > 0 and not is_text)
+    model = replace(context.model, columns={"id": col("form__items")})
+    dataset = make_dataset(model, context.frame)
+    assert {*map(int, dataset.frame("train").id)} == {
+        *dataset.train.table["form__items"].to_pylist()
+    }
+    rule = runpy.run_path(str(tmp_path / "rule.py"))["Rule"]
+    fitted = custom_model(rule, dataset, declared_types=is_declared)
+    assert not fitted.remarks
     package = steps.assemble(context, dataset, fitted)
-    caplog.clear()
-    answers = in_a_batch(
-        package, table_of(pd.DataFrame({"items": [2**53 + 1]}), ["items"], "form__")
-    )
-    assert (answers == [3]) == is_text
-    assert caplog.text.count("2**53 in id") == (not is_text)
+    rows = pa.table({"form__items": [2**53 + 1, None, -(2**62) - 1]})
+    if first or is_declared:
+        assert [*in_a_batch(package, rows)] == [3, 0, 5]
+    else:
+        with pytest.raises(CodeFailed, match="declared_types=True"):
+            in_a_batch(package, rows)
 
 
 def test_a_single_category_in_another_case_is_reported(tmp_path: Path) -> None:

@@ -31,6 +31,8 @@ CODE, FILES = "code", "files"
 """The folders for a model's code and data files."""
 NUMBER = "number"
 """The column kind for numeric and boolean values."""
+INTEGER = "integer"
+"""The column kind for integers that stay exact, as ``Int64``."""
 DECLARED = "declared"
 """The column kind that preserves value types. Used only by a training check."""
 BAD_RESULT_PREFIX = "predict returned"
@@ -74,6 +76,10 @@ def _column_index(*names: str) -> Any:
 
 
 def _build_column(values: Sequence[Any], kind: str) -> Any:
+    if kind == INTEGER:
+        import pandas as pd
+
+        return pd.array(values, "Int64")
     array = np.empty(len(values), object)
     for index, value in enumerate(values):
         array[index] = np.nan if value is None else value

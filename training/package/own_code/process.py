@@ -44,6 +44,7 @@ class ModelProcess(SupervisedProcess):
         self.result_names: list[str] = []
         # An estimator converts to floats itself, or else has a ``Conversion`` that refuses.
         self._warn_on_rounding = metadata["class"] != "estimator:Estimator"
+        self._refuses_rounding: bool = metadata.get("refuses_rounding", False)
         self._warned_columns: set[str] = set()
         environment = child_environment(install_requirements(metadata["requirements"], "model"))
         super().__init__(
@@ -59,13 +60,18 @@ class ModelProcess(SupervisedProcess):
         """Scores a batch of rows. Raises CodeFailed or ProcessEnded."""
         numbers, other_columns = split_numeric_columns(matrix, self._columns)
         if self._warn_on_rounding:
-            self._warn_once(lossy_matrix_columns(matrix, numbers, self._columns))
+            self._report_rounding(lossy_matrix_columns(matrix, numbers, self._columns))
         header = orjson.dumps({"rows": len(matrix), "others": other_columns})
         message = main.MESSAGE_SIZES.pack(len(header), numbers.nbytes) + header + numbers.tobytes()
         reply, content = self._request([message], self._time_limit_s)
         return np.frombuffer(content).reshape(reply["shape"])
 
-    def _warn_once(self, rounded_columns: set[str]) -> None:
+    def _report_rounding(self, rounded_columns: set[str]) -> None:
+        if rounded_columns and self._refuses_rounding:
+            raise CodeFailed(
+                f"{min(rounded_columns)!r} has an integer beyond 2**53, but the model was trained "
+                "to receive it as float64. Train it again with declared_types=True in custom_model."
+            )
         if names := rounded_columns - self._warned_columns:
             self._warned_columns |= names
             _log.warning("%s", rounding_warning(sorted(names)))

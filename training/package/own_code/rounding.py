@@ -1,6 +1,7 @@
 """Detects integers that lose precision when passed to custom code as float64.
 
-This is a warning rather than an error, because the code may not need the exact values.
+A class gets large integers exactly, or fails. For imported files and stored versions, which were
+built on floats, this is a warning.
 """
 
 from __future__ import annotations
@@ -10,13 +11,12 @@ from collections.abc import Collection, Mapping, Sequence
 import numpy as np
 
 from tondo.features.findings import Finding
+from tondo.features.values.integers import MAX_EXACT_INT
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.columns import MatrixColumn
 from tondo.training.package.file_columns import join_names
 from tondo.training.package.fitted_types import FamilyRows
 from tondo.training.package.own_code.main import NUMBER
-
-_MAX_EXACT_INT = 2**53
 
 
 def lossy_sample_columns(columns: Sequence[MatrixColumn], rows: FamilyRows) -> list[str]:
@@ -25,14 +25,14 @@ def lossy_sample_columns(columns: Sequence[MatrixColumn], rows: FamilyRows) -> l
     for column in columns:
         if rows.dtype(column) == "int":
             values = rows.values(column).drop_null().to_numpy()
-            if any(map(_loses_precision, values[np.abs(values) > _MAX_EXACT_INT])):
+            if any(map(_loses_precision, values[np.abs(values) > MAX_EXACT_INT])):
                 names.append(column.name)
     return names
 
 
 def lossy_matrix_columns(matrix: Matrix, numbers: Floats, kinds: Mapping[str, str]) -> set[str]:
     """Returns the columns that lost precision when ``matrix`` was cast to ``numbers``."""
-    is_large = np.abs(numbers) >= _MAX_EXACT_INT
+    is_large = np.abs(numbers) >= MAX_EXACT_INT
     if not is_large.any():
         return set()
     columns = [(index, name) for index, name in enumerate(kinds) if kinds[name] == NUMBER]

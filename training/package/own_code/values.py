@@ -5,18 +5,20 @@ Missing values are None. A list is one value.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from itertools import chain
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.language.expressions import Col, Expr
 from tondo.features.language.types import infer_dtype
 from tondo.features.values.dtypes import DType
+from tondo.features.values.integers import MAX_EXACT_INT
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.columns import (
     LIST_DTYPES,
@@ -31,7 +33,7 @@ from tondo.training.package.columns import (
     compute_column,
     output_types,
 )
-from tondo.training.package.own_code.main import NUMBER, frame_of
+from tondo.training.package.own_code.main import INTEGER, NUMBER, frame_of
 from tondo.training.package.unknown import UNKNOWN_CATEGORY
 
 
@@ -52,10 +54,31 @@ def unexpanded_columns(
     return tuple(result)
 
 
-def column_kinds(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> dict[str, str]:
-    """Returns each column's kind: number (including bool), text or list."""
+def column_kinds(
+    plan: ServicePlan, columns: Sequence[MatrixColumn], exact_columns: Collection[str] = ()
+) -> dict[str, str]:
+    """Returns each column's kind: number (including bool), text, list, or integer if exact."""
     schema = output_types(plan)
-    return {column.name: _expression_kind(column.expr, schema) for column in columns}
+    kinds = {column.name: _expression_kind(column.expr, schema) for column in columns}
+    return kinds | dict.fromkeys(exact_columns, INTEGER)
+
+
+def large_integer_columns(
+    plan: ServicePlan, columns: Sequence[MatrixColumn], tables: Sequence[pa.Table]
+) -> list[str]:
+    """Returns the columns that have integers which a float64 may round."""
+    schema = output_types(plan)
+
+    def is_large(expr: Expr, table: pa.Table) -> bool:
+        bounds = pc.min_max(compute_column(expr, schema, table)).as_py()
+        return any(abs(bound or 0) > MAX_EXACT_INT for bound in bounds.values())
+
+    return [
+        column.name
+        for column in columns
+        if infer_dtype(column.expr, schema) == "int"
+        and any(is_large(column.expr, table) for table in tables)
+    ]
 
 
 def _expression_kind(expr: Expr, schema: Mapping[str, DType]) -> str:
@@ -100,9 +123,14 @@ def split_numeric_columns(
     return matrix[:, numeric_indexes].astype(np.float64), other_columns
 
 
-def build_model_frame(plan: ServicePlan, columns: Sequence[MatrixColumn], table: pa.Table) -> Any:
+def build_model_frame(
+    plan: ServicePlan,
+    columns: Sequence[MatrixColumn],
+    table: pa.Table,
+    exact_columns: Collection[str] = (),
+) -> Any:
     """Converts a table to the data frame that is passed to a model."""
-    kinds = column_kinds(plan, columns)
+    kinds = column_kinds(plan, columns, exact_columns)
     return frame_of(kinds, *split_numeric_columns(compile_value_table(plan, columns)(table), kinds))
 
 

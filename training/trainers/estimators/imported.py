@@ -151,7 +151,7 @@ def _check_integers(
     estimator: Any, dataset: Dataset, usage: EstimatorUsage, mlflow_settings: MlflowSettings
 ) -> None:
     """Raises BadInput if passing floats for MLflow integer columns changes the predictions."""
-    rows = dataset.frame("validate")
+    rows = dataset.float_frame("validate")
     int_columns = [name for name in rows if mlflow_settings.types.get(name) in ("integer", "long")]
     float_columns = [
         name for name in int_columns if name not in usage.forms and rows[name].dtype.kind == "f"

@@ -90,7 +90,7 @@ def verify_conversion(
     prepare = compile_table(dataset.plan, fitted_model.columns)
     compare(prepare(dataset.validate.table), expected_scores, "the validation rows")
     for probe in generate_probes(
-        dataset.frame("validate"), columns, matrix_dtype(fitted_model.columns)
+        dataset.float_frame("validate"), columns, matrix_dtype(fitted_model.columns)
     ):
         baseline = _predict_probe(reference, probe)
         if baseline is not None:
