@@ -22,15 +22,15 @@ class ForecastTimes:
     """Gives rows their ``forecast_time``. Times are UTC µs, and threads may share an instance."""
 
     def __init__(self, horizon: Horizon) -> None:
-        self._horizon, self._grid, self._steps = horizon, horizon.grid, horizon.steps
+        self._horizon, self.grid, self._steps = horizon, horizon.grid, horizon.steps
         self._period: tuple[int, int, list[int]] = 0, 0, []
 
     def parse_time(self, text: object) -> int:
         """Parses a ``forecast_time``. A date is accepted if that whole day is in one period."""
-        if self._grid and (match := _DATE.fullmatch(str(text))):
-            midnight, zone = parse_time(f"{match[1]}T00:00:00Z"), self._grid.zone or "UTC"
+        if self.grid and (match := _DATE.fullmatch(str(text))):
+            midnight, zone = parse_time(f"{match[1]}T00:00:00Z"), self.grid.zone or "UTC"
             start, end = utc_time(midnight, zone), utc_time(midnight + DAY, zone)
-            if end <= self._grid.around(start)[2]:
+            if end <= self.grid.around(start)[2]:
                 return start
         return parse_time(text)
 
@@ -54,10 +54,10 @@ class ForecastTimes:
         if not start <= now < end:
             steps = self._steps
             first = int(self._horizon.forecast_times(np.array([now]), steps[0])[0])
-            if self._grid is None:
+            if self.grid is None:
                 return [first, first + 1]
-            _, start, end = self._grid.around(now)
-            times = self._grid.following(first, len(steps) + 1)
+            _, start, end = self.grid.around(now)
+            times = self.grid.following(first, len(steps) + 1)
             self._period = start, end, times
         return times
 

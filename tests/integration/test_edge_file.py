@@ -26,6 +26,7 @@ from tondo.app.models.service.exchange import export_version
 from tondo.app.models.service.exported_features import FeatureChoice, _select_entities
 from tondo.features.definitions.library import resolve
 from tondo.features.durations import DAY, HOUR
+from tondo.features.reading.format import Format
 from tondo.serving.inputs.fields import compile_field
 from tondo.training.package.answer import Answer
 
@@ -224,7 +225,7 @@ def test_map_fields_of_a_frame_keep_their_own_keys():
     maps, fields = [{"a": 1.5}, {"b": 2.5}, None], [compile_field("m", "map<str,float>")]
     column = pa.array(maps, pa.map_(pa.string(), pa.float64()))
     for frame in (pd.DataFrame({"m": maps}), pa.table({"m": column})):
-        assert [row["m"] for row in _read_fields(frame, fields)] == maps
+        assert [row["m"] for row in _read_fields(frame, fields, Format(), {})] == maps
 
 
 def test_a_python_model_answers_from_a_trusted_file(tmp_path):

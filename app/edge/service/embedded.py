@@ -22,10 +22,11 @@ from tondo.app.client.arguments import (
     to_json_row,
 )
 from tondo.app.edge.service.model_file import ModelFile
-from tondo.app.errors import Usage
+from tondo.app.errors import BadInput, Usage
 from tondo.app.times import format_time, parse_duration
 from tondo.features.durations import FOREVER
 from tondo.features.online.memory import MemoryStore
+from tondo.features.reading.format import Format
 from tondo.features.system.boundary import boundary, wrap_error
 from tondo.features.system.clock import Clock, SystemClock
 from tondo.serving.models.cache import ModelCache
@@ -134,6 +135,7 @@ class LocalModel:
         try:  # `boundary` would add a tenth to the time
             if type(entities) not in _ROW_TYPES or type(request) not in _ROW_TYPES:
                 from tondo.app.edge.service.frames import is_frame
+                from tondo.features.reading.column import AmbiguousValue
 
                 if is_frame(entities) or is_frame(request):
                     if horizons:
@@ -142,7 +144,11 @@ class LocalModel:
                     if k is not None:
                         hint = "Call predict once for each user, with a dictionary of keys."
                         raise Usage("k= cannot be used with a frame", hint)
-                    return self._predict_rows(entities, request, at, explain)
+                    try:
+                        return self._predict_rows(entities, request, at, explain, Format())
+                    except AmbiguousValue as error:
+                        hint = f"{error.hint} To do so, call predict_frame instead of predict."
+                        raise BadInput(error.what, hint) from None
             body: dict[str, Any] = {
                 "entities": _to_row("entities", entities),
                 "request": _to_row("request", request),
@@ -159,18 +165,25 @@ class LocalModel:
 
     @boundary
     def predict_frame(
-        self, frame: Any, *, request: Any = None, at: TimestampLike | None = None, times: str = ""
+        self,
+        frame: Any,
+        *,
+        request: Any = None,
+        at: TimestampLike | None = None,
+        times: str = "",
+        dates: str = "",
+        decimal: str = "",
     ) -> Any:
         """Returns a copy of a pandas, Polars or Arrow frame with the column ``prediction``.
 
-        ``times`` is the zone of times without one, and the other arguments are those of
-        ``predict``. Degraded features cause a warning. If they are stale, or not those of the rows'
-        own times, the frame also gets ``degradation_level`` and ``degradation_reason``.
+        ``times``, ``dates`` and ``decimal`` are parsing options, and the other arguments are those
+        of ``predict``. Degraded features cause a warning. If they are stale, or not those of the
+        rows' own times, the frame also gets ``degradation_level`` and ``degradation_reason``.
         """
         from tondo.app.edge.service.frames import collect_frame, with_predictions
 
-        frame = collect_frame(frame)
-        response = self._predict_rows(frame, request, at, explain=False, times=times)
+        frame, format = collect_frame(frame), Format(times or None, dates or None, decimal or None)
+        response = self._predict_rows(frame, request, at, explain=False, format=format)
         if states := response["degradation"]["features"]:
             examples = ", ".join(f"{name} ({states[name]})" for name in [*states][:3])
             reason = response["degradation"].get("reason", "predict(frame, explain=True) shows all")
@@ -199,7 +212,7 @@ class LocalModel:
         self._release()
 
     def _predict_rows(
-        self, entities: Any, request: Any, at: TimestampLike | None, explain: bool, times: str = ""
+        self, entities: Any, request: Any, at: TimestampLike | None, explain: bool, format: Format
     ) -> PredictionResponse:
         from tondo.app.edge.service.frames import (
             forecast_rows,
@@ -211,9 +224,9 @@ class LocalModel:
         self._require_open()
         model = self._predictor.model(self.family)
         if model.plan.forecast:
-            rows = forecast_rows(model.plan, entities, request, times, self._file.time_column)
+            rows = forecast_rows(model.plan, entities, request, format, self._file.time_column)
         else:
-            rows = request_rows(model.plan, entities, request, times)
+            rows = request_rows(model.plan, entities, request, format)
         time = {} if at is None else {"at": format_time_arg(at)}
         responses = [
             self._predict({"rows": rows[start : start + _BATCH_ROWS], **time}, explain)
@@ -222,19 +235,19 @@ class LocalModel:
         if responses:
             response = merge_responses(responses)
             if at is None and self._file.views and not model.plan.forecast:
-                self._check_times(response, entities if is_frame(entities) else request, times)
+                self._check_times(response, entities if is_frame(entities) else request, format)
             return response
         empty: dict[str, Any] = {"predictions": [], "model": model.version.data()}
         empty |= {"degradation": {"level": 0, "features": {}}, "request_id": ""}
         empty |= {"predicted_classes": []} if model.answer.kind == "classes" else {}
         return cast("PredictionResponse", empty | ({"provenance": []} if explain else {}))
 
-    def _check_times(self, response: PredictionResponse, frame: Any, times: str) -> None:
+    def _check_times(self, response: PredictionResponse, frame: Any, format: Format) -> None:
         """Degrades a response whose rows were meant for other times than the present."""
         from tondo.app.edge.service.frames import other_times_reason
 
         names, now = {self._file.time_column, "event_time"}, self._predictor.clock.now()
-        if reason := other_times_reason(frame, names, times, now):
+        if reason := other_times_reason(frame, names, format, now):
             old, outputs = response["degradation"], self._predictor.model(self.family).plan.outputs
             features = dict.fromkeys(outputs, "stale") | old["features"]
             response["degradation"] = {

@@ -6,33 +6,39 @@ import sys
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
 import pyarrow as pa
 
 from tondo.app.client.arguments import to_json_row
+from tondo.app.client.python_wording import rewrite_errors_for_python
 from tondo.app.errors import BadInput
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.definitions.horizon import FORECAST_TIME
 from tondo.features.durations import HOUR, MINUTE
-from tondo.features.frames.frame import is_table, read_frame, read_rows
+from tondo.features.findings.reporting import report_findings
+from tondo.features.frames.frame import is_table, read_frame
+from tondo.features.frames.inputs import cast_input, without_source_hints
 from tondo.features.frames.values import is_library_instance
-from tondo.features.reading.casts import cast_column
-from tondo.features.reading.column import ColumnContext
+from tondo.features.reading.column import AmbiguousValue, ColumnContext, ConversionWarnings
 from tondo.features.reading.format import Format
 from tondo.features.reading.names import match_columns
 from tondo.features.values.dtypes import to_arrow
+from tondo.features.values.frozen import FrozenMap
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.inputs.degradation import LEVEL_COLUMN, REASON_COLUMN
 from tondo.serving.inputs.fields import compile_field
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, Answer
 
 if TYPE_CHECKING:
+    from tondo.features.definitions.grid import Grid
     from tondo.serving.inputs.fields import Field
     from tondo.serving.inputs.plan import RequestShape
     from tondo.serving.results import PredictionResponse
 
 
+_TABLE = "the table"
 _SAME_TIME, _MAX_UTC_OFFSET = 5 * MINUTE, 14 * HOUR
 """How far from the present a row's time may be, with and without a time zone."""
 
@@ -45,19 +51,22 @@ def is_frame(rows: Any) -> bool:
 
 
 def request_rows(
-    plan: RequestShape, entities: Any, request: Any, times: str
+    plan: RequestShape,
+    entities: Any,
+    request: Any,
+    format: Format,
+    grids: Mapping[str, Grid | None] = FrozenMap(),
 ) -> list[dict[str, Any]]:
-    """Returns a request's rows. One argument is a frame; a mapping applies to all of its rows."""
+    """Returns a request's rows. One argument is a frame; a mapping applies to all of its rows.
+
+    ``grids`` has a forecast's periods for each field with the time that it is for.
+    """
+    read = partial(_read_fields, format=format, grids=grids)
     if is_frame(request) and not is_frame(entities):
         keys = to_json_row("entities", entities)
-        return [
-            {"entities": keys, "request": row} for row in _read_fields(request, plan.fields, times)
-        ]
+        return [{"entities": keys, "request": row} for row in read(request, plan.fields)]
     if is_frame(request):
-        key_rows, field_rows = (
-            _read_fields(entities, plan.keys, times),
-            _read_fields(request, plan.fields, times),
-        )
+        key_rows, field_rows = read(entities, plan.keys), read(request, plan.fields)
         if len(key_rows) != len(field_rows) or _indexes_differ(entities, request):
             hint = "Pass one frame with both the keys and the request fields."
             raise BadInput("entities and request differ in their length or index", hint)
@@ -73,18 +82,19 @@ def request_rows(
             "entities": {name: row[name] for name in key_names if name in row},
             "request": {f.name: row[f.name] for f in fields if f.name in row} | constants,
         }
-        for row in _read_fields(entities, [*plan.keys, *fields], times)
+        for row in read(entities, [*plan.keys, *fields])
     ]
 
 
 def forecast_rows(
-    plan: RequestShape, entities: Any, request: Any, times: str, time_column: str
+    plan: RequestShape, entities: Any, request: Any, format: Format, time_column: str
 ) -> list[dict[str, Any]]:
     """Like ``request_rows``. A row is for its time in ``time_column`` or ``event_time``."""
     inputs = {each.name for each in (*plan.keys, *plan.fields)}
     names = [n for n in dict.fromkeys([time_column, "event_time"]) if n and n not in inputs]
     fields = (*plan.fields, *(compile_field(name, "time", is_optional=True) for name in names))
-    rows = request_rows(replace(plan, fields=fields), entities, request, times)
+    grids = dict.fromkeys([FORECAST_TIME, *names], plan.forecast and plan.forecast.grid)
+    rows = request_rows(replace(plan, fields=fields), entities, request, format, grids)
     for values in (row["request"] for row in rows):
         for name in names:
             if (time := values.pop(name, None)) is not None:
@@ -92,18 +102,18 @@ def forecast_rows(
     return rows
 
 
-def _to_times(name: str, values: Any, times: str) -> pa.Array:
-    return cast_column(ColumnContext("the table", name, format=Format(times=times)), values, "time")
-
-
-def other_times_reason(rows: Any, names: Collection[str], times: str, now: int) -> str:
+def other_times_reason(rows: Any, names: Collection[str], format: Format, now: int) -> str:
     """Says so if a frame's rows have times of their own, for which a file has no features."""
     for column in read_frame(rows).columns if is_frame(rows) else ():
         if column.name in names:
-            is_naive = pa.types.is_timestamp(kind := column.stored.type) and not kind.tz
-            tolerance = _MAX_UTC_OFFSET if is_naive and not times else _SAME_TIME
+            context = ColumnContext(_TABLE, column.name, format=format)
             with suppress(BadInput):  # the column holds something else
-                values = _to_times(column.name, column.stored, times or "UTC").drop_null()
+                try:
+                    times, tolerance = cast_input(context, column.stored, "time"), _SAME_TIME
+                except AmbiguousValue:
+                    context = replace(context, format=replace(format, times="UTC"))
+                    times, tolerance = cast_input(context, column.stored, "time"), _MAX_UTC_OFFSET
+                values = times.drop_null()
                 if count := int((abs(to_micros_array(values) - now) > tolerance).sum()):
                     return (
                         f"{count:,} of the rows have another time in {column.name!r}, but all get "
@@ -117,30 +127,32 @@ def _indexes_differ(a: Any, b: Any) -> bool:
     return is_pandas and len(a) > 1 and not a.index.equals(b.index)
 
 
-def _read_fields(rows: Any, fields: Sequence[Field], times: str = "") -> list[dict[str, Any]]:
+def _read_fields(
+    rows: Any, fields: Sequence[Field], format: Format, grids: Mapping[str, Grid | None]
+) -> list[dict[str, Any]]:
     """Returns the fields of each row as JSON data, ignoring other columns."""
     frame = read_frame(rows)
     columns = {column.name: column for column in frame.columns}
-    headers = match_columns("the table", [field.name for field in fields], [*columns])
+    headers = match_columns(_TABLE, [field.name for field in fields], [*columns])
     for field in fields:
         if field.name not in headers and not field.is_optional:
             hint = did_you_mean(field.name, columns, "columns")
             raise BadInput(f"the table has no column {field.name!r}", hint)
-    for header in (
-        headers[f.name] for f in fields if times and f.dtype == "time" and f.name in headers
-    ):
-        values = _to_times(header, columns[header].stored, times)
-        columns[header] = replace(columns[header], values=values, stored=values)
-    frame = replace(frame, columns=[replace(columns[h], name=n) for n, h in headers.items()])
-    json_rows = [to_json_row("the table", row) for row in read_rows(frame)]
-    for name in (field.name for field in fields if field.dtype.startswith("map<")):
-        for row in json_rows:
-            # Arrow gives maps as pairs, and pads dictionaries with the keys of other rows.
-            if isinstance(row.get(name), list):
-                row[name] = dict(row[name])
-            elif isinstance(row.get(name), dict) and frame.rows > 1:
-                row[name] = {key: value for key, value in row[name].items() if value is not None}
-    return json_rows
+    json_rows: list[dict[str, Any]] = [{} for _ in range(frame.rows)]
+    remarks = ConversionWarnings()
+    for field in (each for each in fields if each.name in headers):
+        column = columns[headers[field.name]]
+        if column.problem:
+            raise column.problem
+        context = ColumnContext(
+            _TABLE, field.name, format=format, decimal=format.decimal, remarks=remarks
+        )
+        with rewrite_errors_for_python(is_in_memory=True), without_source_hints():
+            values = cast_input(context, column.stored, field.dtype, grids.get(field.name))
+        for row, value in zip(json_rows, values.to_pylist(maps_as_pydicts="lossy"), strict=True):
+            row[field.name] = value
+    report_findings(remarks.messages())
+    return [to_json_row(_TABLE, row) for row in json_rows]
 
 
 def merge_responses(responses: Sequence[Mapping[str, Any]]) -> PredictionResponse:

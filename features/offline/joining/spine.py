@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pyarrow as pa
@@ -13,11 +14,13 @@ from tondo.features.definitions.horizon import FORECAST_TIME
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
 from tondo.features.frames.files import check_readable
-from tondo.features.reading.casts import arrow_type_kind, cast_column
+from tondo.features.frames.inputs import cast_input, without_source_hints
 from tondo.features.reading.column import ColumnContext, ConversionWarnings
 from tondo.features.reading.files import list_data_files
 from tondo.features.reading.format import Format
+from tondo.features.reading.names import match_columns
 from tondo.features.reading.table import MultiFileTable, read_file_batches
+from tondo.features.reading.type_inference import to_logical_type
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.features.values.naming import did_you_mean
 
@@ -25,12 +28,6 @@ PART_ROWS = 262_144
 """The rows per spine part. Each part is one task and one Parquet row group."""
 EVENT_TIME = "event_time"
 """The default time column of a spine."""
-_NUMERIC_CASTS = frozenset({("int", "float"), ("float", "int"), ("int", "bool"), ("float", "bool")})
-"""The numeric conversions (from, to) that are applied when they are lossless.
-
-pandas stores integers as floats when one is missing, and people write 40 for 40.0. Text and numbers
-are never converted to each other: a key such as 007 would silently match nothing.
-"""
 
 
 def spine_types(plan: ServicePlan, time_column: str) -> dict[str, DType]:
@@ -55,7 +52,7 @@ def spine_parts(
 ) -> Iterator[pa.Table]:
     """Yields the spine in order, in batches of up to ``PART_ROWS`` rows.
 
-    Columns that the plan reads are converted to its types where that is unambiguous. Others keep
+    Columns that the plan reads are converted to its types, as in ingestion. Others keep
     their types, which are inferred for text files. ``remarks`` collects decisions about values.
     Raises NotFound for a missing file, BadInput for missing columns or values of another type.
     """
@@ -66,43 +63,46 @@ def spine_parts(
         return
     matching_fields = {n: t for view in plan.views for n, t in view.matching_fields.items()}
     files, all_types = list_data_files([spine]), matching_fields | plan.optional_columns | types
-    rows = MultiFileTable.from_files(files, all_types, format or Format(), remarks)
-    types |= {name: dtype for name, dtype in all_types.items() if name in rows.schema.names}
-    if not (rows.schema.names or _has_rows(rows)):  # such as an empty list in JSON
+    # A forecast's time is left as it is written, which shows whether it is a date.
+    grid = plan.horizon.grid if plan.horizon else None
+    file_types = {name: each for name, each in all_types.items() if not grid or name != time_column}
+    rows = MultiFileTable.from_files(files, file_types, format or Format(), remarks)
+    time_header = match_columns(Path(spine).name, [time_column], rows.schema.names).get(time_column)
+    names = [time_column if name == time_header else name for name in rows.schema.names]
+    types |= {name: dtype for name, dtype in all_types.items() if name in names}
+    if not (names or _has_rows(rows)):  # such as an empty list in JSON
         yield pa.schema([(name, to_arrow(dtype)) for name, dtype in types.items()]).empty_table()
         return
     for reader in rows.files:
         if reader.schema is not None:
             check_readable(reader.file.name, reader.schema, types)
-    _check_columns(rows.schema.names, types, time_column)
-    tables = itertools.chain(rows.tables(), [rows.schema.empty_table()])
-    yield from _repartition(_cast_columns(tables, types, Path(spine).name))
+    _check_columns(names, types, time_column)
+
+    def typed_tables() -> Iterator[pa.Table]:
+        column = ColumnContext(Path(spine).name, "", format=rows.format, remarks=rows.remarks)
+        for table in itertools.chain(rows.tables(), [rows.schema.empty_table()]):
+            columns = dict(zip(names, table.columns, strict=True))
+            for name, dtype in types.items():
+                column, values = replace(column, name=name), columns[name]
+                if name == time_column and grid:
+                    columns[name] = cast_input(column, values, dtype, grid)
+                elif not _has_type(values, dtype):
+                    _check_exact_integers(column, values)
+                    columns[name] = cast_input(column, values, dtype)
+            column = replace(column, first_row=column.first_row + table.num_rows)
+            yield pa.table(columns)
+
+    with without_source_hints():
+        yield from _repartition(typed_tables())
 
 
 def _has_rows(rows: MultiFileTable) -> bool:
     return any(batch.rows for reader in rows.files for batch in read_file_batches(reader, []))
 
 
-def _cast_columns(
-    tables: Iterable[pa.Table], types: Mapping[str, DType], file: str
-) -> Iterator[pa.Table]:
-    """Casts numeric columns to their declared types."""
-    first_row = 1
-    for table in tables:
-        typed_table = table
-        for name, dtype in types.items():
-            kind, values = arrow_type_kind(table[name].type), table[name]
-            if (kind, dtype) in _NUMERIC_CASTS:
-                column = ColumnContext(file, name, first_row)
-                _check_exact_integers(column, values)
-                values = cast_column(column, values, dtype)
-            elif (kind, dtype) == ("float", "str"):  # NaN is how pandas writes missing text
-                values = pc.if_else(values.is_null(nan_is_null=True), None, values)
-            else:
-                continue
-            typed_table = typed_table.set_column(table.column_names.index(name), name, values)
-        first_row += table.num_rows
-        yield typed_table
+def _has_type(values: pa.ChunkedArray, dtype: DType) -> bool:
+    """Whether a column needs no conversion, so that the result can keep a type such as int8."""
+    return to_logical_type(values.type)[0] in (dtype, None)
 
 
 def _check_exact_integers(column: ColumnContext, values: pa.ChunkedArray) -> None:

@@ -1,5 +1,8 @@
 """A forecast names its time, and is the same in requests, frames and batches."""
 
+from functools import partial
+from itertools import product
+
 import numpy as np
 import pandas as pd
 import pyarrow as pa
@@ -106,6 +109,24 @@ def test_frames_and_batches_agree_with_requests(shop):
         for days in (naive, naive.dt.date, naive.dt.strftime("%F")):
             by_date = shop.model.predict_frame(pd.DataFrame({"shop": "a", name: days}))
             assert [*by_date.prediction] == expected["predictions"]
+    naive = frame.forecast_time.dt.tz_localize(None)
+    for days, times in product(
+        (naive, naive.dt.date, naive.dt.strftime("%F")), ({}, {"times": "Europe/Berlin"})
+    ):  # a date names the model's own day in any zone
+        dated = pd.DataFrame({"shop": "a", "day": days})
+        batch = shop.store.predict_rows("p.m@champion", dated, time="day", **times).to_pandas()
+        for result in (batch, shop.model.predict_frame(dated, **times)):
+            assert [*result.forecast_time] == [*frame.forecast_time]
+    local = pd.DataFrame({"shop": "a", "day": naive + DAY + pd.Timedelta(minutes=30)})
+    for predict in (
+        shop.model.predict_frame,
+        partial(shop.store.predict_rows, "p.m@champion", time="day"),
+    ):
+        with pytest.raises(TondoError, match='times="Europe/Berlin"') as refusal:
+            predict(local)
+        assert "source" not in refusal.value.hint
+        result = pa.table(predict(local, times="Europe/Berlin"))
+        assert result["forecast_time"].to_pylist() == [*frame.forecast_time]
     batch = shop.store.predict_rows("p.m@champion", rows, time="day").to_pandas()
     assert [*batch.prediction] == pytest.approx(expected["predictions"])
     assert {*batch.made_at} == {shop.today}
