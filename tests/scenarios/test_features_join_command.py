@@ -310,9 +310,9 @@ MISTAKES = {
     "no such view": Mistake("view 'habbits' not found", "habits", refs="habbits:*"),
     "no such service": Mistake("feature service 'advise' not found", "advice", refs="advise"),
     "no reference": Mistake("not a feature reference", "view:feature", refs="habits:,x"),
-    "key of another type": Mistake("'shop'", "never cast", change="shop", value=["0"]),
+    "key of another type": Mistake("'shop'", "whole number", change="shop", value=["zero"]),
     "float key": Mistake("'shop'", "whole number", change="shop", value=[0.5]),
-    "number for text": Mistake("'user'", "never cast", change="user", value=[7]),
+    "number for text": Mistake("'user'", "Cast the column", change="user", value=[7]),
     "naive time": Mistake(
         "without a time zone", "UTC", change="asked_at", value=[NAIVE]
     ),

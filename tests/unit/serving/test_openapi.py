@@ -46,7 +46,7 @@ def read(app: PredictionApp, path: str) -> Any:
 
 
 def written(value: Any) -> Any:
-    """Whole numbers without a fraction: to a schema 3.0 is an integer, to the service it is not."""
+    """Whole numbers without a fraction: to a schema 1e18 is an integer, but may be rounded."""
     if isinstance(value, dict):
         return {name: written(one) for name, one in value.items()}
     if isinstance(value, list):

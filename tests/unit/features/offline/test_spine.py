@@ -77,12 +77,12 @@ def test_a_parquet_spine_keeps_its_columns(plan: ServicePlan, tmp_path: Path) ->
 def test_a_typed_spine_is_converted_where_it_has_no_type_of_features(
     plan: ServicePlan, tmp_path: Path
 ) -> None:
-    """Decimals, local times and numeric times are converted; keys of another type are not."""
-    columns = {"user": [7], "value": [Decimal("0.10")], "event_time": [1_767_225_600_000]}
+    """Decimals, local times and numeric times are converted."""
+    columns = {"user": ["7"], "value": [Decimal("0.10")], "event_time": [1_767_225_600_000]}
     pq.write_table(pa.table(columns), tmp_path / "spine.parquet")
     (part,) = spine_parts(tmp_path / "spine.parquet", plan, "event_time")
     new_year = datetime(2026, 1, 1, tzinfo=UTC)
-    assert part.to_pylist() == [{"user": 7, "value": 0.1, "event_time": new_year}]
+    assert part.to_pylist() == [{"user": "7", "value": 0.1, "event_time": new_year}]
     local = pa.table({**columns, "event_time": [datetime(2026, 1, 1)]})  # noqa: DTZ001
     pq.write_table(local, tmp_path / "spine.parquet")
     with pytest.raises(BadInput, match="times without a time zone"):
