@@ -306,27 +306,9 @@ def psi_threshold(reference: Histogram, window: Histogram, alpha: float) -> floa
 
 def chi_square_quantile(alpha: float, degrees: int) -> float:
     """Returns the χ² critical value for the upper-tail probability ``alpha``."""
-    if degrees < 1:
-        return 0.0
-    low, high = 0.0, 2.0 * degrees - 4 * math.log(alpha) + 4
-    for _ in range(64):
-        middle = (low + high) / 2
-        if chi_square_survival(middle, degrees) > alpha:
-            low = middle
-        else:
-            high = middle
-    return high
+    from scipy.special import chdtri  # here, so that a replica does not load SciPy
 
-
-def chi_square_survival(x: float, degrees: int) -> float:
-    """Returns P(χ² > x), computed in closed form (Abramowitz and Stegun 26.4.4 and 26.4.5)."""
-    half_x, is_odd = x / 2, degrees % 2
-    total = math.erfc(math.sqrt(half_x)) if is_odd else 0.0
-    term = math.exp(-half_x) * (math.sqrt(half_x) / math.gamma(1.5) if is_odd else 1.0)
-    for i in range(degrees // 2):
-        total += term
-        term *= half_x / (i + (1.5 if is_odd else 1.0))
-    return total
+    return float(chdtri(degrees, alpha)) if degrees > 0 else 0.0
 
 
 def _has_enough_rows(window: Histogram | None, policy: DriftPolicy) -> bool:

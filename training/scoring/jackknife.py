@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from statistics import NormalDist
 
 import numpy as np
 
@@ -67,15 +66,10 @@ def margin_of_error(replicates: Floats, level: float = 0.025, degrees: int | Non
 
 
 def t_quantile(probability: float, degrees: int) -> float:
-    """Approximates a quantile of Student's t distribution (Abramowitz and Stegun 26.7.5)."""
-    z = NormalDist().inv_cdf(probability)
-    terms = (
-        z,
-        (z**3 + z) / 4,
-        (5 * z**5 + 16 * z**3 + 3 * z) / 96,
-        (3 * z**7 + 19 * z**5 + 17 * z**3 - 15 * z) / 384,
-    )
-    return float(sum(term / degrees**power for power, term in enumerate(terms)))
+    """Returns a quantile of Student's t distribution."""
+    from scipy.special import stdtrit  # here, so that commands start without SciPy
+
+    return float(stdtrit(degrees, probability))
 
 
 def jackknife(predictions: Predictions, metric: AnyMetric, groups: Ints) -> Jackknife | None:

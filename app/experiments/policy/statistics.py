@@ -18,8 +18,6 @@ from dataclasses import dataclass
 import numpy as np
 import numpy.typing as npt
 
-from tondo.serving.monitoring.drift import chi_square_survival
-
 Floats = npt.NDArray[np.float64]
 Ints = npt.NDArray[np.int64]
 SAMPLE_RATIO_ALPHA = 0.0001
@@ -101,12 +99,14 @@ def chi_square_p_value(unit_counts: Sequence[int], fractions: Sequence[float]) -
 
     A very small value indicates broken assignment or logging, which invalidates the experiment.
     """
+    from scipy.special import chdtrc  # here, so that other commands start without SciPy
+
     total, total_fraction = sum(unit_counts), sum(fractions)
     if not total:
         return 1.0
     expected_counts = [total * fraction / total_fraction for fraction in fractions]
     chi_square = sum((n - m) ** 2 / m for n, m in zip(unit_counts, expected_counts, strict=True))
-    return chi_square_survival(chi_square, len(unit_counts) - 1)
+    return float(chdtrc(len(unit_counts) - 1, chi_square))
 
 
 def unit_means(unit_ids: Ints, values: Floats) -> tuple[Ints, Floats]:
