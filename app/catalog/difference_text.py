@@ -13,11 +13,15 @@ _MAX_LINE_WIDTH = 92
 
 
 def format_differences(fields: Iterable[FieldDifference]) -> list[str]:
-    """Formats field differences for the terminal, splitting long values over three lines."""
+    """Formats field differences for the terminal, splitting long values over three lines.
+
+    The further lines of a value are indented, so that none can pose as another difference.
+    """
     return [
-        line
+        part
         for difference in fields
         for line in _format_difference(difference["field"], difference["old"], difference["new"])
+        for part in line.replace("\n", "\n    ").split("\n")
     ]
 
 

@@ -30,6 +30,7 @@ from tondo.app.terminal.text import (
     format_count,
     format_short_time,
     format_yaml,
+    one_line,
 )
 from tondo.app.times import format_time, parse_time
 from tondo.features.values.number_text import format_score
@@ -171,7 +172,7 @@ def label(
     with usage():
         result = current_client().label(reference, **changes)
     text = ", ".join(f"{name}={value}" for name, value in result["labels"].items()) or "no labels"
-    show_result(result, output, lambda: f"{result['version']}: {text}")
+    show_result(result, output, lambda: f"{result['version']}: {one_line(text)}")
 
 
 @app.command()

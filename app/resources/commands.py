@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import partial
+from textwrap import indent
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -21,7 +22,7 @@ from tondo.app.terminal.output import (
     show_list,
     show_result,
 )
-from tondo.app.terminal.text import format_short_time, format_yaml
+from tondo.app.terminal.text import format_short_time, format_yaml, one_line
 
 if TYPE_CHECKING:
     from tondo.app.catalog.results import (
@@ -157,9 +158,9 @@ def _format_explanation(explanation: ResourceExplanation) -> str:
             f"  {condition['type']} is {state} since "
             f"{format_short_time(condition['lastTransitionTime'])}"
         )
-        lines += [f"    {condition['message']}"] if condition["message"] else []
+        lines += [indent(condition["message"], "    ")] if condition["message"] else []
         if condition["operatorMessage"]:
-            lines.append(f"    For the operator: {condition['operatorMessage']}")
+            lines.append(indent(f"For the operator: {condition['operatorMessage']}", "    "))
         lines += [f"    Hint: {condition['hint']}"] if condition["hint"] else []
     return "\n".join([*lines, _format_history(explanation["events"])])
 
@@ -177,9 +178,8 @@ def _format_history(events: Sequence[ResourceEvent]) -> str:
 
     lines = ["history:"]
     for event in events:
-        lines.append(
-            f"  {format_short_time(event['at'])}  {event['action']}  {_format_event(event)}"
-        )
+        summary = one_line(_format_event(event))
+        lines.append(f"  {format_short_time(event['at'])}  {event['action']}  {summary}")
         lines += [f"      {line}" for line in format_differences(event.get("fields", ()))]
     return "\n".join(lines)
 

@@ -8,7 +8,7 @@ import typer
 
 from tondo.app.client.session import current_client
 from tondo.app.terminal.output import Output, OutputOption, show_result
-from tondo.app.terminal.text import format_count
+from tondo.app.terminal.text import format_count, one_line
 
 SourceArgument = Annotated[str, typer.Argument(help="A source that reads a Kafka topic.")]
 
@@ -25,7 +25,8 @@ def replay(source: SourceArgument, output: OutputOption = Output.table) -> None:
     result = current_client().replay(source)
     lines = [f"replayed {format_count(result['replayed'], 'dead letter')}; {result['left']:,} left"]
     lines += [
-        f"  {rejection['messages']:,}: {rejection['reason']}" for rejection in result["reasons"]
+        f"  {rejection['messages']:,}: {one_line(rejection['reason'])}"
+        for rejection in result["reasons"]
     ]
     if other_count := result["left"] - sum(
         rejection["messages"] for rejection in result["reasons"]

@@ -15,6 +15,7 @@ from tondo.app.terminal.text import (
     format_cell,
     format_json,
     format_yaml,
+    one_line,
 )
 
 _MAX_RICH_ROWS = 1_000
@@ -79,12 +80,9 @@ def _show_data(data: Any, output: Output) -> None:
 
 
 def _show_table(rows: Sequence[Row], columns: Columns[Row]) -> None:
-    cells = [
-        [escape_control_chars(format_cell(getter(row))) for getter in columns.values()]
-        for row in rows
-    ]
+    cells = [[one_line(format_cell(getter(row))) for getter in columns.values()] for row in rows]
     if sys.stdout.isatty() and len(cells) <= _MAX_RICH_ROWS:
-        _show_rich_table(list(columns), cells)
+        _show_rich_table([*map(one_line, columns)], cells)
         return
     for line in align_columns([list(columns), *cells]):
         echo(line)
@@ -101,4 +99,4 @@ def _show_rich_table(headers: Sequence[str], cells: Sequence[Sequence[str]]) -> 
         table.add_column(header, no_wrap=index == 0, overflow="fold", min_width=len(header))
     for row in cells:
         table.add_row(*row)
-    Console(highlight=False, markup=False).print(table)
+    Console(highlight=False, markup=False, emoji=False).print(table)

@@ -10,12 +10,17 @@ import orjson
 
 from tondo.features.values.number_text import format_score
 
-_CONTROL_CHARS = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
+_CONTROL_CHARS = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
 
 
 def escape_control_chars(text: str) -> str:
     """Escapes terminal control characters and bidirectional overrides in a string."""
     return _CONTROL_CHARS.sub(lambda match: match[0].encode("unicode_escape").decode(), text)
+
+
+def one_line(text: str) -> str:
+    """Also escapes line breaks and tabs, with which a value could pose as another row or column."""
+    return escape_control_chars(text).replace("\n", "\\n").replace("\t", "\\t")
 
 
 def escape_nested(data: Any) -> Any:
@@ -36,12 +41,15 @@ def format_yaml(data: Any) -> str:
     """Formats data as YAML, preserving key order."""
     import yaml
 
-    return yaml.safe_dump(to_json_types(data), sort_keys=False, allow_unicode=True).rstrip()
+    data = to_json_types(data)
+    # PyYAML would print bidirectional overrides and Unicode's line breaks as they are.
+    is_plain = not _CONTROL_CHARS.search(orjson.dumps(data).decode())
+    return yaml.safe_dump(data, sort_keys=False, allow_unicode=is_plain).rstrip()
 
 
-def format_json(data: Any) -> str:
-    """Formats data as indented JSON."""
-    options = orjson.OPT_INDENT_2 | orjson.OPT_NON_STR_KEYS
+def format_json(data: Any, *, indent: bool = True) -> str:
+    """Formats data as JSON, indented or on one line."""
+    options = (orjson.OPT_INDENT_2 if indent else 0) | orjson.OPT_NON_STR_KEYS
     text = orjson.dumps(data, option=options, default=str).decode()
     return _CONTROL_CHARS.sub(lambda match: f"\\u{ord(match[0]):04x}", text)
 
@@ -57,7 +65,8 @@ def format_short_time(timestamp: str | None) -> str:
 
 
 def align_columns(cells: Sequence[Sequence[str]]) -> list[str]:
-    """Formats rows as lines with aligned columns, two spaces apart."""
+    """Formats rows as lines with aligned columns, two spaces apart. Each row is one line."""
+    cells = [[*map(one_line, row)] for row in cells]
     widths = [max(len(row[i]) for row in cells) for i in range(len(cells[0]))]
     return [
         "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()

@@ -5,14 +5,13 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated
 
-import orjson
 import typer
 
 from tondo.app.audit.commands.audit import format_action
 from tondo.app.client.session import current_client
 from tondo.app.errors import usage
 from tondo.app.terminal.output import Output, OutputOption, echo
-from tondo.app.terminal.text import format_short_time, format_yaml
+from tondo.app.terminal.text import format_json, format_short_time, format_yaml, one_line
 
 if TYPE_CHECKING:
     from tondo.app.audit.results import WatchedChange
@@ -38,10 +37,10 @@ def watch(
 
 def _format_change(change: WatchedChange, output: Output) -> str:
     if output is Output.json:
-        return orjson.dumps(change).decode()
+        return format_json(change, indent=False)
     if output is Output.yaml:
         return format_yaml([change])
     actor, details = change["actor"] or "-", [change["subject"], change["what"], change["reason"]]
     outcome = "" if change.get("outcome", "done") == "done" else f"[{change['outcome']}]"
     parts = [format_short_time(change["at"]), actor, format_action(change), outcome, *details]
-    return "  ".join(filter(None, parts))
+    return one_line("  ".join(filter(None, parts)))

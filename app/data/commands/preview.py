@@ -19,6 +19,7 @@ from tondo.app.terminal.output import (
     show_result,
 )
 from tondo.app.terminal.shared_options import ProjectOption, with_file_format_options
+from tondo.app.terminal.text import one_line
 
 if TYPE_CHECKING:
     from tondo.app.data.results.loading import PreviewedColumn
@@ -61,7 +62,7 @@ def preview(
     for column in data["columns"]:
         if column["why"]:
             print_note(
-                f"{column['name']}: {column['why']}"
+                f"{one_line(column['name'])}: {column['why']}"
                 + (f". {column['hint']}" if column["hint"] else "")
             )
     if data["schema"]:

@@ -10,7 +10,7 @@ import typer
 from tondo.app.client.session import current_client
 from tondo.app.errors import usage
 from tondo.app.terminal.output import Output, OutputOption, echo, show_result
-from tondo.app.terminal.text import align_columns, format_short_time
+from tondo.app.terminal.text import align_columns, format_short_time, one_line
 
 if TYPE_CHECKING:
     from tondo.app.deployments.results import (
@@ -52,7 +52,7 @@ def _action_command(action: _RolloutAction) -> Callable[..., None]:
     def command(name: DeploymentArgument, reason: ReasonOption = "") -> None:
         with usage():
             result = current_client().rollout(name, action, reason=reason)
-        echo(f"{result['phase']}: {result['message']}")
+        echo(f"{result['phase']}: {one_line(result['message'])}")
 
     return command
 
@@ -77,7 +77,7 @@ def promote(
     """Send all traffic to the new version now, or override an error budget freeze."""
     with usage():
         result = current_client().rollout(name, "promote", reason=reason, force=force)
-    echo(f"{result['phase']}: {result['message']}")
+    echo(f"{result['phase']}: {one_line(result['message'])}")
 
 
 @app.command()
@@ -129,7 +129,9 @@ def _format_outcomes(result: RolloutOutcomes) -> str:
 
 
 def _format_status(data: RolloutStatus) -> str:
-    lines = [f"{data['deployment']}: {data['phase'] or 'no status yet'}: {data['message']}"]
+    lines = [
+        f"{data['deployment']}: {data['phase'] or 'no status yet'}: {one_line(data['message'])}"
+    ]
     lines += [f"Hint: {data['hint']}"] if data["hint"] else []
     lines += [f"Warning: {data['warning']}"] if "warning" in data else []
     if data["stages"]:
