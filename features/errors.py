@@ -2,6 +2,33 @@
 
 from __future__ import annotations
 
+import re
+
+_MAX_VALUE, _MAX_LINE, _MAX_MESSAGE = 300, 2_000, 20_000
+_QUOTED_OR_WORD = re.compile(r"""(?<!\w)(['"])(?:[^'"\\\n]++|\\.|(?!\1)['"])*+\1?|[^\s'"]+""")
+
+
+def shorten(message: str) -> str:
+    """Bounds a message, however much input it quotes. An ordinary message is returned as it is.
+
+    Long values are cut first, and keep their quotes: the words around them explain the error, and
+    stored messages are redacted by their quotes.
+    """
+    if len(message) <= _MAX_LINE:
+        return message
+    message = _QUOTED_OR_WORD.sub(_shorten_value, message, count=_MAX_MESSAGE)
+    lines = _cut(message, _MAX_MESSAGE).split("\n")
+    return "\n".join(_cut(line, _MAX_LINE) for line in lines)
+
+
+def _shorten_value(match: re.Match[str]) -> str:
+    value, quote = match[0], match[1] or ""
+    return value if len(value) <= _MAX_VALUE else _cut(value, _MAX_VALUE - 1) + quote
+
+
+def _cut(text: str, length: int) -> str:
+    return text if len(text) <= length else f"{text[: length - 1]}…"
+
 
 class TondoError(Exception):
     """The base class for all Tondo errors.
@@ -10,9 +37,8 @@ class TondoError(Exception):
     """
 
     def __init__(self, what: str, hint: str = "") -> None:
-        super().__init__(what, hint)
-        self.what = what
-        self.hint = hint
+        self.what, self.hint = shorten(what), shorten(hint)
+        super().__init__(self.what, self.hint)
 
     def __str__(self) -> str:
         return f"{self.what}\nHint: {self.hint}" if self.hint else self.what

@@ -65,7 +65,7 @@ def openai_error_body(error: GatewayError, request_id: str) -> Json:
         upstream_error = {"code": upstream_error["code"]} if is_portable else {}
     return {
         "error": {
-            "param": field or None,
+            "param": _shorten(field) or None,
             **upstream_error,
             "message": _format_message(error),
             "type": upstream_error.get("type") or error_type,
@@ -132,4 +132,10 @@ def _upstream_error(error: GatewayError) -> Mapping[str, Any]:
 
 
 def _format_message(error: GatewayError) -> str:
-    return f"{error.what.rstrip('.')}. Hint: {error.hint}" if error.hint else error.what
+    what = _shorten(error.what)
+    return f"{what.rstrip('.')}. Hint: {_shorten(error.hint)}" if error.hint else what
+
+
+def _shorten(text: str) -> str:
+    """Cuts the middle of a text that quotes a long input. Secrets were redacted while whole."""
+    return text if len(text) <= 2_000 else f"{text[:1_500]}…{text[-499:]}"

@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
+from itertools import accumulate
 from typing import Any
 
 import orjson
 
 from tondo.genai_gateway.conversation import Json
-from tondo.genai_gateway.errors import BadRequest
+from tondo.genai_gateway.errors import BadRequest, TooLarge
 
-MAX_DEPTH = 100
+MAX_CONTAINERS, MAX_VALUES, MAX_DEPTH = 500_000, 2_000_000, 100
+_CHUNK_BYTES = 64 * 1024
+_NOT_STRUCTURE = bytes(set(range(256)) - set(b'{}[],"'))
 # A hundred times the largest context window: higher counts are errors.
 _MAX_TOKENS = 10**8
 _MISSING: Any = object()
 
 
 def parse_object(body: bytes) -> Json:
-    """Parses a JSON body. Raises BadRequest if it is not an object or is nested too deeply."""
+    """Parses a JSON body. Raises BadRequest if it is invalid, or TooLarge."""
+    if body.count(b"{") + body.count(b"[") > MAX_DEPTH or len(body) > MAX_VALUES:
+        _check_limits(_structure(body))
     try:
         data = orjson.loads(body)
     except orjson.JSONDecodeError as error:
@@ -25,25 +30,33 @@ def parse_object(body: bytes) -> Json:
         ) from None
     if not isinstance(data, dict):
         raise BadRequest("the body must be a JSON object", "Send a JSON object as the body.")
-    if body.count(b"{") + body.count(b"[") > MAX_DEPTH and _exceeds_depth(data, MAX_DEPTH):
-        raise BadRequest(
-            f"the body is nested more than {MAX_DEPTH} levels deep", "Flatten the data."
-        )
     return data
 
 
-def _exceeds_depth(data: object, limit: int) -> bool:
-    nodes: list[Any] = [data]
-    for _ in range(limit):
-        nodes = [
-            child
-            for node in nodes
-            for child in (node.values() if isinstance(node, dict) else node)
-            if isinstance(child, (dict, list))
-        ]
-        if not nodes:
-            return False
-    return True
+def _check_limits(structure: bytes) -> None:
+    """Runs before the parser, for which ``{},`` would take thirty times its size in memory."""
+    brackets = structure.replace(b",", b"")
+    if len(brackets) > 2 * MAX_CONTAINERS or len(structure) - len(brackets) >= MAX_VALUES:
+        raise TooLarge(
+            f"the body has more than {MAX_CONTAINERS:,} objects and arrays, "
+            f"or more than {MAX_VALUES:,} values",
+            "Split it into several requests.",
+        )
+    if max(accumulate(1 if byte in b"{[" else -1 for byte in brackets), default=0) > MAX_DEPTH:
+        raise BadRequest(
+            f"the body is nested more than {MAX_DEPTH} levels deep", "Flatten the data."
+        )
+
+
+def _structure(body: bytes) -> bytes:
+    """Returns the brackets and commas that are outside strings."""
+    marks = body.replace(b"\\\\", b"").replace(b'\\"', b"").translate(None, _NOT_STRUCTURE)
+    pieces, in_string = [], 0
+    for start in range(0, len(marks), _CHUNK_BYTES):
+        parts = marks[start : start + _CHUNK_BYTES].split(b'"')
+        pieces.append(b"".join(parts[in_string::2]))
+        in_string = (in_string + len(parts) - 1) % 2
+    return b"".join(pieces)
 
 
 def read_token_count(data: Any, *path: str) -> int:

@@ -8,13 +8,14 @@ by project.
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, replace
 from inspect import Parameter, Signature
 from typing import Annotated, Any, TypeVar
 
 from fastapi import APIRouter, Depends, Query, Request, Response
 from fastapi.responses import HTMLResponse
+from fastapi.routing import APIRoute
 
 from tondo.app.access.roles import Identity, Role, caller
 from tondo.app.api.role_hints import add_role_hint
@@ -30,6 +31,7 @@ from tondo.app.operations.declaring import (
 from tondo.app.operations.results import StartedWork
 from tondo.app.operations.worker import start_operation
 from tondo.serving.errors import Forbidden
+from tondo.serving.inputs.json_limits import check_json_depth, check_json_size
 
 Handler = TypeVar("Handler", bound=Callable[..., Any])
 
@@ -61,6 +63,21 @@ class RouteAccess:
             raise
 
 
+class _BoundedJsonRoute(APIRoute):
+    """A route that checks the limits of a JSON body before FastAPI parses it."""
+
+    def get_route_handler(self) -> Callable[[Request], Coroutine[Any, Any, Response]]:
+        handle = super().get_route_handler()
+
+        async def check_and_handle(request: Request) -> Response:
+            body = await request.body()
+            check_json_size(body)
+            check_json_depth(body)
+            return await handle(request)
+
+        return check_and_handle if self.body_field else handle
+
+
 class RouteGroup(APIRouter):
     """A group of routes that share an OpenAPI tag.
 
@@ -69,7 +86,7 @@ class RouteGroup(APIRouter):
     """
 
     def __init__(self, tag: str) -> None:
-        super().__init__(tags=[tag])
+        super().__init__(tags=[tag], route_class=_BoundedJsonRoute)
         self.needs: dict[tuple[str, str], RouteAccess] = {}
         self.results: dict[tuple[str, str], Any] = {}
 

@@ -9,7 +9,7 @@ from typing import Any
 import yaml
 
 from tondo.app.errors import BadInput
-from tondo.features.values.yaml_text import StrictYamlLoader
+from tondo.features.values.yaml_text import StrictYamlLoader, YamlTooLarge
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +57,11 @@ def read_documents(text: str, file: str) -> list[YamlDocument]:
             node = loader.get_node()
             assert node is not None
             documents.append(YamlDocument(file, loader.construct_document(node), node))
+    except YamlTooLarge as error:
+        raise BadInput(
+            f"{_format_location(file, error.problem_mark)}: the file is too large: {error.problem}",
+            "Split it into several files, or use fewer aliases and levels.",
+        ) from None
     except yaml.MarkedYAMLError as error:
         location = _format_location(file, error.problem_mark)
         raise BadInput(f"{location}: invalid YAML: {error.problem}", _SYNTAX_HINT) from None

@@ -35,7 +35,7 @@ from tondo.app.installation.variables import (
     NON_SETTING_VARIABLES,
 )
 from tondo.features.values.naming import did_you_mean
-from tondo.features.values.yaml_text import read_yaml_text
+from tondo.features.values.yaml_text import read_yaml_text, yaml_source
 
 _log = logging.getLogger("tondo.settings")
 CONFIG_DIR = Path(__file__).resolve().parents[2] / "configs"
@@ -741,7 +741,7 @@ def _load_defaults() -> dict[str, Any]:
 
 def _read_settings_file(path: Path) -> dict[str, Any]:
     try:
-        data = read_yaml_text(path.read_text())
+        data = read_yaml_text(yaml_source(path))
     except OSError as error:
         raise SettingsError(
             f"cannot read settings file {path}: {error.strerror}",

@@ -8,6 +8,8 @@ from __future__ import annotations
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import Future
+from io import BytesIO, TextIOWrapper
+from itertools import islice
 from json import JSONDecodeError
 from typing import Any
 
@@ -43,12 +45,12 @@ def parse_events(body: bytes, *, lines: bool = False) -> list[dict[str, Any]]:
 
     Raises BadInput if the body is malformed, is empty or contains more than MAX_EVENTS events.
     """
-    events = list(_parse_ndjson(body)) if lines else _parse_json_body(body)
+    events = [*islice(_parse_ndjson(body), MAX_EVENTS + 1)] if lines else _parse_json_body(body)
     if not events:
         raise BadInput("the request body has no events", _FORMAT_HINT)
     if len(events) > MAX_EVENTS:
         raise BadInput(
-            f"too many events in one request: {len(events)}",
+            "too many events in one request",
             f"Send at most {MAX_EVENTS:,} events per request.",
         )
     for number, event in enumerate(events, 1):
@@ -99,8 +101,9 @@ def _parse_json_body(body: bytes) -> list[Any]:
 
 
 def _parse_ndjson(body: bytes) -> Iterator[Any]:
-    for line_number, line in enumerate(body.splitlines(), 1):
-        if line.strip():
+    # Unlike splitlines, this holds one line at a time. Latin-1 keeps every byte as it is.
+    for line_number, text in enumerate(TextIOWrapper(BytesIO(body), "latin-1"), 1):
+        if (line := text.encode("latin-1").rstrip(b"\n")).strip():
             yield _parse_json(line, f"line {line_number}")
 
 

@@ -12,13 +12,21 @@ from tondo.features.errors import DefinitionError
 _NAME_PATTERN = re.compile(r"(\w+[./])?[A-Za-z][A-Za-z0-9]*(_[A-Za-z0-9]+)*", re.ASCII)
 """A name, with a project prefix if it belongs to another project or would be ambiguous."""
 _TABLE_NAME_PATTERN = re.compile(r"[A-Za-z0-9_]+(\.[A-Za-z0-9_]+)*")
+_MAX_COMPARED_LENGTH = 200
+
+
+def close_matches(
+    name: str, candidates: Iterable[str], count: int = 3, cutoff: float = 0.6
+) -> list[str]:
+    """Returns the candidates most like a name, of which only the start is compared."""
+    return difflib.get_close_matches(name[:_MAX_COMPARED_LENGTH], candidates, count, cutoff)
 
 
 def did_you_mean(name: str, candidates: Iterable[str], kind: str) -> str:
     """Returns a hint with close matches for a name, or up to 12 candidates if none match."""
     # Tondo's own columns start with two underscores.
     names = sorted({each for each in candidates if each[:2] != "__" or name[:1] == "_"})
-    matches = difflib.get_close_matches(name, names, n=3)
+    matches = close_matches(name, names)
     if matches:
         return f"Did you mean {', '.join(matches)}?"
     suffix = f" and {len(names) - 12:,} more" if len(names) > 12 else ""

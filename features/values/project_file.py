@@ -17,12 +17,12 @@ def read_project_section(name: str, path: Path | None = None) -> dict[str, Any]:
     """
     import yaml
 
-    from tondo.features.values.yaml_text import StrictYamlLoader
+    from tondo.features.values.yaml_text import StrictYamlLoader, yaml_source
 
     with suppress(OSError, UnicodeDecodeError, yaml.YAMLError):  # `tondo apply` reports the error
         start = Path(os.path.abspath(path or "."))
         files = (folder / file for folder in (start, *start.parents) for file in PROJECT_FILES)
-        text = next((file.read_text(encoding="utf-8") for file in files if file.is_file()), "")
+        text = next((yaml_source(file) for file in files if file.is_file()), "")
         for document in yaml.load_all(text, StrictYamlLoader):
             if isinstance(document, dict) and document.get("kind") == "Project":
                 return section if isinstance(section := document.get(name), dict) else {}

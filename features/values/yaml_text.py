@@ -1,4 +1,4 @@
-"""Parses user-written YAML without YAML 1.1's implicit conversions.
+"""Parses YAML within limits, and Tondo's own files without YAML 1.1's implicit conversions.
 
 PyYAML reads ``NO`` as false, ``010`` as 8, ``1.10`` as 1.1 and ``12:30`` as 750, and lets the last
 duplicate key win. Here such values stay strings until their field's type is known, keys are always
@@ -10,10 +10,13 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Hashable
 from datetime import date, datetime
-from typing import Any, cast
+from pathlib import Path
+from typing import Any, NamedTuple, cast
 
 import yaml
 
+MAX_CHARACTERS, MAX_VALUES, MAX_DEPTH = 4_000_000, 200_000, 100
+"""The limits of one file. An alias counts as a copy of its value, and keys count as values."""
 _TAG_PREFIX = "tag:yaml.org,2002:"
 _INTEGER_PATTERN = re.compile(r"[-+]?[0-9]+")
 _EXPONENT_PATTERN = re.compile(r"[-+]?([0-9]+\.?[0-9]*|\.[0-9]+)[eE][-+]?[0-9]+")
@@ -23,6 +26,21 @@ class UnquotedScalar(str):
     """An unquoted scalar's original string, with its parsed value in ``meaning``."""
 
     meaning: bool | float | datetime
+
+
+class YamlTooLarge(yaml.MarkedYAMLError):
+    """The YAML exceeds a limit of size or nesting."""
+
+
+def yaml_source(file: Path) -> str:
+    """Returns a file's text, or only as much of it as a loader needs to refuse it."""
+    with file.open(encoding="utf-8") as stream:
+        return stream.read(MAX_CHARACTERS + 1)
+
+
+def read_foreign_yaml(text: str | bytes) -> Any:
+    """Parses a document of another tool, such as Helm or MLflow, as YAML 1.1. Raises YAMLError."""
+    return yaml.load(text, _BoundedLoader)
 
 
 def read_yaml_text(text: str) -> Any:
@@ -57,7 +75,75 @@ def _map_unquoted(data: Any, convert: Callable[[UnquotedScalar], Any]) -> Any:
     return convert(data) if isinstance(data, UnquotedScalar) else data
 
 
-class StrictYamlLoader(yaml.SafeLoader):
+class _Extent(NamedTuple):
+    values: int
+    characters: int
+    levels: int
+
+
+class _BoundedLoader(yaml.SafeLoader):
+    """A safe loader that stops at the first value past a limit, before any alias is expanded."""
+
+    def __init__(self, text: str | bytes) -> None:
+        if len(text) > MAX_CHARACTERS:
+            raise YamlTooLarge(problem=f"it has more than {MAX_CHARACTERS:,} characters")
+        super().__init__(text)
+        self._values = self._characters = self._depth = self._deepest = 0
+        self._extents: dict[str, _Extent] = {}
+
+    def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
+        """Composes a node, and records for an anchor how much each alias of it will add."""
+        event = cast("Any", self).peek_event()
+        if isinstance(event, yaml.AliasEvent):
+            node = super().compose_node(parent, index)
+            assert node is not None
+            assert event.anchor is not None
+            if node.end_mark is None:
+                raise _yaml_error("an alias refers to the value that contains it", node)
+            self._count(self._extents[event.anchor], event.start_mark)
+            return node
+        values, characters, deepest = self._values, self._characters, self._deepest
+        self._deepest = self._depth
+        is_scalar = isinstance(event, yaml.ScalarEvent)
+        own = _Extent(1, len(event.value), 0) if is_scalar else _Extent(1, 0, 1)
+        self._count(own, event.start_mark)
+        self._depth += 1
+        node = super().compose_node(parent, index)
+        self._depth -= 1
+        if event.anchor is not None:
+            self._extents[event.anchor] = _Extent(
+                self._values - values, self._characters - characters, self._deepest - self._depth
+            )
+        self._deepest = max(self._deepest, deepest)
+        return node
+
+    def _count(self, extent: _Extent, mark: Any) -> None:
+        self._values += extent.values
+        self._characters += extent.characters
+        self._deepest = max(self._deepest, self._depth + extent.levels)
+        for count, limit, unit in (
+            (self._values, MAX_VALUES, "values"),
+            (self._characters, MAX_CHARACTERS, "characters"),
+            (self._deepest, MAX_DEPTH, "levels of nesting"),
+        ):
+            if count > limit:
+                aliases = ", once its aliases are expanded" if self._extents else ""
+                problem = f"it has more than {limit:,} {unit}{aliases}"
+                raise YamlTooLarge(problem=problem, problem_mark=mark)
+
+    def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
+        """Constructs a node's value. Raises YAMLError if it does not fit its tag."""
+        try:
+            return self._construct_value(node, deep)
+        except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError):
+            # PyYAML assumes that a value fits its tag, which `!!bool y` does not.
+            raise _tag_mismatch_error(node) from None
+
+    def _construct_value(self, node: yaml.Node, deep: bool) -> Any:
+        return super().construct_object(node, deep)
+
+
+class StrictYamlLoader(_BoundedLoader):
     """A safe YAML loader that defers ambiguous conversions and rejects conflicting keys."""
 
     def compose_scalar_node(self, anchor: Any) -> yaml.ScalarNode:
@@ -75,21 +161,14 @@ class StrictYamlLoader(yaml.SafeLoader):
 
     def construct_document(self, node: yaml.Node) -> Any:
         """Constructs a document. Raises YAMLError for conflicting duplicate keys."""
-        self._check_keys(node, set())
+        self._check_keys(node)
         return super().construct_document(node)
 
-    def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
-        """Constructs a node's value, or an ``UnquotedScalar`` if the conversion would be lossy."""
-        try:
-            value = self._construct_value(node, deep)
-            return value.decode() if isinstance(value, bytes) else value  # no field holds bytes
-        except (AttributeError, LookupError, TypeError, ValueError):
-            # PyYAML assumes that a value fits its tag, which `!!bool y` does not.
-            raise _tag_mismatch_error(node) from None
-
     def _construct_value(self, node: yaml.Node, deep: bool) -> Any:
-        if not isinstance(node, yaml.ScalarNode) or node.style:
-            return super().construct_object(node, deep)
+        """Constructs a node's value, or an ``UnquotedScalar`` if the conversion would be lossy."""
+        if not isinstance(node, yaml.ScalarNode) or node.style or node.tag.endswith(":binary"):
+            value = super()._construct_value(node, deep)
+            return value.decode() if isinstance(value, bytes) else value  # no field holds bytes
         text, kind = str(node.value), node.tag.removeprefix(_TAG_PREFIX)
         if kind == "value" or (kind in ("int", "float") and ":" in text):
             return text
@@ -104,11 +183,9 @@ class StrictYamlLoader(yaml.SafeLoader):
                 _unquoted_scalar(text, float(text)) if _EXPONENT_PATTERN.fullmatch(text) else text
             )
         try:
-            value = super().construct_object(node, deep)
+            value = super()._construct_value(node, deep)
         except ValueError:  # it only looks like a date or a number, such as 2025-02-30
             return text
-        if isinstance(value, bytes):
-            return value
         if isinstance(value, date) and not isinstance(value, datetime):
             return text
         is_exact = str(value).lower() == text.lower() and not isinstance(value, datetime)
@@ -128,10 +205,8 @@ class StrictYamlLoader(yaml.SafeLoader):
             raise _yaml_error("a key must be a name, not a list or a mapping", node)
         return str(node.value)
 
-    def _check_keys(self, node: yaml.Node, ancestor_ids: set[int]) -> None:
+    def _check_keys(self, node: yaml.Node) -> None:
         """Rejects conflicting keys. Runs before merges (``<<``), whose keys may be overridden."""
-        if id(node) in ancestor_ids:
-            raise _yaml_error("an alias refers to the value that contains it", node)
         if isinstance(node, yaml.ScalarNode):
             return
         children = node.value
@@ -146,7 +221,7 @@ class StrictYamlLoader(yaml.SafeLoader):
                     )
             children = [value for _, value in node.value]
         for child in children:
-            self._check_keys(child, ancestor_ids | {id(node)})
+            self._check_keys(child)
 
 
 def _nodes_equal(node: yaml.Node, other: yaml.Node) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from tondo.features.errors import BadInput
-from tondo.serving.inputs.body import parse_json
+from tondo.serving.inputs.body import MAX_BODY, parse_json
 from tondo.serving.inputs.fields import suggest_names
 from tondo.serving.inputs.tensors import RawBytes, Tensor, read_tensor
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION
@@ -57,9 +57,9 @@ def read_infer_request(body: bytes, json_size: bytes) -> InferRequest:
 
 
 def _parse_body(body: bytes, size: int) -> InferRequest:
-    return parse_infer_request(
-        parse_json(body[:size], _FORMAT_HINT), RawBytes(memoryview(body)[size:])
-    )
+    # A wide tensor has millions of short numbers, so only the body's size limits them.
+    header = parse_json(body[:size], _FORMAT_HINT, max_values=MAX_BODY // 2)
+    return parse_infer_request(header, RawBytes(memoryview(body)[size:]))
 
 
 def _is_json(body: bytes) -> bool:

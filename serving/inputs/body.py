@@ -12,6 +12,7 @@ from tondo.features.errors import BadInput
 from tondo.features.reading import json_text
 from tondo.serving.errors import TooLarge
 from tondo.serving.inputs.fields import parse_time, suggest_names
+from tondo.serving.inputs.json_limits import MAX_VALUES, check_json_size
 
 MAX_BODY = 16 * 1024 * 1024
 MAX_ROWS = 10_000
@@ -39,8 +40,11 @@ class Request(NamedTuple):
     k: int = 0
 
 
-def parse_json(body: bytes, format_hint: str = _FORMAT_HINT) -> object:
-    """Parses a JSON body. Raises BadInput with the error position and ``format_hint``."""
+def parse_json(
+    body: bytes, format_hint: str = _FORMAT_HINT, max_values: int = MAX_VALUES
+) -> object:
+    """Parses a JSON body. Raises TooLarge, or BadInput with the position and ``format_hint``."""
+    check_json_size(body, max_values)
     try:
         return json_text.parse_json(body)
     except JSONDecodeError as error:

@@ -8,6 +8,8 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from urllib.parse import quote
 
+from tondo.serving.inputs.json_limits import check_json_depth
+
 if TYPE_CHECKING:
     from tondo.serving.inputs.plan import RequestShape
     from tondo.serving.predictor import Predictor
@@ -99,7 +101,13 @@ class Call:
 
     def answer(self, predictor: Predictor) -> Any:
         """Runs the operation's handler. Raises NotLoaded if a model is not in memory."""
-        return self.operation.answer(predictor, self)
+        try:
+            return self.operation.answer(predictor, self)
+        except RecursionError:
+            # No valid request is deep, so the others need not pay for this check.
+            if isinstance(self.body, bytes):
+                check_json_depth(self.body)
+            raise
 
 
 class Reply(NamedTuple):

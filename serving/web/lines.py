@@ -22,6 +22,7 @@ from tondo.serving.errors import ModelQueueFull, Overloaded
 from tondo.serving.handler import RequestHandler
 from tondo.serving.inputs.body import K_HINT, Request, parse_json, read_request
 from tondo.serving.inputs.call import Call, ServedOperation
+from tondo.serving.inputs.json_limits import check_json_depth
 from tondo.serving.predictor import Predictor
 from tondo.serving.web.problem import error_message_and_hint, error_status
 from tondo.serving.web.request_body import Message, Receive, iter_body_chunks
@@ -260,6 +261,7 @@ async def _split_lines(chunks: AsyncIterator[bytes]) -> AsyncIterator[list[bytes
 
 
 def _parse_line(line: bytes) -> Request:
+    check_json_depth(line)
     request = read_request(parse_json(line))
     if request.k:
         raise BadInput('an NDJSON stream does not accept "k"', K_HINT)

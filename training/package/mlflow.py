@@ -15,6 +15,7 @@ from zipfile import ZIP_STORED, BadZipFile, ZipFile, is_zipfile
 import yaml
 
 from tondo.features.errors import BadInput, DamagedData
+from tondo.features.values.yaml_text import read_foreign_yaml, yaml_source
 
 ARCHIVE_SUFFIX = ".mlflow"
 """The suffix of an archived MLflow model folder."""
@@ -68,7 +69,7 @@ def pack_mlflow_model(folder: Path, scratch: Path) -> Path:
     if the folder is not an MLflow model or the model cannot predict.
     """
     try:
-        metadata = yaml.safe_load((folder / "MLmodel").read_text())
+        metadata = read_foreign_yaml(yaml_source(folder / "MLmodel"))
         _check_layout(metadata)
         flavors = metadata["flavors"]
         flavor = next((name for name in _FILE_KEY_BY_FLAVOR if name in flavors), None)

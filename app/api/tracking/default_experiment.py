@@ -15,6 +15,7 @@ from starlette.requests import Request
 
 from tondo.app.api.auth_middleware import Message, Receive, Scope
 from tondo.app.api.tracking.audit import parse_json_object
+from tondo.serving.inputs.json_limits import check_json_size
 
 DEFAULT_EXPERIMENT_NAME = "Default"
 _ZERO_IDS = ("0", 0)
@@ -30,6 +31,7 @@ async def with_default_experiment(
         return scope, receive
     query = parse_qsl(scope["query_string"].decode("latin-1"), keep_blank_values=True)
     body = await Request(scope, receive).body()
+    check_json_size(body)
     fields = parse_json_object(body)
     if _has_zero_id(fields):
         body = orjson.dumps(_replace_zero_ids(fields, await get_default_id()))

@@ -40,6 +40,7 @@ from tondo.app.operations.permissions import require_role
 from tondo.app.operations.reading import (
     record_read,
 )
+from tondo.serving.inputs.json_limits import check_json_size
 from tondo.serving.refusals import RejectedRequest, is_denial
 from tondo.serving.web.access import require_local_host
 from tondo.serving.web.problem import error_status, format_error_reason
@@ -191,6 +192,7 @@ class Tracking:
         """Forwards a write request to MLflow and audits its outcome before responding."""
         request = Request(scope, receive)
         body = await request.body()
+        check_json_size(body)
         fields = {**request.query_params, **parse_json_object(body)}
         audit_fields = describe_write(project, scope["method"], scope["path"], fields)
 

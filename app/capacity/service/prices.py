@@ -12,7 +12,7 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from tondo.app.catalog.validation import validate_model
 from tondo.app.errors import BadInput
 from tondo.app.installation.settings import CONFIG_DIR
-from tondo.features.values.yaml_text import read_yaml_text
+from tondo.features.values.yaml_text import read_yaml_text, yaml_source
 
 _DEFAULTS_FILE = CONFIG_DIR / "capacity" / "nodes.yaml"
 _HOURS_PER_MONTH = 730
@@ -76,7 +76,7 @@ def load_prices(file: Path | None = None) -> Prices:
 
 def _read_price_file(file: Path) -> dict[str, Any]:
     try:
-        table = read_yaml_text(file.read_text())
+        table = read_yaml_text(yaml_source(file))
     except (yaml.YAMLError, UnicodeDecodeError) as error:
         raise BadInput(f"{file} is not valid YAML: {error}", _FORMAT_HINT) from None
     if not isinstance(table, dict):

@@ -15,6 +15,7 @@ import yaml
 
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import CONFIG_DIR, Settings
+from tondo.features.values.yaml_text import read_foreign_yaml
 
 _TEMPLATE_DIR = CONFIG_DIR / "monitoring"
 _METRIC_PREFIX = "ray_"
@@ -54,7 +55,7 @@ def export(platform: Platform, folder: Path) -> list[Path]:
 @cache
 def load_metric_descriptions() -> Mapping[str, Mapping[str, MetricDescription]]:
     """Returns the metric descriptions from ``metrics.yaml``, keyed by group and metric name."""
-    groups: Mapping[str, Mapping[str, MetricDescription]] = yaml.safe_load(
+    groups: Mapping[str, Mapping[str, MetricDescription]] = read_foreign_yaml(
         (_TEMPLATE_DIR / "metrics.yaml").read_text()
     )
     return groups

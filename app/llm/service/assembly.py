@@ -36,7 +36,7 @@ from tondo.app.llm.service.ledger import carry_over_spending, open_ledger, start
 from tondo.app.llm.service.prompt_rights import publish_service_readers
 from tondo.app.llm.service.propagation import FOLLOW_INTERVAL_S
 from tondo.features.system.files import write_private_file
-from tondo.features.values.yaml_text import read_yaml_text
+from tondo.features.values.yaml_text import read_yaml_text, yaml_source
 from tondo.genai_gateway.assembly import GatewayParts, open_gateway
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.config import FeaturesConfig, GatewayConfig, read_config
@@ -61,7 +61,7 @@ _DEFAULT_CONFIG_FILE = CONFIG_DIR / "llm.yaml"
 def load_config(path: Path) -> GatewayConfig:
     """Loads the gateway configuration. Raises NotFound if missing or SettingsError if invalid."""
     try:
-        data = read_yaml_text(path.read_text())
+        data = read_yaml_text(yaml_source(path))
         return read_config(data)
     except FileNotFoundError:
         raise NotFound(

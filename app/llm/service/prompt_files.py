@@ -8,7 +8,12 @@ from typing import Any
 import yaml
 
 from tondo.app.errors import BadInput
-from tondo.features.values.yaml_text import read_yaml_text, unquoted_to_json, unquoted_to_strings
+from tondo.features.values.yaml_text import (
+    read_yaml_text,
+    unquoted_to_json,
+    unquoted_to_strings,
+    yaml_source,
+)
 
 _STRING_KEYS = frozenset({"stop", "name", "title", "description", "required", "pattern", "user"})
 """Request settings and JSON schema keywords whose values are strings."""
@@ -58,6 +63,6 @@ def _resolve_scalars(data: Any) -> Any:
 
 def _read_yaml(file: Path) -> Any:
     try:
-        return read_yaml_text(file.read_text(encoding="utf-8"))
+        return read_yaml_text(yaml_source(file))
     except (OSError, UnicodeDecodeError, yaml.YAMLError) as error:
         raise BadInput(f"{file} cannot be read: {error}", "Pass a YAML or JSON file.") from None

@@ -31,6 +31,7 @@ from tondo.features.reading.column import ConversionWarnings
 from tondo.features.stream.intake import partition_log_rows
 from tondo.features.stream.log import EventLog
 from tondo.features.stream.push import SharedAppender, cast_events, parse_events
+from tondo.serving.inputs.json_limits import check_json_size
 from tondo.serving.logs import TRACEPARENT, CorrelationIds, log_as_json, request_context
 
 _SECOND = 1_000_000
@@ -89,6 +90,7 @@ class EventIntake:
         definition = self._resolve_definition(stored_source)
         check_no_topic(definition)
         tolerance = self.platform.settings.lake.future_tolerance_s * _SECOND
+        check_json_size(body)
         events = parse_events(body, lines=lines)
         remarks = ConversionWarnings()
         rows = cast_events(definition, events, self.platform.clock.now() + tolerance, remarks)

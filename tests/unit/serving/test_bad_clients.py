@@ -93,6 +93,8 @@ def test_a_client_that_ends_too_early_gets_no_prediction(
         (request(BODY.replace(b'"distance": 1', b'"distance": NaN')), 200),
         (request(b'{"rows": [' + b" " * 10_000_000 + b"]}"), 400),
         (request(b" " * (MAX_BODY + 1)), 413),
+        (request(b'{"at": [' + b"{}," * 500_000 + b"0]}"), 413),
+        (request(b'{"at": ' + b"[" * 1_020 + b"]" * 1_020 + b"}"), 400),
         (request(path=b"/v1/models/%ff%00%2f/predict"), 404),
         (request(path=b"/v1/models/\xff/predict"), 400),
         (request(path=b"/v2/models/late/versions/x/infer"), 404),

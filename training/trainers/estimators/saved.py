@@ -11,11 +11,10 @@ from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any
 from zipfile import ZipFile
 
-import yaml
-
 from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
+from tondo.features.values.yaml_text import read_foreign_yaml, yaml_source
 from tondo.training.package.columns import MatrixColumn
 from tondo.training.package.file_columns import tensor_columns
 from tondo.training.package.fitted_types import FamilyRows, as_strings, as_type
@@ -50,7 +49,7 @@ def import_mlflow_archive(archive: Path, dataset: Dataset, select: InputSelector
         folder = Path(temp_dir)
         with ZipFile(archive) as zip_file:
             zip_file.extractall(folder)
-        mlmodel = yaml.safe_load((folder / "MLmodel").read_text())
+        mlmodel = read_foreign_yaml(yaml_source(folder / "MLmodel"))
         if _TRANSFORMERS_FLAVOR in mlmodel["flavors"]:
             class_name, model_dataset, remarks = (
                 "Labels",
@@ -78,7 +77,7 @@ def import_mlflow_archive(archive: Path, dataset: Dataset, select: InputSelector
 def lacks_signature(archive: Path) -> bool:
     """Whether an archived MLflow model has no signature, so its inputs must be guessed."""
     with ZipFile(archive) as zip_file:
-        mlmodel = yaml.safe_load(zip_file.read("MLmodel"))
+        mlmodel = read_foreign_yaml(zip_file.read("MLmodel"))
     return _TRANSFORMERS_FLAVOR not in mlmodel["flavors"] and not _input_specs(mlmodel)
 
 

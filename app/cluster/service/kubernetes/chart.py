@@ -14,6 +14,7 @@ import yaml
 from tondo.app.cluster.service.kubernetes.go_template import Templates, merge
 from tondo.app.errors import BadInput
 from tondo.app.installation.settings import CONFIG_DIR
+from tondo.features.values.yaml_text import read_foreign_yaml
 
 _CHART_DIR = CONFIG_DIR / "kubernetes" / "chart"
 _VALUES_HINT = f"For the values and their defaults, see {_CHART_DIR / 'values.yaml'}."
@@ -22,12 +23,12 @@ _VALUES_HINT = f"For the values and their defaults, see {_CHART_DIR / 'values.ya
 def read_values(path: Path) -> dict[str, Any]:
     """Returns the chart's defaults, overridden by a file. Raises BadInput if that is invalid."""
     try:
-        overrides = yaml.safe_load(path.read_bytes()) or {}
+        overrides = read_foreign_yaml(path.read_bytes()) or {}
     except (OSError, yaml.YAMLError) as error:
         raise BadInput(f"cannot read {path}: {error}", _VALUES_HINT) from error
     if not isinstance(overrides, dict):
         raise BadInput(f"{path} is not a mapping of values", _VALUES_HINT)
-    values = merge(overrides, yaml.safe_load((_CHART_DIR / "values.yaml").read_text()))
+    values = merge(overrides, read_foreign_yaml((_CHART_DIR / "values.yaml").read_text()))
     try:
         jsonschema.validate(values, json.loads((_CHART_DIR / "values.schema.json").read_text()))
     except jsonschema.ValidationError as error:

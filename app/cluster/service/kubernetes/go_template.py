@@ -17,9 +17,8 @@ from functools import reduce
 from typing import Any, NoReturn
 from urllib.parse import urlsplit
 
-import yaml
-
 from tondo.app.errors import BadInput
+from tondo.features.values.yaml_text import read_foreign_yaml
 
 _ACTION = re.compile(r"(?:\s*\{\{- |\{\{)(.*?)(?: -\}\}\s*|\}\})", re.DOTALL)
 _TOKEN = re.compile(r'"(?:\\.|[^"\\])*"|[()|]|[^\s()|,]+')
@@ -172,7 +171,7 @@ _FUNCTIONS: dict[str, Callable[..., Any]] = {
     "dig": _dig,
     "eq": lambda value, *others: value in others,
     "fail": _fail,
-    "fromYaml": yaml.safe_load,
+    "fromYaml": read_foreign_yaml,
     "gt": operator.gt,
     "hasKey": operator.contains,
     "int": int,

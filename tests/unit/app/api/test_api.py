@@ -456,6 +456,9 @@ def test_what_is_wrong_is_said(
         assert answer.json()["hint"]
     body = b"x" * (MAX_BODY_BYTES + 1)
     assert client.post("/api/v1/plan", content=body, headers=header).status_code == 413
+    assert client.post("/api/v1/plan", json=[{}] * 500_000, headers=header).status_code == 413
+    deep = client.post("/api/v1/plan", content=b"[" * 900 + b"]" * 900, headers=header)
+    assert (deep.status_code, "254 levels" in deep.text) == (400, True)
     with monkeypatch.context() as patch:
         patch.setattr(auth_middleware, "MAX_BUFFERED_BYTES", 50_000)
         crowded = client.post("/api/v1/plan", content=body[:60_000], headers=header)
