@@ -20,9 +20,10 @@ from tondo.genai_gateway.prompts.files import write_atomically
 
 _MAX_CONCURRENCY = 8
 _BOOTSTRAP_RESAMPLES = 2_000
-_NUMBER_PATTERN = re.compile(r"(?<![\w.-])\d+(?:\.\d+)?(?!\w)")
-# As in 7/10 or 7 out of 10.
-_OUT_OF_TEN = re.compile(r"\s*(?:/|out of)\s*10\b")
+# The scale, as in 7/10, 7 out of 10, or a refusal to grade from 0 to 10.
+_SCALE = re.compile(r"\s*(?:/|out of|\b[01]\s*(?:to|and|-|\u2013))\s*10\b")
+_GRADE_ON_ITS_LINE = re.compile(r"^[ *#]*(?:\w+:[ *]*)?(\d+(?:\.\d+)?)[ *.]*$", re.MULTILINE)
+_GRADE_AT_THE_END = re.compile(r"(?<![\w.-])(\d+(?:\.\d+)?)\W*\Z")
 
 SendChat = Callable[[Json], Awaitable[str]]
 """A function that sends a chat request and returns the response text."""
@@ -64,7 +65,7 @@ def create_llm_judge(send_chat: SendChat, model: str, rubric: str) -> Grader:
     """Returns an LLM-as-a-judge grader. The judge's 0-10 rubric score is scaled to 0-1.
 
     The judge receives the ``question`` and the answer as JSON data, so that it does not follow
-    instructions in them. The grader raises BadRequest if the judge replies without a number.
+    instructions in them. The grader raises BadRequest if the judge replies without a grade.
     """
     system_prompt = (
         f"You grade answers. Rubric: {rubric}\n"
@@ -76,11 +77,13 @@ def create_llm_judge(send_chat: SendChat, model: str, rubric: str) -> Grader:
         context = {"question": case.get("question"), "expected": case.get("expected")}
         data = orjson.dumps({**context, "answer": output}).decode()
         messages = [{"role": "system", "content": system_prompt}, {"role": "user", "content": data}]
-        reply = await send_chat({"model": model, "messages": messages, "temperature": 0})
-        numbers = [float(number) for number in _NUMBER_PATTERN.findall(_OUT_OF_TEN.sub("", reply))]
-        if not numbers or numbers[-1] > 10:
+        # No temperature: reasoning models refuse any but their default.
+        reply = await send_chat({"model": model, "messages": messages})
+        text = _SCALE.sub("", reply)
+        grades = _GRADE_ON_ITS_LINE.findall(text) or _GRADE_AT_THE_END.findall(text)
+        if not grades or float(grades[-1]) > 10:
             raise BadRequest(f"the judge model's response contains no grade: {reply[:200]!r}")
-        return Grade(numbers[-1] / 10, reply.strip())
+        return Grade(float(grades[-1]) / 10, reply.strip())
 
     return grade
 
@@ -91,7 +94,7 @@ def _normalize(text: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class GradedOutput:
-    """A model output and its grade. A failed case scores 0, with the error as its reason."""
+    """A model output and its grade. A failed case has the error as its reason, and NaN."""
 
     answer: str
     grade: Grade
@@ -114,7 +117,7 @@ async def evaluate(
                 output = await ask(fill(case["variables"]))
                 return GradedOutput(output, await grade(case, output))
             except GatewayError as error:
-                return GradedOutput(output, Grade(0.0, error.what), failed=True)
+                return GradedOutput(output, Grade(math.nan, error.what), failed=True)
 
     return await asyncio.gather(*map(run_case, cases))
 
@@ -151,9 +154,9 @@ def compare_scores(candidate: Sequence[float], champion: Sequence[float]) -> Sco
 class EvaluationRun:
     """The per-case scores from evaluating one prompt version.
 
-    ``failed`` is the number of cases that raised an error and scored 0. ``measure`` identifies the
-    test cases and grader; runs are comparable only if it matches. ``at`` is a UTC timestamp in
-    microseconds.
+    ``failed`` counts the cases that an earlier release could not grade and scored 0. ``measure``
+    identifies the test cases and grader; runs are comparable only if it matches. ``at`` is a UTC
+    timestamp in microseconds.
     """
 
     prompt: str
@@ -196,10 +199,12 @@ class EvaluationRunStore:
         write_atomically(path, orjson.dumps(asdict(run)))
 
     def runs(self, prompt: str) -> list[EvaluationRun]:
-        """Returns a prompt's evaluation runs, oldest first."""
+        """Returns a prompt's evaluation runs that graded every case, oldest first."""
         records = (orjson.loads(p.read_bytes()) for p in self._prompt_folder(prompt).glob("*.json"))
         runs = [EvaluationRun(**{**data, "scores": tuple(data["scores"])}) for data in records]
-        return sorted(runs, key=lambda run: (run.at, run.version))
+        return sorted(
+            (run for run in runs if not run.failed), key=lambda run: (run.at, run.version)
+        )
 
     def _prompt_folder(self, prompt: str) -> Path:
         """Returns the folder that holds a prompt's evaluation runs."""

@@ -209,7 +209,7 @@ def _show_scores(rows: list[PromptEvaluation], output: Output) -> None:
         "MODEL": lambda row: row["model"],
         "SCORE": lambda row: row["score"],
         "95 %": lambda row: f"{row['low']:.3f} to {row['high']:.3f}",
-        "FAILED": lambda row: f"{row['failed']} of {row['cases']}",
+        "CASES": lambda row: row["cases"],
         "AGAINST": lambda row: row["against"],
         "VERDICT": lambda row: row["verdict"],
     }

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import hashlib
+import re
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -13,7 +15,7 @@ from typing import Any
 import orjson
 import yaml
 
-from tondo.app.errors import BadInput
+from tondo.app.errors import AppError, BadInput
 from tondo.app.llm.service.gateway_client import LlmClient
 from tondo.features.values.yaml_text import read_yaml_text, unquoted_to_json, unquoted_to_strings
 from tondo.genai_gateway.errors import BadRequest
@@ -33,6 +35,7 @@ from tondo.genai_gateway.prompts.evaluation import (
 from tondo.genai_gateway.prompts.template import PromptTemplate
 
 GRADER_NAMES = ("exact", "regex", "schema", "judge")
+_MAX_REASONS = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +91,7 @@ async def score_versions(
 
     ``models`` overrides the prompt's model, and every version runs on every model. The first run is
     the baseline for the rest, and is compared with another version's latest run on the same cases.
+    Raises AppError at a run with a case that could not be graded, and does not store that run.
     """
     fingerprint, grader = grader_config.measure(cases), grader_config.build_grader(client)
     results: list[VersionScore] = []
@@ -97,6 +101,7 @@ async def score_versions(
             {**case, "question": _render_question(template, case["variables"])} for case in cases
         ]
         responses = await evaluate(build_request, questions, grader, client.ask)
+        _require_grades(template, model, responses)
         scores = tuple(response.grade.score for response in responses)
         run = EvaluationRun(
             prompt=template.name,
@@ -104,7 +109,7 @@ async def score_versions(
             measure=fingerprint,
             at=now + len(results),  # runs are keyed by timestamp, so each must be unique
             scores=scores,
-            failed=sum(response.failed for response in responses),
+            failed=0,
             model=model or template.model,
         )
         previous_runs = [
@@ -117,6 +122,24 @@ async def score_versions(
         comparison = compare_scores(scores, baseline.scores) if baseline else None
         results.append(VersionScore(run, responses, baseline, comparison))
     return results
+
+
+def _require_grades(
+    template: PromptTemplate, model: str, responses: Sequence[GradedOutput]
+) -> None:
+    numbers_by_reason = defaultdict[str, list[int]](list)
+    for number, response in enumerate(responses, 1):
+        if response.failed:
+            numbers_by_reason[response.grade.reason].append(number)
+    if numbers_by_reason:
+        count = sum(map(len, numbers_by_reason.values()))
+        lines = [
+            f"{count} of {len(responses)} cases could not be graded, so {template.label} has no"
+            f" score on {model or template.model}:",
+            *(f"case {numbers[0]}: {reason}" for reason, numbers in numbers_by_reason.items()),
+        ]
+        hint = "Fix the cause or remove these cases, and evaluate again."
+        raise AppError("\n  ".join(lines[: _MAX_REASONS + 1]), hint)
 
 
 def _build_request(
@@ -159,11 +182,17 @@ def read_cases(
             raise BadInput(f"{path}: case {number} has no variables", _CASE_FORMAT_HINT)
         if grader_config.name in ("exact", "regex") and case.get("expected") is None:
             raise BadInput(f"case {number} has no expected output", _CASE_FORMAT_HINT)
+        if grader_config.name == "regex":
+            try:
+                re.compile(str(case["expected"]))
+            except re.error as error:
+                message = f"{path}: case {number} expects an invalid regular expression: {error}"
+                raise BadInput(message, "Escape special characters with a backslash.") from None
         variables = case["variables"]
         for template in templates:
             try:
                 template.check_supplied(variables)
-            except BadRequest as error:  # or the version would get a score of 0
+            except BadRequest as error:  # before any request is paid for
                 raise BadInput(f"{path}: case {number}: {error.what}", error.hint) from None
         variables |= {
             name: unquoted_to_json(variables[name]) for name in variables.keys() - text_variables

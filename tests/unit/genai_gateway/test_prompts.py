@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from pathlib import Path
 from typing import Any
 
@@ -114,12 +115,16 @@ def test_graders() -> None:
         ("**9/10**", 0.9),
         ("I give it 7 out of 10.", 0.7),
         ("Grade: 7.5", 0.75),
+        ("8\nIt has 2 errors.", 0.8),
+        ("I cannot grade this from 0 to 10.", None),
+        ("It has 2 errors, and the first", None),
+        ("", None),
         ("Yes, that is right.", None),
         ("It names the year 1997.", None),
     ],
 )
 def test_the_grade_in_what_a_judge_says(reply: str, score: float | None) -> None:
-    """The last number counts; a reply without a grade says so."""
+    """The grade has its own line, or ends the reply; one without a grade says so."""
 
     async def ask(_: Json) -> str:
         return reply
@@ -133,7 +138,7 @@ def test_the_grade_in_what_a_judge_says(reply: str, score: float | None) -> None
 
 
 def test_an_evaluation_counts_failures() -> None:
-    """A case that nobody answers scores 0 and is counted; the interval holds the mean."""
+    """A case that nobody answers has no score; the interval holds the mean of the others."""
     template = read_template("late", 1, DATA)
 
     async def ask(body: Json) -> str:
@@ -147,10 +152,11 @@ def test_an_evaluation_counts_failures() -> None:
     graded = asyncio.run(
         evaluation.evaluate(template.fill, cases, evaluation.grade_exact_match, ask)
     )
-    scores, failed = tuple(each.grade.score for each in graded), sum(e.failed for e in graded)
-    assert (scores, failed) == ((0, 1, 0, 0, 0, 1), 1)
+    scores = tuple(each.grade.score for each in graded if not each.failed)
+    assert scores == (0, 1, 0, 0, 1)
+    assert math.isnan(graded[3].grade.score)
     assert (graded[0].answer, graded[3].grade.reason) == ("yes", "gone")
-    run = evaluation.EvaluationRun("late", 1, "m", 0, scores, failed)
+    run = evaluation.EvaluationRun("late", 1, "m", 0, scores, 0)
     assert run.interval[0] < run.mean < run.interval[1]
 
 

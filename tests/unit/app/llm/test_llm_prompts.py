@@ -23,6 +23,7 @@ from tondo.app.installation.settings import load_settings
 from tondo.app.llm.service.batch import LlmBatchWorker, RowRequest
 from tondo.app.llm.service.responses import ResponseLog
 from tondo.genai_gateway.keys import Caller
+from tondo.genai_gateway.prompts.evaluation import EvaluationRun, EvaluationRunStore
 from tondo.genai_gateway.prompts.store import PromptStore
 from tondo.genai_gateway.prompts.template import read_template
 
@@ -41,9 +42,13 @@ CAPITALS = {"France": "Paris", "Italy": "Rome", "Spain": "Madrid", "Peru": "Lima
 async def know_capitals(received: Received, wire: Wire) -> None:
     """Knows every capital if asked politely, else only that of France; judges everything 7."""
     said = received.json()["messages"][-1]["content"]
+    if "temperature" in received.json() or "Atlantis" in said:
+        return await wire.whole({"error": {"message": "refused"}}, status=400)
+    if "Lemuria" in said and "expected" in said:
+        return await wire.whole(chat_completion("Who can tell?"))
     known = CAPITALS if "please" in said else {"France": "Paris"}
     found = next((city for country, city in known.items() if country in said), "I do not know")
-    await wire.whole(chat_completion("7" if "expected" in said else found))
+    return await wire.whole(chat_completion("7" if "expected" in said else found))
 
 
 @pytest.fixture
@@ -140,6 +145,30 @@ def test_a_judge_scores_too(
     shown = said(capsys, *judge, "--rubric", "true?", *cases[:2])
     assert "France" in shown
     said(capsys, *judge, *cases, code=1)
+
+
+@pytest.mark.parametrize(("country", "reason"), [("Atlantis", "refused"), ("Lemuria", "no grade")])
+def test_a_case_without_a_grade_fails_the_evaluation(
+    gateway: Path, tmp_path: Path, country: str, reason: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Whether the model or the judge failed, nothing is kept that a later gate could tie with."""
+    cases = stored(tmp_path, capsys)
+    with Path(cases[1]).open("a") as file:
+        file.write("\n" + json.dumps({"variables": {"country": country}}))
+    judge = ["--grader", "judge", "--judge", "m", "--rubric", "true?", "--gate"]
+    assert run(["llm", "evaluate", "capital@1", "capital@2", *judge, *cases[:2]]) == 1
+    error = capsys.readouterr().err
+    assert "1 of 21 cases could not be graded" in error
+    assert reason in error.partition("case 21:")[2]
+    assert not (gateway / "llm/evaluations").exists()
+
+
+def test_stored_zeros_of_failed_cases_are_no_baseline(tmp_path: Path) -> None:
+    """Earlier releases stored such runs."""
+    store = EvaluationRunStore(tmp_path)
+    store.add(graded := EvaluationRun("p", 1, "m", 1, (1.0, 0.0), failed=0))
+    store.add(EvaluationRun("p", 1, "m", 2, (0.0, 0.0), failed=2))
+    assert store.runs("p") == [graded]
 
 
 @pytest.mark.parametrize(
