@@ -201,6 +201,9 @@ def _measure_streaming(client: Path, arms: Mapping[str, ServerUnderTest]) -> Jso
         "inter_token_p99_ms": round(
             (gateway_stats["gap_p99_us"] - direct_stats["gap_p99_us"]) / 1_000, 2
         ),
+        "word_delay_p99_ms": {
+            name: round(stats["delay_p99_us"] / 1_000, 2) for name, stats in stream_stats.items()
+        },
         "first_token_ms": {
             length: round(stats["first_p50_us"] / 1_000, 2)
             for length, stats in stats_by_length.items()

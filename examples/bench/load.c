@@ -6,6 +6,7 @@
  * open: RATE x SECONDS requests are due at random times (Poisson, from SEED), even if others are unanswered.
  * Requests wait while all connections are busy, and latency counts from the due time. With WORDS the answers
  * are streams, which are whole if they contain "word" so many times; the times between words are measured.
+ * So is the delay of a word that ends in its time of sending: 32 bits of monotonic µs, in the hex digits a to p.
  *
  * REQUEST_FILE holds complete requests (head and body), each after a line with its length in bytes;
  * connections send them in turn. Latencies are stored exactly (one uint32 of µs per request) and sorted at the
@@ -51,7 +52,7 @@ static struct sockaddr_in address;
 static int poller;
 
 typedef struct { uint32_t *us; size_t count; } Samples;
-static Samples latencies, first_words, gaps;
+static Samples latencies, first_words, gaps, delays;
 static size_t errors, reconnects, expected_words, whole, degraded;
 static uint64_t answered; /* time of the last answer */
 static volatile sig_atomic_t stopped;
@@ -191,12 +192,22 @@ static void make_room(Connection *c) {
     c->held = last;
 }
 
+static void note_delay(const char *stamp, size_t size, uint64_t now) {
+    uint32_t sent = 0;
+    for (size_t i = 0; i < 8; i++) {
+        if (i == size || stamp[i] < 'a' || stamp[i] > 'p') return;
+        sent = sent << 4 | (uint32_t)(stamp[i] - 'a');
+    }
+    add(&delays, (uint32_t)now - sent);
+}
+
 static void note_words(Connection *c, const char *data, size_t size) {
     uint64_t now = now_us();
     for (size_t i = 0; i < size; i++) {
         c->matched = data[i] == WORD[c->matched] ? c->matched + 1 : data[i] == WORD[0];
         if (c->matched < sizeof WORD - 1) continue;
         c->matched = 0;
+        note_delay(data + i + 1, size - i - 1, now);
         if (c->words++) add(&gaps, now - c->last_word);
         else add(&first_words, now - c->sent);
         c->last_word = now;
@@ -316,6 +327,7 @@ int main(int argc, char **argv) {
         printf(",\"whole\":%zu", whole);
         print_quantiles("first_", &first_words);
         print_quantiles("gap_", &gaps);
+        print_quantiles("delay_", &delays);
     }
     puts("}");
     return 0;

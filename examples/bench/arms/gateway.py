@@ -115,7 +115,8 @@ def run_echo_and_gateway(folder: Path, upstream: str) -> Iterator[str]:
         deploy(partial(build, upstream))
         yield f"http://{HOST}:{port}"
     finally:
-        serve.shutdown()
+        if ray.is_initialized():  # or Serve would start a cluster to shut down
+            serve.shutdown()
         ray.shutdown()
         os.environ.clear()
         os.environ.update(saved_env)

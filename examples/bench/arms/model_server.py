@@ -2,12 +2,14 @@
 
 Serves OpenAI chat completions, streamed or not. The path starts with the number of words to stream
 and the milliseconds between them: ``/64/20/chat/completions``. Requests are only partially parsed.
+Each streamed word ends in the time at which it was sent, in letters, which no guardrail redacts.
 """
 
 from __future__ import annotations
 
 import asyncio
 import sys
+import time
 
 import orjson
 
@@ -38,7 +40,8 @@ _STREAM_HEADERS = (
     b"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n"
 )
 _FIRST_CHUNK = _encode_event({"role": "assistant", "content": ""})
-_WORD_CHUNK = _encode_event({"content": " word"})
+_WORD_CHUNK = _encode_event({"content": " word" + "@" * 8}).replace(b"@" * 8, b"%b")
+_HEX_TO_LETTERS = bytes.maketrans(b"0123456789abcdef", b"abcdefghijklmnop")
 _LAST_CHUNK = _encode_event({}, "stop") + _encode_chunk(b"data: [DONE]\n\n") + _encode_chunk(b"")
 
 
@@ -75,7 +78,8 @@ class ModelConnection(asyncio.Protocol):
     def _stream_words(self, remaining_words: int, interval_s: float) -> None:
         if self._transport.is_closing():
             return
-        self._transport.write(_WORD_CHUNK)
+        sent_us = b"%08x" % (time.monotonic_ns() // 1_000 % 2**32)
+        self._transport.write(_WORD_CHUNK % sent_us.translate(_HEX_TO_LETTERS))
         if remaining_words > 1:
             self._loop.call_later(interval_s, self._stream_words, remaining_words - 1, interval_s)
         else:
