@@ -116,6 +116,8 @@ def format_anthropic_usage(usage: Usage) -> Json:
     counts = _format_counts(
         usage, ANTHROPIC_USAGE_PATHS, _REQUIRED_COUNTS - {"reasoning"} | {"cache_written"}
     )
+    if usage.searches:  # clients require both counts
+        counts["server_tool_use"]["web_fetch_requests"] = 0
     uncached_tokens = usage.input - usage.cached - usage.cache_written
     return {**counts, "input_tokens": max(uncached_tokens, 0)}
 
