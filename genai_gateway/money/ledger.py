@@ -11,7 +11,8 @@ reserved until its window ends, because it may have been spent.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import hashlib
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import lru_cache
@@ -139,3 +140,25 @@ class ServerLedger(Ledger, Protocol):
     async def close(self) -> None:
         """Closes the connections."""
         ...
+
+
+async def missing_spending(
+    ledger: Ledger, spending: Mapping[Meter, int], now: int
+) -> list[LedgerEntry]:
+    """Opens these accounts, and returns by how much each falls short of its ``spending``."""
+    await ledger.grant("restore", [BlockRequest(m, m.window(now), 0, 0) for m in spending])
+    settled = {(b.account, b.unit, b.window): b.settled for b in await ledger.balances()}
+    amounts = {(m.account, m.unit, m.window(now)): amount for m, amount in spending.items()}
+    return [
+        LedgerEntry(*key, amount - settled[key])
+        for key, amount in amounts.items()
+        if amount > settled.get(key, amount)
+    ]
+
+
+async def book_missing(
+    ledger: Ledger, spending: Mapping[Meter, int], missing: list[LedgerEntry]
+) -> None:
+    """Books the result of ``missing_spending``. Two callers that found the same book it once."""
+    digest = hashlib.sha256(repr((spending, missing)).encode()).hexdigest()[:16]
+    await ledger.report(f"restore-{digest}", Batch(1, beyond=missing))

@@ -5,11 +5,21 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 from tondo.genai_gateway.clock import Clock
-from tondo.genai_gateway.money.ledger import Balance, Batch, BlockRequest, Grant, Ledger
+from tondo.genai_gateway.money.ledger import (
+    Balance,
+    Batch,
+    BlockRequest,
+    Grant,
+    Ledger,
+    LedgerEntry,
+)
 from tondo.genai_gateway.money.sql import SCHEMA, LedgerTransaction
+
+_RESTORED_SQL = "CREATE TABLE IF NOT EXISTS restored (account TEXT, window INTEGER, amount INTEGER)"
 
 
 class SqliteLedger(Ledger):
@@ -22,7 +32,7 @@ class SqliteLedger(Ledger):
         self._db = sqlite3.connect(path or ":memory:", isolation_level=None)
         self._db.execute("PRAGMA journal_mode = WAL")
         self._db.execute("PRAGMA synchronous = FULL")
-        self._db.executescript(SCHEMA)
+        self._db.executescript(SCHEMA + _RESTORED_SQL)
 
     def close(self) -> None:
         """Closes the database connection."""
@@ -39,6 +49,22 @@ class SqliteLedger(Ledger):
     async def balances(self) -> list[Balance]:
         with self._transaction() as transaction:
             return transaction.balances()
+
+    def mark_restored(self, entries: Sequence[LedgerEntry]) -> None:
+        """Notes spending that was first booked in another ledger, which must not get it back."""
+        rows = [(entry.account, entry.window, entry.amount) for entry in entries]
+        with self._transaction():
+            self._db.executemany("INSERT INTO restored VALUES (?, ?, ?)", rows)
+
+    async def own_budgets(self) -> list[Balance]:
+        """Returns the balances of the budgets, without the spending that was restored."""
+        budgets = [balance for balance in await self.balances() if balance.unit == "usd"]
+        rows = self._db.execute("SELECT account, window, SUM(amount) FROM restored GROUP BY 1, 2")
+        restored = {(account, window): amount for account, window, amount in rows}
+        return [
+            replace(b, settled=max(b.settled - restored.get((b.account, b.window), 0), 0))
+            for b in budgets
+        ]
 
     @contextmanager
     def _transaction(self) -> Iterator[LedgerTransaction]:

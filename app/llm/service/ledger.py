@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import closing, suppress
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, closing, suppress
 from typing import TYPE_CHECKING
 
 from tondo.app.errors import Unavailable
@@ -12,11 +13,13 @@ from tondo.app.installation.compose import Platform, locate_online_redis
 from tondo.app.installation.gateway_home import LlmHome, uses_servers
 from tondo.features.system.blocking import outside_event_loop
 from tondo.genai_gateway.errors import GatewayError
+from tondo.genai_gateway.money.ledger import Meter, book_missing, missing_spending
 
 if TYPE_CHECKING:
     from tondo.app.installation.settings import Settings
     from tondo.genai_gateway.money.ledger import Balance, Ledger, ServerLedger
     from tondo.genai_gateway.money.redis import RedisLedgerConfig
+    from tondo.genai_gateway.money.sqlite import SqliteLedger
 
 
 def redis_ledger_config(settings: Settings) -> RedisLedgerConfig | None:
@@ -76,6 +79,22 @@ def carry_over_spending(platform: Platform) -> None:
         outside_event_loop(asyncio.run, _merge_balances(platform, ledger))
 
 
+def raise_spending(platform: Platform, spending: Mapping[Meter, int]) -> None:
+    """Raises this month's balances to at least these amounts. Raises Unavailable."""
+
+    async def raise_balances() -> None:
+        now = platform.clock.now()
+        if (server := open_server_ledger(platform)) is None:
+            with closing(_open_file(platform)) as file:
+                file.mark_restored(missing := await missing_spending(file, spending, now))
+                await book_missing(file, spending, missing)
+            return
+        async with _carried_over(platform, server):
+            await book_missing(server, spending, await missing_spending(server, spending, now))
+
+    outside_event_loop(asyncio.run, raise_balances())
+
+
 def read_balances(platform: Platform) -> list[Balance]:
     """Returns the balance of every account.
 
@@ -94,23 +113,33 @@ def read_balances(platform: Platform) -> list[Balance]:
     return outside_event_loop(asyncio.run, _read_file_balances(platform))
 
 
-async def _read_file_balances(platform: Platform) -> list[Balance]:
+def _open_file(platform: Platform) -> SqliteLedger:
     from tondo.genai_gateway.clock import SystemClock
     from tondo.genai_gateway.money.sqlite import SqliteLedger
 
-    path = LlmHome.of(platform).ledger
-    if not path.exists():
+    return SqliteLedger(SystemClock(), LlmHome.of(platform).ledger)
+
+
+async def _read_file_balances(platform: Platform) -> list[Balance]:
+    if not LlmHome.of(platform).ledger.exists():
         return []
-    with closing(SqliteLedger(SystemClock(), path)) as ledger:
+    with closing(_open_file(platform)) as ledger:
         return await ledger.balances()
 
 
 async def _merge_balances(platform: Platform, ledger: ServerLedger) -> list[Balance]:
-    """Carries the file's budgets over, closes the ledger, and returns its balances."""
-    try:
-        if budgets := [b for b in await _read_file_balances(platform) if b.unit == "usd"]:
-            await ledger.carry_over(budgets)
+    async with _carried_over(platform, ledger):
         return await ledger.balances()
+
+
+@asynccontextmanager
+async def _carried_over(platform: Platform, ledger: ServerLedger) -> AsyncIterator[None]:
+    """Carries the file's budgets over, and closes the ledger after the block."""
+    try:
+        if LlmHome.of(platform).ledger.exists():
+            with closing(_open_file(platform)) as file:
+                await ledger.carry_over(await file.own_budgets())
+        yield
     except GatewayError as error:
         raise Unavailable(error.what, error.hint) from None
     finally:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from datetime import UTC, datetime
 from typing import get_args
 
@@ -12,12 +12,15 @@ from tondo.app.installation.gateway_audit import collect_gateway_audit
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.llm.results.gateway import CostDimension, LlmAccount, LlmCost, LlmCostGroup
 from tondo.app.llm.service.keys import LlmKeyFile
-from tondo.app.llm.service.ledger import read_balances
+from tondo.app.llm.service.ledger import raise_spending, read_balances
 from tondo.features.durations import DAY
+from tondo.genai_gateway.conversation import Json
+from tondo.genai_gateway.keys import ProjectLimits
 from tondo.genai_gateway.money.ledger import Meter
 from tondo.genai_gateway.records.spending import SpendingStore
 
 _NANODOLLARS_PER_USD = 1e9
+_ACCOUNT_COLUMNS = {"key": ["key"], "project": ["project"], "user": ["project", "user"]}
 _DIMENSIONS: dict[str, CostDimension] = {name: name for name in get_args(CostDimension)}
 
 
@@ -42,42 +45,59 @@ def list_accounts(platform: Platform, with_unlimited: bool = True) -> list[LlmAc
         return rows
     ledger_accounts = {row["account"] for row in rows if row["unit"] == "usd"}
     month_start = Meter("", "usd", 0).window(platform.clock.now())
+    monthly_budget = _read_budgets(platform)
     for kind in ("project", "key"):
         for total in _open_spending(platform).totals([kind], month_start):
             account = f"{kind} {total[kind]}"
             if account not in ledger_accounts:
-                spent_usd, limit = (
-                    total["nano_usd"] / _NANODOLLARS_PER_USD,
-                    _monthly_budget(platform, kind, total[kind]),
-                )
                 rows.append(
                     {
                         "account": account,
                         "unit": "usd",
-                        "spent": spent_usd,
+                        "spent": total["nano_usd"] / _NANODOLLARS_PER_USD,
                         "held": 0.0,
-                        "limit": limit or None,
+                        "limit": monthly_budget(kind, total) or None,
                     }
                 )
     return rows
 
 
-def _monthly_budget(platform: Platform, kind: str, name: str) -> float:
-    """Returns a key's or project's configured monthly budget in USD, or 0 if it has none.
+def restore_spending(platform: Platform) -> None:
+    """Books what the audit log has for this month and the ledger lacks. Raises Unavailable.
+
+    A ledger lacks spending after it has moved to another store, or lost its data.
+    """
+    month_start = Meter("", "usd", 0).window(platform.clock.now())
+    store, monthly_budget = _open_spending(platform), _read_budgets(platform)
+    spending: dict[Meter, int] = {}
+    for kind, columns in _ACCOUNT_COLUMNS.items():
+        for total in store.totals(columns, month_start):
+            if total[kind] and total["nano_usd"] and (budget := monthly_budget(kind, total)):
+                account = f"{kind} {'/'.join(total[column] for column in columns)}"
+                meter = Meter(account, "usd", round(budget * _NANODOLLARS_PER_USD))
+                spending[meter] = total["nano_usd"]
+    if spending:
+        raise_spending(platform, spending)
+
+
+def _read_budgets(platform: Platform) -> Callable[[str, Json], float]:
+    """Returns a function from an account's kind and totals to its budget in USD, or 0 for none.
 
     A budget does not appear in the ledger until the first billable request.
     """
-    home = LlmHome.of(platform)
-    if kind == "key":
-        entries = (entry for entry in LlmKeyFile(home.keys).entries() if entry["name"] == name)
-        return float(next((entry.get("usd_per_month") for entry in entries), 0) or 0)
-    if not home.config.exists():
-        return 0.0
     from tondo.app.llm.service.assembly import load_config
 
-    projects = load_config(home.config).projects
-    limits = projects.get(name) or projects.get("*")
-    return limits.usd_per_month if limits else 0.0
+    home = LlmHome.of(platform)
+    keys = {entry["name"]: entry.get("usd_per_month") for entry in LlmKeyFile(home.keys).entries()}
+    projects = load_config(home.config).projects if home.config.exists() else {}
+
+    def monthly_budget(kind: str, total: Json) -> float:
+        if kind == "key":
+            return float(keys.get(total["key"]) or 0)
+        limits = projects.get(total["project"]) or projects.get("*") or ProjectLimits()
+        return limits.user_usd_per_month if kind == "user" else limits.usd_per_month
+
+    return monthly_budget
 
 
 def project_accounts(
