@@ -116,8 +116,12 @@ def format_anthropic_usage(usage: Usage) -> Json:
     counts = _format_counts(
         usage, ANTHROPIC_USAGE_PATHS, _REQUIRED_COUNTS - {"reasoning"} | {"cache_written"}
     )
-    if usage.searches:  # clients require both counts
+    # Clients require all counts of a group.
+    if usage.searches:
         counts["server_tool_use"]["web_fetch_requests"] = 0
+    if usage.cache_written_long:
+        short_writes = max(usage.cache_written - usage.cache_written_long, 0)
+        counts["cache_creation"]["ephemeral_5m_input_tokens"] = short_writes
     uncached_tokens = usage.input - usage.cached - usage.cache_written
     return {**counts, "input_tokens": max(uncached_tokens, 0)}
 
