@@ -208,7 +208,7 @@ class _Bill:
     def _add_unreported(self, usage: Usage) -> Usage:
         """Adds what the request asked for and the response does not mention."""
         request, ignored = self._exchange.request, self._exchange.ignored
-        if not usage.tier and (tier := requested_tier(request, ignored)):
+        if request.extra and not usage.tier and (tier := requested_tier(request, ignored)):
             usage = replace(usage, tier=tier)
         if "web_search_options" in request.extra and "web_search_options" not in ignored:
             usage = replace(usage, searches=usage.searches or 1)

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from decimal import Decimal
+from functools import lru_cache
 from typing import Any
 
 from genai_prices import types as library
@@ -36,9 +37,10 @@ _RATE_SETTINGS = {
     "usd_per_search": ("web_searches_kcount", 1_000),
     "usd_per_file_search": ("storage_searches_kcount", 1_000),
 }
+_COUNTS_BY_RATE = {"web_searches_kcount": "searches", "storage_searches_kcount": "file_searches"}
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class Price:
     """A model's rates, which can depend on the time, the service tier and the input's length.
 
@@ -49,11 +51,9 @@ class Price:
     model: library.ModelInfo
     tool_rates: Mapping[str, Decimal] = field(default_factory=dict)
 
-    def rates(self, at: int, tier: str = "") -> dict[str, Any]:
+    def rates(self, at: int, tier: str = "") -> Mapping[str, Any]:
         """Returns the rates by the library's names. A tier without rates has the standard ones."""
-        context = {"service_tier": tier, "speed": tier} if tier else None
-        rates = vars(self.model.get_prices(datetime.fromtimestamp(at / SECOND, UTC), context))
-        return {**self.tool_rates, **{key: rate for key, rate in rates.items() if rate is not None}}
+        return vars(_prices_at(self, at // SECOND, tier))
 
     def has_tier(self, at: int, tier: str) -> bool:
         """Checks whether a service tier has rates of its own."""
@@ -66,34 +66,37 @@ class Price:
 
     def cost(self, usage: Usage, at: int) -> int:
         """Returns the cost of one model call, in nano-dollars."""
-        prices = library.ModelPrice(**self.rates(at, usage.tier))
-        return math.ceil(prices.calc_price(_library_usage(usage))["total_price"] * NANOS_PER_USD)
+        prices = _prices_at(self, at // SECOND, usage.tier)
+        total = prices.calc_price(_library_usage(usage, vars(prices)))["total_price"]
+        return math.ceil(total * NANOS_PER_USD)
 
     def most(self, limits: Usage, at: int) -> int:
         """Returns the cost of a call in nano-dollars, if each token is of the dearest kind."""
-        rates = self.rates(at, limits.tier)
-
-        def usd(key: str, count: int, per: int) -> Decimal:
-            return library.calc_unit_price(rates.get(key), count, limits.input, per)
-
-        token_keys = [key for key in rates if key.endswith("_mtok")]
-        input_usd = (usd(k, limits.input, 10**6) for k in token_keys if "output" not in k)
-        output_usd = (usd(k, limits.output, 10**6) for k in token_keys if "output" in k)
-        total = (
-            max(input_usd, default=0)
-            + max(output_usd, default=0)
-            + usd("requests_kcount", 1, 1_000)
-            + usd("web_searches_kcount", limits.searches, 1_000)
-            + usd("storage_searches_kcount", limits.file_searches, 1_000)
-        )
-        return math.ceil(total * NANOS_PER_USD)
+        dearest: dict[str, Decimal] = {}
+        for key, rate in self.rates(at, limits.tier).items():
+            if key.endswith("_mtok"):
+                kind = "output" if key.startswith("output") else "input"
+                usd = library.calc_unit_price(rate, getattr(limits, kind), limits.input, 10**6)
+                dearest[kind] = max(usd, dearest.get(kind, usd))
+            elif key in _COUNTS_BY_RATE or key == "requests_kcount":
+                count = getattr(limits, _COUNTS_BY_RATE[key]) if key in _COUNTS_BY_RATE else 1
+                dearest[key] = library.calc_unit_price(rate, count, limits.input, 1_000)
+        return math.ceil(sum(dearest.values()) * NANOS_PER_USD)
 
 
 FREE = Price(library.ModelInfo("free", library.ClauseEquals(""), prices=library.ModelPrice()))
 """The price of a model that costs nothing, with any option."""
 
 
-def _library_usage(usage: Usage) -> library.Usage:
+@lru_cache(maxsize=256)
+def _prices_at(price: Price, second: int, tier: str) -> library.ModelPrice:
+    context = {"service_tier": tier, "speed": tier} if tier else None
+    rates = vars(price.model.get_prices(datetime.fromtimestamp(second, UTC), context))
+    listed_rates = {key: rate for key, rate in rates.items() if rate is not None}
+    return library.ModelPrice(**{**price.tool_rates, **listed_rates})
+
+
+def _library_usage(usage: Usage, rates: Mapping[str, Any]) -> library.Usage:
     """Converts usage for the library, which raises if a server's parts exceed their total."""
     cached, written = usage.cached, max(usage.cache_written, usage.cache_written_long)
     uncached = max(usage.input - cached - written, 0)
@@ -102,24 +105,26 @@ def _library_usage(usage: Usage) -> library.Usage:
     cached_audio = min(usage.audio_input - fresh_audio, cached)
     cached_images = min(usage.image_input - fresh_images, cached - cached_audio)
     output = max(usage.output, usage.audio_output + usage.image_output)
-    return library.Usage(
-        input_tokens=uncached + cached + written,
-        cache_read_tokens=cached,
-        cache_write_tokens=written,
-        cache_write_1h_tokens=usage.cache_written_long,
-        input_audio_tokens=fresh_audio + cached_audio,
-        cache_audio_read_tokens=cached_audio,
-        cache_audio_write_tokens=0,
-        cache_audio_write_1h_tokens=0,
-        input_image_tokens=fresh_images + cached_images,
-        cache_image_read_tokens=cached_images,
-        output_tokens=output,
-        output_reasoning_tokens=min(usage.reasoning, output),
-        output_audio_tokens=usage.audio_output,
-        output_image_tokens=usage.image_output,
-        web_searches=usage.searches,
-        storage_searches=usage.file_searches,
+    counts = (
+        ("input_mtok", "input_tokens", uncached + cached + written),
+        ("cache_read_mtok", "cache_read_tokens", cached),
+        ("cache_write_mtok", "cache_write_tokens", written),
+        ("cache_write_1h_mtok", "cache_write_1h_tokens", usage.cache_written_long),
+        ("input_audio_mtok", "input_audio_tokens", fresh_audio + cached_audio),
+        ("cache_audio_read_mtok", "cache_audio_read_tokens", cached_audio),
+        ("cache_audio_write_mtok", "cache_audio_write_tokens", 0),
+        ("cache_audio_write_1h_mtok", "cache_audio_write_1h_tokens", 0),
+        ("input_image_mtok", "input_image_tokens", fresh_images + cached_images),
+        ("cache_image_read_mtok", "cache_image_read_tokens", cached_images),
+        ("output_mtok", "output_tokens", output),
+        ("output_reasoning_mtok", "output_reasoning_tokens", min(usage.reasoning, output)),
+        ("output_audio_mtok", "output_audio_tokens", usage.audio_output),
+        ("output_image_mtok", "output_image_tokens", usage.image_output),
+        ("web_searches_kcount", "web_searches", usage.searches),
+        ("storage_searches_kcount", "storage_searches", usage.file_searches),
     )
+    # The library is slow for each count, so it gets only those that have a rate.
+    return library.Usage(**{name: count for rate, name, count in counts if rate in rates})
 
 
 def read_price(fields: FieldReader) -> Price:

@@ -50,9 +50,10 @@ class Pricing:
 
         Raises BadRequest if a target or an option has no price, unless the route allows that.
         """
-        if tier := requested_tier(exchange.request):
-            limits = replace(limits, tier=tier)
-        options = list(billed_options(exchange.request, limits))
+        request, options = exchange.request, []
+        if request.extra or request.tools:
+            limits = replace(limits, tier=requested_tier(request))
+            options = list(billed_options(request, limits))
         return max(self._most_of(exchange, t, limits, options) for t in exchange.route.targets)
 
     def _most_of(
