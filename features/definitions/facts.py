@@ -12,6 +12,7 @@ from tondo.features.language.composition import public_name
 
 VALID_FROM_COLUMN, ARRIVAL_COLUMN = "__held_since", "__arrived_at"
 """Columns that Tondo adds: the time a row becomes valid, and its (slightly later) arrival time."""
+FACT_COLUMNS = VALID_FROM_COLUMN, ARRIVAL_COLUMN
 EARLIEST_VALID_FROM = -8_520_336_000_000_000
 """The valid-from time of the first load (µs): the year 1700, as some tools reject earlier times."""
 _FACT_AGGREGATIONS = ("first", "last")
@@ -23,6 +24,13 @@ def with_fact_timestamps(rows: pa.Table, valid_from: int, now: int) -> pa.Table:
         column = pa.repeat(pa.scalar(time, pa.timestamp("us", tz="UTC")), rows.num_rows)
         rows = rows.set_column(rows.column_names.index(name), name, column)
     return rows
+
+
+def as_timeless_facts(rows: pa.Table) -> pa.Table:
+    """Adds the times of an external table's rows, which hold for all time, like a first load."""
+    for name in FACT_COLUMNS:
+        rows = rows.append_column(name, pa.nulls(rows.num_rows))
+    return with_fact_timestamps(rows, EARLIEST_VALID_FROM, EARLIEST_VALID_FROM)
 
 
 def check_fact_view(

@@ -16,7 +16,7 @@ from tondo.features.definitions.hints import SuggestsAttributes, reject_frame
 from tondo.features.durations import DAY, MINUTE, duration
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.language.expressions import Expr
-from tondo.features.outside.places import ExternalLocation
+from tondo.features.outside.places import ExternalLocation, Query
 from tondo.features.reading.format import PER_COLUMN_OPTIONS, SERIAL_DATES, Format
 from tondo.features.stream.topics.place import KAFKA_SCHEME, parse_topic_url
 from tondo.features.values.checks import (
@@ -49,7 +49,7 @@ _SYSTEM_COLUMNS = frozenset(
     {APPENDED_AT_COLUMN, RECEIVED_AT_COLUMN, VALID_FROM_COLUMN, ARRIVAL_COLUMN}
 )
 """Columns that Tondo adds, which input rows do not contain."""
-_EVENT_ONLY_OPTIONS = ("at", "stream", "event_id", "before_image", "lateness", "keep", "joins")
+_EVENT_ONLY_OPTIONS = ("stream", "event_id", "before_image", "lateness", "keep", "joins")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -122,7 +122,8 @@ class Source(ByValue, SuggestsAttributes):
         table: The lake table. With ``at``, it is set to the external table's address or, if there
             is also a stream, holds the streamed events and defaults to ``lake.<name>``.
         event_time: The event timestamp column. Without it, the rows are facts: rows of
-            the first load are valid for all time, and later rows from their arrival.
+            the first load are valid for all time, and later rows from their arrival. All rows of
+            an external table are valid for all time.
         stream: A stream name, or an external topic such as ``"kafka://broker:9092/orders"``,
             which is then stored in ``topic``.
         available_at: The column with each event's arrival timestamp. Defaults to the event
@@ -417,6 +418,11 @@ class Source(ByValue, SuggestsAttributes):
                     f"source {self.name!r}: {name}= requires event_time=",
                     "Set event_time= to the event timestamp column.",
                 )
+        if isinstance(self.at, Query) and self.at.change_column is not None:
+            raise DefinitionError(
+                f"source {self.name!r}: change_column= requires event_time=",
+                "Remove change_column=. A refresh of a query without times reads all rows.",
+            )
         if self.available_at not in ("", VALID_FROM_COLUMN):
             raise DefinitionError(
                 f"source {self.name!r}: available_at= requires event_time=",

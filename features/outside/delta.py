@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from copy import copy
 from datetime import UTC, datetime
 from typing import Any
@@ -12,11 +14,12 @@ from deltalake import DeltaTable, QueryBuilder
 from deltalake.exceptions import DeltaError, TableNotFoundError
 from deltalake.fs import DeltaStorageHandler
 
-from tondo.features.errors import NotFound
+from tondo.features.errors import BadInput, NotFound
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.tables.null_counts import NullCounts
 from tondo.features.outside.changes import UnknownChanges
 from tondo.features.outside.delta_files import AddAction, DeltaFiles, is_compaction
+from tondo.features.outside.driver_errors import wrap_driver_errors
 from tondo.features.outside.metadata_cache import metadata_cache
 from tondo.features.outside.table import (
     ColumnTypes,
@@ -26,12 +29,11 @@ from tondo.features.outside.table import (
     build_select,
     parse_null_counts,
     short_digest,
-    wrap_driver_errors,
 )
 from tondo.features.system.s3_endpoint import s3_endpoint
 
 _MAX_CACHED_VERSIONS = 4
-_CONNECTION_HINT = "Check the address and the credentials in the environment."
+_UNSUPPORTED_FEATURE = re.compile(r"Unsupported table features required: \[(\w)(\w*)[],]")
 
 
 class DeltaEvents(ExternalTable):
@@ -50,7 +52,7 @@ class DeltaEvents(ExternalTable):
     def as_of(self, moment: int) -> int:
         """Returns the version that was current at the given time."""
         table = self._load(None)
-        with wrap_driver_errors(self.address, _CONNECTION_HINT, DeltaError):
+        with self._wrap_errors():
             first_commit_ms = min(commit["timestamp"] for commit in table.history())
             if moment < first_commit_ms * 1_000:
                 raise NotFound(
@@ -70,7 +72,7 @@ class DeltaEvents(ExternalTable):
         table = self._table(snapshot)
         schema = ExternalSchema.from_source(self.source, pa.schema(table.schema()))
         query = build_select(schema.required_columns(types), "t", schema.bounds(where))
-        with wrap_driver_errors(self.address, _CONNECTION_HINT, DeltaError, pa.ArrowInvalid):
+        with self._wrap_errors():
             batches = QueryBuilder().register("t", table).execute(query)
             try:
                 for batch in pa.RecordBatchReader.from_stream(batches):
@@ -80,15 +82,15 @@ class DeltaEvents(ExternalTable):
                     raise self._missing_version_error(snapshot) from error
                 raise
 
-    def null_counts(
+    def _null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
     ) -> NullCounts:
         """Counts the nulls in the given columns with Delta's query engine."""
         table = self._table(snapshot)
         schema = ExternalSchema.from_source(self.source, pa.schema(table.schema()))
         if not schema.preserves_nulls(columns):
-            return super().null_counts(snapshot, columns)
-        with wrap_driver_errors(self.address, _CONNECTION_HINT, DeltaError, pa.ArrowInvalid):
+            return super()._null_counts(snapshot, columns)
+        with self._wrap_errors():
             result = (
                 QueryBuilder().register("t", table).execute(build_count_query(schema, columns, "t"))
             )
@@ -108,7 +110,7 @@ class DeltaEvents(ExternalTable):
     def _compactions(self, old: int, new: int, contents: str) -> list[tuple[int, int]]:
         if new < old or self._identify(old)[1] != contents:
             raise UnknownChanges(f"table {self.address} was replaced")
-        with wrap_driver_errors(self.address, _CONNECTION_HINT, DeltaError):
+        with self._wrap_errors():
             storage = DeltaStorageHandler(self.address, self._storage_options())
             return [(n, n + 1) for n in range(old, new) if is_compaction(storage, n + 1)]
 
@@ -128,7 +130,7 @@ class DeltaEvents(ExternalTable):
         self, version: int, types: ColumnTypes, files: DeltaFiles, actions: Sequence[AddAction]
     ) -> Iterator[pa.Table]:
         schema = ExternalSchema.from_source(self.source, files.schema)
-        with wrap_driver_errors(self.address, _CONNECTION_HINT, DeltaError, pa.ArrowInvalid):
+        with self._wrap_errors():
             try:
                 for action in actions:
                     for rows in files.read(action, schema.required_columns(types)):
@@ -157,17 +159,31 @@ class DeltaEvents(ExternalTable):
         return table
 
     def _load(self, version: int | None) -> DeltaTable:
-        with wrap_driver_errors(self.address, _CONNECTION_HINT, DeltaError):
+        with self._wrap_errors():
             try:
                 return DeltaTable(self.address, version, self._storage_options())
             except TableNotFoundError:
-                raise NotFound(
-                    f"no Delta table found at {self.address}", _CONNECTION_HINT
-                ) from None
+                hint = "Pass the folder that contains _delta_log."
+                raise NotFound(f"no Delta table found at {self.address}", hint) from None
             except DeltaError as error:
                 if version is not None and "version" in str(error).lower():
                     raise self._missing_version_error(version) from error
                 raise
+
+    @contextmanager
+    def _wrap_errors(self) -> Iterator[None]:
+        with wrap_driver_errors(self.address, DeltaError, pa.ArrowInvalid):
+            try:
+                yield
+            except DeltaError as error:
+                if not (match := _UNSUPPORTED_FEATURE.search(str(error))):
+                    raise
+                feature = match[1].lower() + match[2]
+                raise BadInput(
+                    f"{self.address} cannot be read: deltalake lacks the table feature {feature}",
+                    f"In Spark, run ALTER TABLE delta.`{self.address}` DROP FEATURE {feature}, or "
+                    "copy the rows into a table without that feature.",
+                ) from None
 
     def _missing_version_error(self, version: int) -> NotFound:
         message = f"version {version} of Delta table {self.address} is no longer available"

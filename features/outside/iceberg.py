@@ -10,7 +10,7 @@ from typing import Any
 
 import pyarrow as pa
 from pyiceberg.catalog.noop import NoopCatalog
-from pyiceberg.exceptions import NoSuchTableError
+from pyiceberg.exceptions import NoSuchTableError, ValidationError
 from pyiceberg.expressions import AlwaysTrue, BooleanExpression
 from pyiceberg.io import load_file_io
 from pyiceberg.io.pyarrow import ArrowScan, PyArrowFileIO, schema_to_pyarrow
@@ -21,16 +21,17 @@ from pyiceberg.table.snapshots import Operation, Snapshot, ancestors_of
 from pyiceberg.types import NestedField
 
 from tondo.features.definitions.sources import Source
-from tondo.features.errors import NotFound
+from tondo.features.errors import BadInput, NotFound
 from tondo.features.offline.iceberg.catalogs import (
-    CATALOG_HINT,
     open_named_catalog,
     storage_properties,
 )
-from tondo.features.offline.iceberg.planning import ManifestCache, plan_tasks
+from tondo.features.offline.iceberg.planning import ManifestCache, plan_entries
 from tondo.features.offline.iceberg.tables import pushdown_filter
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.tables.null_counts import NullCounts
+from tondo.features.outside.driver_errors import describe_cause, wrap_driver_errors
+from tondo.features.outside.iceberg_deletes import match_deletes, with_deleted_positions
 from tondo.features.outside.iceberg_files import check_data_file
 from tondo.features.outside.metadata_cache import metadata_cache
 from tondo.features.outside.places import Iceberg
@@ -38,10 +39,11 @@ from tondo.features.outside.table import (
     ColumnTypes,
     ExternalSchema,
     ExternalTable,
-    wrap_driver_errors,
 )
 from tondo.features.reading.piece import row_ranges
 from tondo.features.reading.table_formats import newest_iceberg_metadata_path
+
+_PATH_HINT = "Pass a file that ends in .metadata.json, or the folder of a Hadoop catalog's table."
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,15 +112,16 @@ class IcebergEvents(ExternalTable):
         fields, external_schema = self._match_fields(table, snapshot)
         projection = Schema(*(fields[name] for name in external_schema.required_columns(types)))
         row_filter = _build_row_filter(table.schema(), fields, external_schema.bounds(where))
-        with wrap_driver_errors(self.address, CATALOG_HINT, Exception):
+        with wrap_driver_errors(self.address, Exception):
             scan = ArrowScan(table.metadata, table.io, projection, row_filter)
-            # One file at a time: given several, PyIceberg reads them all up front.
             tasks = (
                 self._part.tasks if self._part else self._plan_files(table, snapshot, row_filter)
             )
-            for task in tasks:
+            for task, positions in with_deleted_positions(table.io, tasks):
                 check_data_file(table, task.file, projection)
-                for batch in scan.to_record_batches([task]):
+                # The public method reads all files up front, or their deletes again for each one.
+                deletes = {task.file.file_path: positions} if positions else {}
+                for batch in scan._record_batches_from_scan_tasks_and_deletes([task], deletes):
                     yield external_schema.cast(batch, types, self._remarks)
 
     def split(
@@ -181,7 +184,7 @@ class IcebergEvents(ExternalTable):
         row_filter = _build_row_filter(table.schema(), fields, external_schema.bounds(where))
         return self._plan_files(table, snapshot, row_filter)
 
-    def null_counts(
+    def _null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
     ) -> NullCounts:
         """Counts the nulls in the given columns, using file statistics if they are exact."""
@@ -191,13 +194,13 @@ class IcebergEvents(ExternalTable):
         fields, external_schema = self._match_fields(table, snapshot)
         tasks = self._plan_files(table, snapshot, AlwaysTrue())
         if not external_schema.preserves_nulls(columns) or any(task.delete_files for task in tasks):
-            return super().null_counts(snapshot, columns)
+            return super()._null_counts(snapshot, columns)
         counts = NullCounts(sum(task.file.record_count for task in tasks))
         for name in columns:
             field_id = fields[external_schema.names[name]].field_id
             file_null_counts = [(task.file.null_value_counts or {}).get(field_id) for task in tasks]
             if None in file_null_counts:
-                return super().null_counts(snapshot, columns)
+                return super()._null_counts(snapshot, columns)
             counts.nulls[name] = sum(filter(None, file_null_counts))
         return counts
 
@@ -211,17 +214,16 @@ class IcebergEvents(ExternalTable):
     def _plan_files(
         self, table: Table, snapshot: int, row_filter: BooleanExpression
     ) -> list[FileScanTask]:
-        with wrap_driver_errors(self.address, CATALOG_HINT, Exception):
+        with wrap_driver_errors(self.address, Exception):
             if table.catalog.supports_server_side_planning():
                 tasks = table.scan(row_filter=row_filter, snapshot_id=snapshot).plan_files()
-            else:
-                cache = metadata_cache().setdefault(ManifestCache, ManifestCache())
-                tasks = plan_tasks(table, snapshot, row_filter, cache)
-            return [FileScanTask(task.file, task.delete_files) for task in tasks]
+                return [FileScanTask(task.file, task.delete_files) for task in tasks]
+            cache = metadata_cache().setdefault(ManifestCache, ManifestCache())
+            return match_deletes(table.io, plan_entries(table, snapshot, row_filter, cache))
 
     def _table(self) -> Table:
         location = self._place
-        with wrap_driver_errors(self.address, CATALOG_HINT, Exception):
+        with wrap_driver_errors(self.address, Exception):
             try:
                 if self._part:
                     return self._part.table()
@@ -229,7 +231,16 @@ class IcebergEvents(ExternalTable):
                     return _load_from_path(str(location.table))
                 return open_named_catalog(location.catalog).load_table(location.table)
             except (NoSuchTableError, FileNotFoundError):
-                raise NotFound(f"Iceberg table {location} not found", CATALOG_HINT) from None
+                hint = _PATH_HINT if location.is_file else "Check its namespace, name and catalog."
+                raise NotFound(f"Iceberg table {location} not found", hint) from None
+            except (ValidationError, ValueError) as error:
+                if "Unsupported field type" not in str(error):
+                    raise
+                raise BadInput(
+                    f"PyIceberg cannot read the schemas of {location}: {describe_cause(error)}",
+                    "Copy the other columns into a new table. Dropping that column does not help, "
+                    "because the table keeps its earlier schemas.",
+                ) from None
 
 
 def _load_from_path(path: str) -> Table:

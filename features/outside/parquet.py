@@ -29,13 +29,13 @@ from tondo.features.findings import Finding
 from tondo.features.offline.lake import Condition, filter_rows, to_arrow_expression
 from tondo.features.offline.tables.null_counts import NullCounts
 from tondo.features.outside.changes import UnknownChanges
+from tondo.features.outside.driver_errors import wrap_driver_errors
 from tondo.features.outside.table import (
     ColumnTypes,
     ExternalSchema,
     ExternalTable,
     short_digest,
     split_types,
-    wrap_driver_errors,
 )
 from tondo.features.reading.arrow_files import ParquetRows
 from tondo.features.reading.column import ConversionWarnings
@@ -57,7 +57,6 @@ from tondo.features.values.frozen import FrozenMap
 _CHECKSUM_BITS = 22
 _MAX_LISTED_FILES = 5
 _ESTIMATED_ROW_BYTES = 20
-_CONNECTION_HINT = "Check the address and the credentials in the environment."
 
 
 class _FileVersion(NamedTuple):
@@ -102,7 +101,7 @@ class ParquetEvents(ExternalTable):
         types, keys = split_types(self.source, types)
         for file in map(self._file, files):
             if self._partition_matches(file, where):
-                with wrap_driver_errors(self.address, _CONNECTION_HINT, pa.ArrowInvalid):
+                with wrap_driver_errors(self.address, pa.ArrowInvalid):
                     rows = TypedRows.from_file(file, types, self.source.format)
                     rows = replace(rows, remarks=self._remarks)
                     yield from rows.tables(self._matching_row_groups(rows, where), keys)
@@ -152,14 +151,14 @@ class ParquetEvents(ExternalTable):
         vars(reader).pop("_location", None)  # a worker connects with its own credentials
         return reader
 
-    def null_counts(
+    def _null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
     ) -> NullCounts:
         """Counts the nulls in the given columns, using file footers where possible."""
         counts = NullCounts()
         for file in map(self._file, self._snapshot_files(snapshot)):
-            with wrap_driver_errors(self.address, _CONNECTION_HINT, pa.ArrowInvalid):
-                types = self.source.columns
+            with wrap_driver_errors(self.address, pa.ArrowInvalid):
+                types = self.source.given_columns
                 file_rows = TypedRows.from_file(file, types, self.source.format)
                 schema, row_count = _top_level_schema(file_rows.reader), file_rows.reader.rows
                 external_schema = ExternalSchema.from_source(self.source, schema)
@@ -248,7 +247,7 @@ class ParquetEvents(ExternalTable):
 
     def _may_be_julian(self, file: DataFile) -> bool:
         """Checks whether a file may be in Spark's legacy calendar, as all its ORC files are."""
-        with wrap_driver_errors(self.address, _CONNECTION_HINT, pa.ArrowInvalid):
+        with wrap_driver_errors(self.address, pa.ArrowInvalid):
             return file.kind == "orc" or bool(ParquetRows.open(file, self.source.format, {}).julian)
 
     def _partition_matches(self, file: DataFile, where: Sequence[Condition]) -> bool:
@@ -290,7 +289,7 @@ class ParquetEvents(ExternalTable):
     @cached_property
     def _location(self) -> tuple[FileSystem, str]:
         """The file system and the table's root path."""
-        with wrap_driver_errors(self.address, _CONNECTION_HINT, pa.ArrowInvalid):
+        with wrap_driver_errors(self.address, pa.ArrowInvalid):
             if "://" not in self.address:
                 return LocalFileSystem(), self.address
             if self.address.startswith("s3://") and "?" not in self.address:
@@ -304,7 +303,7 @@ class ParquetEvents(ExternalTable):
     def _list_files(self) -> list[FileInfo]:
         """Lists all files under the root folder, recursively."""
         filesystem, root = self._location
-        with wrap_driver_errors(self.address, _CONNECTION_HINT, pa.ArrowInvalid):
+        with wrap_driver_errors(self.address, pa.ArrowInvalid):
             selector, infos = FileSelector(root, allow_not_found=True, recursive=True), []
             with suppress(NotADirectoryError):  # a single local file
                 infos = filesystem.get_file_info(selector)
@@ -333,7 +332,8 @@ class ParquetEvents(ExternalTable):
         _, root = self._location
         data_files = _select_data_files(root, entries, self._SUFFIXES)
         if not data_files:
-            raise NotFound(f"no {self._FORMAT} files found in {self.address}", _CONNECTION_HINT)
+            hint = f"Check the address. Files must end in {self._SUFFIXES[0]}, or have no suffix."
+            raise NotFound(f"no {self._FORMAT} files found in {self.address}", hint)
         return sorted(data_files, key=lambda file: (_mtime_ms(file), file.path))
 
     def _snapshot_files(self, snapshot: int) -> list[FileInfo]:
@@ -350,7 +350,7 @@ class ParquetEvents(ExternalTable):
 
     def _committed(self, files: Sequence[FileInfo]) -> list[FileInfo]:
         storage, root = self._location
-        with wrap_driver_errors(self.address, _CONNECTION_HINT):
+        with wrap_driver_errors(self.address):
             is_committed = commit_filter(storage, PurePosixPath(root))
         return [file for file in files if is_committed(file.base_name)]
 
@@ -363,7 +363,7 @@ class ParquetEvents(ExternalTable):
 
     def _check_unchanged(self, file: _FileVersion) -> FileInfo:
         filesystem, _ = self._location
-        with wrap_driver_errors(self.address, _CONNECTION_HINT):
+        with wrap_driver_errors(self.address):
             info = filesystem.get_file_info(file.path)
         # Object stores may report milliseconds in a listing, but only seconds for one file.
         tolerance_ms = 0 if isinstance(filesystem, LocalFileSystem) else 999

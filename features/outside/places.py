@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 from dataclasses import dataclass
 from pathlib import PurePath
 from typing import Any, TypeAlias, get_args
-from urllib.parse import parse_qsl, urlsplit
+from urllib.parse import unquote
 
 from tondo.features.errors import DefinitionError
 from tondo.features.values.checks import check_type, set_fields
 
 _SECRET_PARAM_SUFFIXES = ("password", "pwd", "secret", "token", "sig", "access_key", "account_key")
+_PARAMETER = re.compile(r"[?&;]([\w.-]+)=[^&;]")
+_PASSWORD = re.compile(r"[^/?\[:]*:(?!\d+[/?,]|/).*@", re.DOTALL)
+"""A colon that no port follows. Unlike URLs, drivers allow ``#``, ``?`` or ``/`` in passwords."""
 _CREDENTIALS_HINT = "Move the credentials to the environment or the driver's config file."
 
 
@@ -110,9 +114,9 @@ class Query:
         check_type("Query", "sql", self.sql, str)
         if self.change_column is not None:
             check_type("Query", "change_column", self.change_column, str)
-        if "://" not in self.database:
+        if "://" not in self.database:  # not quoted, as a connection string may have a password
             raise DefinitionError(
-                f"Query: {self.database!r} is not a database URL",
+                "Query: the first argument is not a database URL",
                 "Use a URL such as postgresql://db.example.com/shop.",
             )
         _reject_secrets("Query", self.database)
@@ -152,14 +156,11 @@ def _validate_path(kind: str, path: str | os.PathLike[str]) -> str:
 
 def _reject_secrets(kind: str, address: str) -> None:
     """Raises DefinitionError if the address contains a secret, without revealing the secret."""
-    url_parts = urlsplit(address)
-    secret_params = [
-        name
-        for name, _ in parse_qsl(url_parts.query)
-        if name.lower().endswith(_SECRET_PARAM_SUFFIXES)
-    ]
-    if "://" in address and (url_parts.password is not None or secret_params):
-        secret_name = secret_params[0] if secret_params else "a password"
+    location = address.partition("://")[2]
+    parameters = _PARAMETER.findall(unquote("".join(re.split("([?;])", location, maxsplit=1)[1:])))
+    secrets = [name for name in parameters if name.lower().endswith(_SECRET_PARAM_SUFFIXES)]
+    if secrets or _PASSWORD.match(location):
+        secret_name = secrets[0] if secrets else "a password"
         raise DefinitionError(
             f"{kind}: the address must not contain {secret_name}", _CREDENTIALS_HINT
         )

@@ -11,14 +11,16 @@ from typing import Any
 
 import orjson
 import pyarrow as pa
-from adbc_driver_manager import Error, dbapi
+from adbc_driver_manager import Error, ProgrammingError, dbapi
 
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.definitions.sources import Source
+from tondo.features.definitions.sql_text import sql_tokens, without_terminator
 from tondo.features.errors import Conflict
 from tondo.features.offline.lake import Condition, filter_rows
 from tondo.features.offline.tables.null_counts import NullCounts
 from tondo.features.outside.changes import Changes, UnknownChanges, chain_readers
+from tondo.features.outside.driver_errors import describe_cause, wrap_driver_errors
 from tondo.features.outside.metadata_cache import metadata_cache
 from tondo.features.outside.places import Query
 from tondo.features.outside.table import (
@@ -31,14 +33,10 @@ from tondo.features.outside.table import (
     quote_identifier,
     short_digest,
     sql_literal,
-    wrap_driver_errors,
 )
 from tondo.features.reading.names import match_columns
 from tondo.features.values.naming import did_you_mean
 
-_CONNECTION_HINT = (
-    "Check the address. Set the password where the driver looks for it, such as ~/.pgpass."
-)
 _FILE_DATABASES = ("duckdb", "sqlite")
 """Databases whose driver takes a file path instead of a URL."""
 
@@ -61,8 +59,8 @@ class QueryEvents(ExternalTable):
     def __init__(self, source: Source, query: Query) -> None:
         super().__init__(source)
         self._place = query
-        self._from_clause = query.sql if query.is_table else f"({query.sql}) AS t"
-        self._row_hash = _ROW_HASHES.get(query.database.partition("://")[0])
+        self._from_clause = _from_clause(query)
+        self._row_hash = _ROW_HASHES.get(_driver_name(query.database))
 
     def schema(self) -> pa.Schema:
         """Returns the query's result schema."""
@@ -96,41 +94,42 @@ class QueryEvents(ExternalTable):
         self, snapshot: int, types: ColumnTypes, where: Sequence[Condition]
     ) -> Iterator[pa.Table]:
         """Streams the rows that were available at the snapshot time."""
-        snapshot_condition = Condition(self.source.available_at, "<=", snapshot)
+        available = self._available_by(snapshot)
         schema = ExternalSchema.from_source(self.source, self.schema())
-        types = {**types, self.source.available_at: "time"}
-        bounds = schema.bounds([*where, snapshot_condition], has_collation=True)
+        types = {**types, **{each.column: "time" for each in available}}
+        bounds = schema.bounds([*where, *available], has_collation=True)
         query = build_select(
             schema.required_columns(types), self._from_clause, bounds, self._quote_char
         )
         with self._execute(query) as rows:
             for batch in rows:
                 yield filter_rows(
-                    schema.cast(_unwrap_extensions(batch), types, self._remarks),
-                    [snapshot_condition],
+                    schema.cast(_unwrap_extensions(batch), types, self._remarks), available
                 )
 
     def check(self) -> None:
-        """Also raises Conflict if the change column is missing."""
+        """Also raises Conflict if the change column is missing, or has no maximum."""
         super().check()
-        self._change_column(ExternalSchema.from_source(self.source, self.schema()))
+        schema = ExternalSchema.from_source(self.source, self.schema())
+        column = self._change_column(schema)
+        newest = f"max({quote_identifier(column, self._quote_char)})"
+        with self._open_cursor() as cursor:
+            try:
+                cursor.execute(f"SELECT {newest} FROM {self._from_clause} WHERE 1 = 0")
+            except ProgrammingError as error:
+                raise Conflict(
+                    f"source {self.source.name!r} cannot find the new rows of {self.address} by "
+                    f"column {column!r}: {describe_cause(error)}",
+                    "Set change_column= to a time or a number that is greater in new rows.",
+                ) from None
 
     def bookmark(self, snapshot: int) -> str:
         """Has the database summarize the rows that are available at a snapshot."""
-        schema, quote = ExternalSchema.from_source(self.source, self.schema()), self._quote_char
+        schema = ExternalSchema.from_source(self.source, self.schema())
         change_column = self._change_column(schema)
         names = sorted({*schema.required_columns(schema.names), change_column})
-        newest = f"max({quote_identifier(change_column, quote)})"
-        totals = [newest, "count(*)"]
-        if self._row_hash:
-            values = (_hashable(schema.schema.field(name)) for name in names)
-            totals.append(f"sum({self._row_hash.format(', '.join(values))})")
-            totals = [f"CAST({total} AS text)" for total in totals]
-        bounds = schema.bounds([Condition(self.source.available_at, "<=", snapshot)])
-        rows = build_select(names, self._from_clause, bounds, quote)
-        outputs = ", ".join(f"{total} AS n{index}" for index, total in enumerate(totals))
-        with self._execute(f"SELECT {outputs} FROM ({rows}) AS s") as result:
-            last, *checks = (column[0].as_py() for column in result.read_all().columns)
+        newest = f"max({quote_identifier(change_column, self._quote_char)})"
+        last, *checks = self._aggregate(schema, names, [newest], self._available_by(snapshot))
         types = [(name, str(schema.schema.field(name).type)) for name in names]
         columns = short_digest([types, change_column, self.source.format.given()])
         return orjson.dumps([columns, last, short_digest(checks)], default=str).decode()
@@ -169,6 +168,27 @@ class QueryEvents(ExternalTable):
             added.append(partial(self.pieces, new, columns, [*where, later]))
         return Changes(chain_readers([]), chain_readers(added), partial(old_rows.pieces, old))
 
+    def _available_by(self, snapshot: int) -> list[Condition]:
+        return [Condition(self.source.available_at, "<=", snapshot)]
+
+    def _aggregate(
+        self,
+        schema: ExternalSchema,
+        names: Sequence[str],
+        totals: Sequence[str],
+        where: Sequence[Condition],
+    ) -> list[Any]:
+        """Returns the totals of some columns, the row count and, if possible, a checksum."""
+        totals = [*totals, "count(*)"]
+        if self._row_hash:
+            values = (_hashable(schema.schema.field(name)) for name in names)
+            totals.append(f"sum({self._row_hash.format(', '.join(values))})")
+            totals = [f"CAST({total} AS text)" for total in totals]
+        rows = build_select(names, self._from_clause, schema.bounds(where), self._quote_char)
+        outputs = ", ".join(f"{total} AS n{index}" for index, total in enumerate(totals))
+        with self._execute(f"SELECT {outputs} FROM ({rows}) AS s") as result:
+            return [column[0].as_py() for column in result.read_all().columns]
+
     def _where(self, predicate: str) -> QueryEvents:
         reader = copy(self)
         reader._from_clause = f"(SELECT * FROM {self._from_clause} WHERE {predicate}) AS t"
@@ -186,7 +206,7 @@ class QueryEvents(ExternalTable):
             did_you_mean(name, names, "columns"),
         )
 
-    def null_counts(
+    def _null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
     ) -> NullCounts:
         """Counts the current nulls in the given columns with a SQL query."""
@@ -217,11 +237,18 @@ class QueryEvents(ExternalTable):
     @contextmanager
     def _open_cursor(self) -> Iterator[Any]:
         with (
-            wrap_driver_errors(self.address, _CONNECTION_HINT, Error),
+            wrap_driver_errors(self.address, Error),
             _connect(self._place.database) as connection,
             connection.cursor() as cursor,
         ):
             yield cursor
+
+
+def _from_clause(query: Query) -> str:
+    """Ends the user's last line, which may be a comment. A quoted name may contain spaces."""
+    sql = f"{without_terminator(query.sql)}\n"
+    is_name = query.is_table or set(sql_tokens(sql)[1::2]) <= {"."}
+    return sql if is_name else f"({sql}) AS t"
 
 
 def _hashable(field: pa.Field) -> str:
@@ -238,9 +265,14 @@ def _is_identifier_quote(quote: str, cursor: Any) -> bool:
     return False
 
 
+def _driver_name(database: str) -> str:
+    scheme = database.partition("://")[0]
+    return "postgresql" if scheme == "postgres" else scheme  # libpq accepts both
+
+
 def _connect(database: str) -> Any:
     """Connects with the driver for the URL scheme, falling back to ADBC's driver lookup."""
-    scheme, _, location = database.partition("://")
+    scheme, location = _driver_name(database), database.partition("://")[2]
     try:
         driver = importlib.import_module(f"adbc_driver_{scheme}.dbapi")
     except ModuleNotFoundError:

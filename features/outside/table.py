@@ -7,7 +7,7 @@ import sys
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -16,9 +16,10 @@ from typing import Any
 import pyarrow as pa
 
 from tondo.features.algebra.view import well_formed_mask
+from tondo.features.definitions.facts import FACT_COLUMNS, as_timeless_facts
 from tondo.features.definitions.sources import Source
 from tondo.features.erasures.erased_keys import ErasedKeys
-from tondo.features.errors import Conflict, DefinitionError, NotFound, TondoError, Unavailable
+from tondo.features.errors import Conflict, DefinitionError, NotFound
 from tondo.features.findings import Finding
 from tondo.features.offline.lake import (
     OFFSET_COLUMN,
@@ -62,14 +63,14 @@ class ExternalSchema:
     @classmethod
     def from_source(cls, source: Source, schema: pa.Schema) -> ExternalSchema:
         """Matches source columns to table columns. Raises BadInput if a match is ambiguous."""
-        names = match_columns(source.table, source.columns, flatten_schema(schema)[2].names)
+        names = match_columns(source.table, source.given_columns, flatten_schema(schema)[2].names)
         return cls(source, schema, names)
 
     def required_columns(self, columns: Iterable[str]) -> list[str]:
         """Returns the top-level columns to read. Raises Conflict if a column is missing."""
         columns = list(columns)
         undeclared = self.match_undeclared(columns)
-        columns = [name for name in columns if name in self.source.columns]
+        columns = [name for name in columns if name in self.source.given_columns]
         for name in columns:
             if name not in self.names:
                 raise Conflict(
@@ -160,7 +161,7 @@ class ExternalSchema:
     def check(self) -> None:
         """Raises Conflict for a missing column, or BadColumn for an incompatible type."""
         self.required_columns(self.source.columns)
-        self.cast(self.schema.empty_table(), self.source.columns)
+        self.cast(self.schema.empty_table(), self.source.given_columns)
 
 
 def _value_bounds(condition: Condition) -> list[tuple[str, Any]]:
@@ -419,9 +420,14 @@ class ExternalTable(ABC):
     ) -> NullCounts:
         """Counts the nulls in ``columns``.
 
-        The columns in ``others`` are included only if that requires no extra reads. The default
-        implementation scans the data; subclasses use statistics where possible.
+        The columns in ``others`` are included only if that requires no extra reads.
         """
+        return self._null_counts(snapshot, _stored(columns), _stored(others))
+
+    def _null_counts(
+        self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
+    ) -> NullCounts:
+        """Scans the data. Subclasses use statistics where possible."""
         counts = NullCounts()
         for rows in self.rows(snapshot, {name: self.source.columns[name] for name in columns}, ()):
             counts.rows += rows.num_rows
@@ -433,9 +439,8 @@ class ExternalTable(ABC):
     ) -> Iterator[Finding]:
         """Yields conversion warnings, scanning only the columns that could trigger a warning."""
         self._remarks = ConversionWarnings()
-        types = {
-            name: self.source.columns[name] for name in self._ambiguous_columns(columns, where)
-        }
+        names = self._ambiguous_columns(_stored(columns), where)
+        types = {name: self.source.columns[name] for name in names}
         for _ in self.rows(snapshot, types, where) if types else ():
             pass
         yield from (
@@ -481,21 +486,23 @@ class ExternalTable(ABC):
         if erased := self.erased:  # Tondo cannot delete these rows, so every read skips them
             read_types |= {name: types[name] for name in erased.needed_columns}
             read_types |= erased.undeclared_keys
-        for rows in map(erased.drop, self.rows(snapshot, read_types, where)):
+        read = self._facts if source.has_facts else self.rows
+        for rows in map(erased.drop, read(snapshot, read_types, where)):
             yield filter_rows(rows.filter(well_formed_mask(rows, source)), where).select(columns)
 
+    def _facts(
+        self, snapshot: int, types: ColumnTypes, where: Sequence[Condition]
+    ) -> Iterator[pa.Table]:
+        """Like ``rows``, for a table without times. A batch needs a column to have a length."""
+        stored = {name: types[name] for name in _stored(types)}
+        if stored.keys().isdisjoint(self.source.given_columns):
+            stored |= dict([*self.source.given_columns.items()][:1])
+        return map(as_timeless_facts, self.rows(snapshot, stored, where))
 
-@contextmanager
-def wrap_driver_errors(address: str, hint: str, *errors: type[Exception]) -> Iterator[None]:
-    """Re-raises OSError and the given driver errors as Unavailable."""
-    error_types: tuple[type[Exception], ...] = (OSError, *errors)
-    try:
-        yield
-    except TondoError:
-        raise
-    except error_types as error:
-        reason = str(error).partition("\n")[0] or type(error).__name__
-        raise Unavailable(f"{address} cannot be read: {reason}", hint) from error
+
+def _stored(columns: Iterable[str]) -> list[str]:
+    """Leaves out the columns that Tondo adds to a table without times."""
+    return [name for name in columns if name not in FACT_COLUMNS]
 
 
 def open_external(source: Source, lake: Lake | None = None) -> ExternalTable:
@@ -537,6 +544,7 @@ def _open_driver(source: Source) -> ExternalTable:
         return ParquetEvents(source)
     if isinstance(location, Query):
         from tondo.features.outside.query import QueryEvents
+        from tondo.features.outside.query_facts import QueryFacts
 
-        return QueryEvents(source, location)
+        return (QueryFacts if source.has_facts else QueryEvents)(source, location)
     raise TypeError(f"source {source.name!r} is not an external source")

@@ -56,6 +56,7 @@ ONLY_HERE_MAY = {
     "features/outside/delta": {"deltalake"},
     "features/outside/delta_files": {"deltalake"},
     "features/outside/iceberg": {"pyiceberg"},
+    "features/outside/iceberg_deletes": {"pyiceberg"},
     "features/outside/iceberg_files": {"pyiceberg"},
     "features/outside/query": {"adbc_driver_manager"},
     "features/reading/pandas_periods": {"pandas"},

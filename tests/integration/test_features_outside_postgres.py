@@ -11,6 +11,8 @@ import pytest
 
 from tests.servers.postgres import PostgresServer
 from tests.support.features.outside_tables import in_postgres, payments, plan, source, spine, views
+from tondo.features import Query, Source
+from tondo.features.errors import Conflict
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import join_table
 from tondo.features.offline.memory import MemoryLake
@@ -47,3 +49,27 @@ def test_a_transaction_that_commits_late_is_noticed(postgres: PostgresServer) ->
     assert table.has_new_data(snapshot, bookmark)
     with pytest.raises(UnknownChanges, match="loaded_at"):
         table.changes(snapshot, table.latest(), bookmark, ["payment"])
+
+
+@pytest.mark.parametrize("column", ["xid", "uuid"])
+def test_a_change_column_without_an_order_is_refused_early(
+    postgres: PostgresServer, column: str
+) -> None:
+    """Otherwise every refresh would fail."""
+    url = postgres.database(f"change_{column}").replace("postgresql://", "postgres://")
+    in_postgres(url, payments())
+    sql = "SELECT *, xmin AS xid, gen_random_uuid() AS uuid FROM payments; -- with two more"
+    open_external(source(Query(url, sql))).check()
+    with pytest.raises(Conflict, match=f"by column '{column}'.*max"):
+        open_external(source(Query(url, sql, change_column=column))).check()
+
+
+def test_a_table_without_times_notices_an_update(postgres: PostgresServer) -> None:
+    """Its snapshot id is the server's checksum."""
+    at = in_postgres(postgres.database("facts"), payments())
+    table = open_external(Source("s", at=at, schema={"payment": int, "items": int}), MemoryLake())
+    assert table.scan(snapshot := table.latest(), ["items"]).num_rows == payments().num_rows
+    assert not table.has_new_data(snapshot)
+    with psycopg.connect(at.database) as database:
+        database.execute("UPDATE payments SET items = 9 WHERE payment = 2")
+    assert table.has_new_data(snapshot)

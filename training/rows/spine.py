@@ -151,6 +151,7 @@ def filter_rows(model: CanvasModel, table: pa.Table, plans: Sequence[ServicePlan
                 else did_you_mean(name, table.column_names, "columns"),
             )
     if model.spine.time == ARRIVAL_COLUMN:
+        _check_needs_no_time(model, plans)
         table = _select_latest_rows(table, model.split.columns)
     if model.spine.where is not None:
         table = table.filter(evaluate_column(model.spine.where, table))
@@ -176,6 +177,18 @@ def select_labeled_rows(
         has_label = pc.and_(has_label, pc.is_valid(spine.column(model.spine.group)))
     spine, horizon = spine.filter(has_label), model.spine.horizon
     return repeat_for_horizons(spine, model.spine.time, horizon) if horizon else spine
+
+
+def _check_needs_no_time(model: CanvasModel, plans: Sequence[ServicePlan]) -> None:
+    """An external table's rows have no time of arrival, as of which to read other features."""
+    origin = model.spine.table
+    views = (each.view for plan in plans for each in plan.views)
+    dated = [view.name for view in views if not (view.source.has_facts and view.source.at)]
+    if dated and not isinstance(origin, str) and origin.at is not None:
+        raise BadInput(
+            f"the rows of {model.spine.place} have no time as of which to read view {dated[0]}",
+            "Name a time column with Spine(time=…), or load the rows into a lake table.",
+        )
 
 
 def _select_latest_rows(table: pa.Table, key_columns: Sequence[str]) -> pa.Table:

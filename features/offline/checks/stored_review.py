@@ -28,6 +28,7 @@ from tondo.features.offline.checks.load_review import (
     key_remarks,
     late_row_remarks,
     read_on_time_rows,
+    review_facts,
     tie_remarks,
     window_clause,
 )
@@ -101,6 +102,9 @@ def _external_remarks(
         each.about(source.name, f"{source.table}: ") for each in late_row_remarks(read, source)
     )
     yield from key_remarks(read, source, views, source.table)
+    if source.has_facts:
+        yield from review_facts(read, source, views)
+        return
     used = [n for n in source.given_columns if any(n in view.columns_read() for view in views)]
     duplicates = 0 if source.id_columns else count_duplicate_rows(read, source, used)
     if duplicates and len(used) < len(source.given_columns):  # other columns may tell them apart

@@ -8,7 +8,7 @@ from typing import Any
 from pyiceberg.expressions import BooleanExpression
 from pyiceberg.io import FileIO
 from pyiceberg.manifest import DataFile, DataFileContent, ManifestEntry, ManifestFile
-from pyiceberg.table import FileScanTask, ManifestGroupPlanner, Table
+from pyiceberg.table import ManifestGroupPlanner, Table
 
 from tondo.features.offline.iceberg.manifests import read_live_entries, read_manifest_list
 
@@ -25,13 +25,14 @@ def plan_data_files(
     table: Table, snapshot_id: int, row_filter: BooleanExpression, cache: ManifestCache
 ) -> list[DataFile]:
     """Returns the files that may contain matching rows. The snapshot must exist."""
-    return [task.file for task in plan_tasks(table, snapshot_id, row_filter, cache)]
+    files = (entry.data_file for entry in plan_entries(table, snapshot_id, row_filter, cache))
+    return [file for file in files if file.content == DataFileContent.DATA]
 
 
-def plan_tasks(
+def plan_entries(
     table: Table, snapshot_id: int, row_filter: BooleanExpression, cache: ManifestCache
-) -> list[FileScanTask]:
-    """Like ``plan_data_files``, but includes each file's delete files."""
+) -> list[ManifestEntry]:
+    """Like ``plan_data_files``, but returns the manifest entries of data and delete files."""
     snapshot = table.snapshot_by_id(snapshot_id)
     assert snapshot is not None, snapshot_id
     if (path := snapshot.manifest_list) not in cache.lists:
@@ -39,10 +40,7 @@ def plan_tasks(
     manifests: list[Any] = [_CachedManifest(m, cache.entries) for m in cache.lists[path]]
     planner = ManifestGroupPlanner(table.metadata, table.io, row_filter)
     # plan_files also computes a residual filter for each file, which is slow and is not used.
-    files = [entry.data_file for each in planner.plan_manifest_entries(manifests) for entry in each]
-    if all(file.content == DataFileContent.DATA for file in files):
-        return [FileScanTask(file) for file in files]
-    return list(planner.plan_files(manifests))
+    return [entry for each in planner.plan_manifest_entries(manifests) for entry in each]
 
 
 @dataclass(frozen=True, slots=True)
