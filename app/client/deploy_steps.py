@@ -13,6 +13,7 @@ from tondo.app.catalog.deployment_status import CANARY, INCONCLUSIVE, PAUSED, SH
 from tondo.app.catalog.platform_parts import CHECKS
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.client.local import Store
+from tondo.app.client.python_wording import pointing_to_source
 from tondo.app.client.remote import Remote
 from tondo.app.data.results.loading import IngestResult
 from tondo.app.errors import Conflict, Unavailable
@@ -132,7 +133,8 @@ def _ingest(
     files = source_paths(project, source)
     if not files:
         return None
-    result = installation.ingest(source, files, sync=True)
+    with pointing_to_source(source):
+        result = installation.ingest(source, files, sync=True)
     if result["nothingToDo"]:
         transcript.read(result)
         return result

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any
 
-from tondo.app.client.python_wording import rewrite_errors_for_python
-from tondo.app.errors import BadInput
+from tondo.app.client.python_wording import reword_error, rewrite_errors_for_python
+from tondo.app.errors import BadInput, TondoError
 
 if TYPE_CHECKING:
     from tondo.app.operations.declaring import AnyOperation
@@ -34,8 +35,22 @@ def as_files(rows: Any, home: Path) -> Iterator[list[Path]]:
             from tondo.features.frames.files import write_frame
             from tondo.features.frames.frame import read_frame
 
-            paths = [write_frame(read_frame(rows), stack.enter_context(scratch_directory(home)))]
+            frame = read_frame(rows)
+            paths = [write_frame(frame, stack.enter_context(scratch_directory(home)))]
+            if frame.has_unnamed_times:
+                stack.enter_context(_suggesting_the_index())
         yield paths
+
+
+@contextmanager
+def _suggesting_the_index() -> Iterator[None]:
+    try:
+        yield
+    except TondoError as error:
+        if match := re.search(r"(?:no|missing)(?: time)? columns? ('[^']+')", error.what):
+            hint = f"If it is the frame's index, name that: frame.rename_axis({match[1]})."
+            reword_error(error, error.what, f"{error.hint} {hint}".strip())
+        raise
 
 
 @contextmanager

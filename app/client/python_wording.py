@@ -54,6 +54,18 @@ def rewrite_errors_for_python(*, is_in_memory: bool) -> Iterator[None]:
         raise
 
 
+@contextmanager
+def pointing_to_source(source: str) -> Iterator[None]:
+    """Rewrites hints at parsing options for a command that has none, and reads a source's files."""
+    try:
+        yield
+    except TondoError as error:
+        hint = _options_to_kwargs(error.hint).replace(", or with times= in the source", "")
+        if "tondo " not in hint and re.search(rf"\b({'|'.join(_OPTION_VALUE_PATTERNS)})=", hint):
+            reword_error(error, error.what, f"{hint} Add it to the definition of source {source}.")
+        raise
+
+
 def reword_error(error: TondoError, message: str, hint: str) -> None:
     """Replaces an error's message and hint in place."""
     if error.args[:2] == (error.what, error.hint):

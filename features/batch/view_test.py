@@ -51,6 +51,7 @@ from tondo.features.system.boundary import boundary
 from tondo.features.user_code.failures import FailureExamples, collect_failures
 from tondo.features.user_code.sharing import shared_calls
 from tondo.features.values.dtypes import DType, as_list, dtype_of, element_dtype, to_arrow
+from tondo.features.values.integers import convert_whole_number
 from tondo.features.values.naming import did_you_mean
 
 if TYPE_CHECKING:
@@ -62,8 +63,8 @@ _DURATION_HINT = (
 )
 _MAX_TYPE_GUESSES = 10_000
 _LOSSLESS_CASTS = frozenset(
-    {("bool", "bool"), ("text", "str"), ("uuid", "str")}
-    | {(kind, dtype) for kind in ("int", "float", "decimal") for dtype in ("int", "float")}
+    {("bool", "bool"), ("text", "str"), ("uuid", "str"), ("bytes", "str"), ("int", "str")}
+    | {(kind, dtype) for kind in ("int", "float", "decimal") for dtype in ("int", "float", "bool")}
     | {(kind, "time") for kind in ("time", "local time", "day", "text")}
 )
 """The (column kind, type) pairs for which a cast gives the same values as ``_coerce_value``."""
@@ -329,9 +330,9 @@ def _coerce_value(field: str, value: Any, dtype: DType, format: Format | None = 
         return str(value)
     if dtype == "float" and isinstance(value, Decimal):
         return float(value)
-    if dtype == "int" and isinstance(value, float | Decimal) and _is_exact_integer(value):
+    if dtype == "int" and isinstance(value, Decimal) and value.is_finite() and value == int(value):
         return int(value)
-    return validate_value(field, value, dtype)
+    return validate_value(field, convert_whole_number(value, dtype), dtype)
 
 
 def _as_map(value: Any) -> Mapping[Any, Any] | None:
@@ -347,11 +348,6 @@ def _as_map(value: Any) -> Mapping[Any, Any] | None:
 def _map_key(field: str, key: Any) -> str:
     key = python_value(key)
     return format_map_key(_coerce_value(field, key, _infer_dtype(key)))
-
-
-def _is_exact_integer(number: float | Decimal) -> bool:
-    limit = 2**53 if isinstance(number, float) else 2**63  # larger floats may have been rounded
-    return -limit <= number < limit and number == int(number)
 
 
 def _parse_time(field: str, value: str | date, format: Format | None) -> int | None:

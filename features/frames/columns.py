@@ -52,6 +52,7 @@ class FrameColumn:
         problem: The error to raise if a feature reads this column.
         pandas_type: The name of the original nullable pandas dtype, if any.
         was_view: Whether the original column used Arrow's ``string_view``.
+        header: The caller's name for a column that had none, and so got one such as ``unnamed_1``.
     """
 
     name: str
@@ -61,6 +62,7 @@ class FrameColumn:
     problem: BadInput | None = None
     pandas_type: str = ""
     was_view: bool = False
+    header: str | None = None
 
 
 def read_column(name: str, values: Any) -> FrameColumn:

@@ -16,7 +16,7 @@ import pyarrow.parquet as pq
 from tondo.features.errors import BadInput
 from tondo.features.frames.columns import FrameColumn
 from tondo.features.frames.frame import Frame
-from tondo.features.reading.names import match_columns
+from tondo.features.reading.names import is_pandas_index, match_columns
 
 FRAME_FILE_NAMES = ("rows.parquet", "rows.json")
 _ERROR_METADATA_KEY = b"tondo.problem"
@@ -109,6 +109,9 @@ def restore_columns(frame: Frame, result: pa.Table) -> pa.Table:
     columns: list[FrameColumn] = []
     for column in frame.columns:
         name, values, kind = next(result_columns) if column.name else ("", None, None)
+        if is_pandas_index(column.header or ""):
+            continue
+        name = name if column.header is None else column.header
         if values is not None and values.type != kind:
             columns.append(FrameColumn(name, values, values))
         elif name != _ROW_INDEX_COLUMN:

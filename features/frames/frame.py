@@ -15,10 +15,13 @@ from tondo.features.findings.reporting import warn_once_about_nan
 from tondo.features.frames.columns import FrameColumn, read_column
 from tondo.features.frames.single_use import read_once
 from tondo.features.frames.values import is_library_instance, is_nan, python_value
+from tondo.features.reading.casts import arrow_type_kind
 from tondo.features.reading.names import duplicate_names, is_pandas_index
+from tondo.features.reading.unnamed import name_columns
 from tondo.features.system.boundary import is_from_user_code, summarize_exception
 from tondo.features.values.rows import ROW_HINT, not_a_row_error
 
+_TIME_INDEX_TYPES = ("date", "datetime", "datetime64", "period")
 _TABLE_HINT = "Pass a pandas or Polars frame, an Arrow table, or a list of dictionaries."
 
 
@@ -28,6 +31,8 @@ class Frame:
 
     columns: Sequence[FrameColumn]
     rows: int
+    has_unnamed_times: bool = False
+    """Whether times were left out because they are in a pandas index without a name."""
 
 
 def read_frame(rows: Any) -> Frame:
@@ -58,8 +63,7 @@ def read_frame(rows: Any) -> Frame:
         return read_frame(_collect_lazy_rows(rows, lambda: _collect_blocks(rows)))
     if _is_arrow(rows) and not isinstance(rows, Sequence):
         table = _collect_lazy_rows(rows, lambda: read_once(rows, pa.table))
-        columns = zip(table.column_names, table.columns, strict=True)
-        return _from_columns([(n, c) for n, c in columns if not is_pandas_index(n)], table.num_rows)
+        return _from_columns([*zip(table.column_names, table.columns, strict=True)], table.num_rows)
     if isinstance(rows, Iterable) and not isinstance(rows, str | bytes):
         return _from_rows(read_once(rows, _to_mappings))
     raise BadInput(f"cannot read rows of type {type(rows).__name__} as a table", _TABLE_HINT)
@@ -81,9 +85,10 @@ def is_table(rows: Any) -> bool:
 
 def has_unnamed_time_index(rows: Any) -> bool:
     """Checks whether a pandas frame has times in an index that ``read_frame`` ignores."""
-    index: Any = getattr(rows, "index", None)
-    is_time = is_library_instance("pandas", index, "DatetimeIndex", "PeriodIndex")
-    return is_time and index.name is None
+    if not is_library_instance("pandas", rows, "DataFrame", "Series"):
+        return False
+    levels = map(rows.index.get_level_values, range(rows.index.nlevels))
+    return any(level.name is None and level.inferred_type in _TIME_INDEX_TYPES for level in levels)
 
 
 def read_rows(rows: Any, required_columns: Collection[str] | None = None) -> list[dict[str, Any]]:
@@ -174,14 +179,31 @@ def _from_columns(columns: Sequence[tuple[Any, Any]], row_count: int) -> Frame:
     for duplicate in sorted(duplicate_names(names)):
         raise BadInput(f"duplicate column {duplicate!r}", "Rename or drop the duplicate.")
     pairs = zip(names, columns, strict=True)
-    return Frame([read_column(name, values) for name, (_, values) in pairs], row_count)
+    return Frame(_name_columns([read_column(name, each) for name, (_, each) in pairs]), row_count)
+
+
+def _name_columns(columns: Sequence[FrameColumn]) -> list[FrameColumn]:
+    """Names the columns without a name as in a file, and drops pandas' stored row numbers."""
+
+    def has_data(position: int) -> bool:
+        column = columns[position]
+        return not column.is_text_copy and arrow_type_kind(column.stored.type) not in (
+            "null",
+            "int",
+        )
+
+    names = name_columns([column.name for column in columns], (), has_data)
+    return [
+        column
+        if name == column.name
+        else dataclasses.replace(column, name=name, header=column.name)
+        for name, column in zip(names, columns, strict=True)
+        if not is_pandas_index(name)
+    ]
 
 
 def _from_pandas(frame: Any) -> Frame:
-    index, columns = (
-        frame.index,
-        [pair for pair in frame.items() if not is_pandas_index(str(pair[0]))],
-    )
+    index, columns = frame.index, [*frame.items()]
     levels = [index.get_level_values(level) for level in range(index.nlevels)]
     for label, values in zip(index.names, levels, strict=True):
         if label is None:
@@ -196,7 +218,10 @@ def _from_pandas(frame: Any) -> Frame:
                 f"index {_label_to_name(label)!r} differs from the column with the same name",
                 "Keep the column with reset_index(drop=True), or rename the index.",
             )
-    return _from_columns(columns, len(frame))
+    has_unnamed_times = has_unnamed_time_index(frame)
+    return dataclasses.replace(
+        _from_columns(columns, len(frame)), has_unnamed_times=has_unnamed_times
+    )
 
 
 def _values_equal(column: Any, level: Any) -> bool:

@@ -12,7 +12,6 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.view import to_micros_array
 from tondo.features.durations import DAY
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import BadColumn, ColumnContext, ConversionWarnings
@@ -72,11 +71,11 @@ def _cast_forecast_times(column: ColumnContext, values: Any, grid: Grid) -> pa.A
     local = _to_micros(cast_column(in_zone("UTC"), values, "time"))
     ends = times_from_local(calendar, pa.array(local + DAY, NAIVE_TIMESTAMP))
     first_period = grid.floor_all(_to_micros(starts))
-    is_date = (local % DAY == 0) & (first_period == grid.floor_all(to_micros_array(ends) - 1))
+    is_date = (local % DAY == 0) & (first_period == grid.floor_all(_to_micros(ends) - 1))
     others = values.take(pc.if_else(is_date, None, np.arange(len(values))))
     return pc.if_else(is_date, starts, cast_column(column, others, "time"))
 
 
 def _to_micros(times: pa.Array) -> Times:
     """Fills nulls with another of the times, since a grid lists all periods in their range."""
-    return to_micros_array(times.fill_null(pc.min(times)))
+    return np.asarray(times.fill_null(pc.min(times)).cast(pa.int64()))

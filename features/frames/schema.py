@@ -19,7 +19,11 @@ from tondo.features.reading.files import list_data_files
 from tondo.features.reading.format import Format
 from tondo.features.reading.names import flatten_schema, match_columns, nested_column
 from tondo.features.reading.table import MultiFileTable
-from tondo.features.reading.type_inference import suggested_type, to_logical_type
+from tondo.features.reading.type_inference import (
+    infer_logical_type,
+    suggested_type,
+    to_logical_type,
+)
 from tondo.features.system.boundary import boundary
 from tondo.features.values.dtypes import DType, dtype_of
 from tondo.features.values.naming import did_you_mean
@@ -73,6 +77,12 @@ def with_frame_schema(
     if not schema:
         raise BadInput(f"{_TABLE} has no usable columns", "Pass a table with at least one row.")
     _reject_mixed_zones(source, columns, naive_columns)
+    if naive_columns:
+        _log.warning(
+            'source %r reads %s as UTC. If the times are local, pass a zone: times="Europe/Berlin"',
+            source.name,
+            ", ".join(map(repr, naive_columns)),
+        )
     return replace(source, schema=schema, times="UTC" if naive_columns else source.times)
 
 
@@ -111,7 +121,7 @@ def _read_columns(frame: Frame, required: Collection[str], source: Source) -> di
 def _infer_type(column: ColumnContext, values: Any) -> DType:
     if column.name.startswith("__"):
         raise column.column_error(": names that begin with __ are reserved", "Rename it.")
-    dtype, reason = to_logical_type(values.type)
+    dtype, reason = infer_logical_type(values)
     if dtype is not None:
         return dtype
     hint = "Convert it to numbers, strings or timestamps."

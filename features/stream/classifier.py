@@ -25,6 +25,7 @@ from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
 from tondo.features.stream.log import ERASED_ROW, Event
 from tondo.features.stream.message_letters import MESSAGE_FIELD, with_message_columns
 from tondo.features.values.dtypes import DType, element_dtype, to_arrow
+from tondo.features.values.integers import convert_whole_number
 
 OUTCOMES = ("accepted", "late", "malformed", "refused", "duplicates", "erased")
 """The mutually exclusive outcomes of classifying an event."""
@@ -255,7 +256,7 @@ def _to_array(values: list[Any], dtype: DType) -> pa.Array:
 
 
 def _validate_value(name: str, value: Any, dtype: DType) -> Any:
-    valid_value = validate_value(name, value, dtype)
+    valid_value = validate_value(name, convert_whole_number(value, dtype), dtype)
     if dtype in ("time", "str"):
         _to_array([valid_value], dtype)
     elif valid_value and dtype in ("list<time>", "list<str>"):

@@ -161,7 +161,8 @@ def _read_column(field: Field, table: pa.Table) -> list[object]:
     dtype = from_arrow(column.type)
     if (dtype, field.dtype) in _CHECKED_BY_VALUE:
         return list(column.to_pylist())
-    if dtype != field.dtype and (dtype, field.dtype) != ("int", "float"):
+    is_hashed_id = (column.type, field.dtype) == (pa.uint64(), "str")
+    if dtype != field.dtype and (dtype, field.dtype) != ("int", "float") and not is_hashed_id:
         raise BadInput(
             f"column {field.name!r} has the wrong type: {dtype}", f"Send {field.dtype} values."
         )

@@ -8,7 +8,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from tondo.features.definitions.horizon import FORECAST_TIME
 from tondo.features.definitions.plan import ServicePlan
@@ -87,7 +86,6 @@ def spine_parts(
                 if name == time_column and grid:
                     columns[name] = cast_input(column, values, dtype, grid)
                 elif not _has_type(values, dtype):
-                    _check_exact_integers(column, values)
                     columns[name] = cast_input(column, values, dtype)
             column = replace(column, first_row=column.first_row + table.num_rows)
             yield pa.table(columns)
@@ -103,17 +101,6 @@ def _has_rows(rows: MultiFileTable) -> bool:
 def _has_type(values: pa.ChunkedArray, dtype: DType) -> bool:
     """Whether a column needs no conversion, so that the result can keep a type such as int8."""
     return to_logical_type(values.type)[0] in (dtype, None)
-
-
-def _check_exact_integers(column: ColumnContext, values: pa.ChunkedArray) -> None:
-    """Raises BadInput for a float that is too large to represent an integer exactly."""
-    if pa.types.is_floating(values.type):
-        limit = 2.0 ** {16: 11, 32: 24, 64: 53}[values.type.bit_width]
-        numbers = values.cast(pa.float64())
-        if (row := pc.index(pc.greater_equal(pc.abs(numbers), limit), True).as_py()) >= 0:
-            reason = f"is too large to be an exact integer in a {values.type.bit_width}-bit float"
-            hint = "Load the column as integers (in pandas, pass dtype='Int64')."
-            raise column.value_error(row, numbers[row].as_py(), reason, hint)
 
 
 def _repartition(tables: Iterable[pa.Table]) -> Iterator[pa.Table]:

@@ -7,6 +7,7 @@ import json
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from functools import partial
 from itertools import count
 from pathlib import Path
 from random import Random
@@ -22,6 +23,7 @@ import pytest
 
 import tondo
 import tondo.features as f
+from tondo.app.client.deploy_steps import _ingest, _Transcript
 from tondo.features import BadInput
 from tondo.features.frames.frame import read_frame, read_rows
 from tondo.training import CanvasModel, RandomSplit, Spine
@@ -203,8 +205,7 @@ def test_every_path_reads_a_column_in_the_same_way(world: World, name: str, seed
         (world.predict_frame, predictions),
     ):
         inputs = [FRAMES[frame](table)]
-        # JSON has no unsigned type, so such an id must be quoted.
-        if read != world.predict_frame and (name, suffix) != ("unsigned ids", "json"):
+        if read != world.predict_frame:
             inputs.append(FILES[suffix](table, world.path(suffix)))
         for each in inputs:
             if form.options or not form.is_valid:
@@ -220,6 +221,50 @@ def test_every_path_reads_a_column_in_the_same_way(world: World, name: str, seed
         else:
             with pytest.raises(BadInput, match=form.column):
                 world.request(table.to_pylist())
+
+
+@pytest.mark.thorough
+def test_deploy_refuses_ambiguous_times_with_a_hint_at_the_source(world: World) -> None:
+    project = world.folder / "deployed"
+    (project / "data").mkdir(parents=True)
+    (project / "data" / "visits.csv").write_text("at,n\n2025-01-31 10:00,1\n")
+    options: dict[str, Any] = {
+        "table": "lake.visits",
+        "event_time": "at",
+        "schema": {"at": datetime},
+    }
+    deploy = partial(_ingest, world.store, project, "visits", _Transcript(print, project))
+    world.store.apply(f.Source("visits", **options))
+    with pytest.raises(BadInput, match=r'times="UTC".*definition of source visits'):
+        deploy()
+    world.store.apply(f.Source("visits", times="UTC", **options))
+    assert deploy()["rows"] == 1
+
+
+@pytest.mark.thorough
+def test_times_without_a_name_are_read_as_in_a_file_or_get_a_hint(world: World) -> None:
+    rows = _random_rows(Random(0), 3, 0)
+    frame, expected = pd.DataFrame(rows), world.join(rows, {})
+    frame = frame.set_index("event_time").rename_axis(None)
+    with pytest.raises(BadInput, match=r"rename_axis\('event_time'\)"):
+        world.join(frame, {})
+    assert world.join(frame.rename_axis("event_time"), {}) == expected
+    frame.to_parquet(path := world.path("parquet"))
+    nameless = pq.read_table(path).rename_columns([*TYPES, ""])
+    for each in (path, pq.read_table(path), pl.read_parquet(path), nameless):
+        assert world.join(each, {"time": "unnamed_1"}) == expected
+        assert f.Source.from_frame("s", each, event_time="unnamed_1").columns["n"] == "int"
+    assert world.store.join(nameless, world.echo, time="unnamed_1").column_names[:6] == [*TYPES, ""]
+
+
+def test_from_frame_says_that_it_declares_utc(caplog: pytest.LogCaptureFixture) -> None:
+    assert f.Source.from_frame("s", {"at": [_local(START)]}, event_time="at").times == "UTC"
+    assert "reads 'at' as UTC" in caplog.text
+
+
+def test_from_frame_finds_hashed_ids_and_binary_text() -> None:
+    source = f.Source.from_frame("s", {"id": [2**63], "city": [b"Oslo"]}, event_time=None)
+    assert (source.columns["id"], source.columns["city"]) == ("str", "str")
 
 
 ROWS = [{"a": 1}, {"a": 2}]
