@@ -8,6 +8,7 @@ from datetime import timedelta
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+import ray.data
 from ray.data import DataContext
 
 import tondo
@@ -15,6 +16,7 @@ from tests.support.features import outside_tables
 from tests.support.features.spark_rows import SCHEMA, START, comparable, make_rows
 from tondo.features import Source, hours
 from tondo.features.algebra.view import valid_events
+from tondo.features.frames.frame import read_rows
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import Condition, source_table_spec
 from tondo.features.offline.memory import MemoryLake
@@ -106,3 +108,10 @@ def test_external_tables(tmp_path, kind):
     snapshot = (table := open_external(source, MemoryLake())).latest()
     dataset = datasets.to_dataset(table_scans.scan_source(source, MemoryLake(), snapshot))
     assert read(dataset) == comparable(valid_events(table.scan(snapshot, table.names()), source))
+
+
+def test_a_dataset_is_read_like_any_table():
+    rows = [{"id": 2**60 + n, "name": None if n < 3 else "a"} for n in range(6)]
+    dataset = ray.data.from_arrow([pa.Table.from_pylist(part) for part in (rows[:3], rows[3:])])
+    assert sorted(read_rows(dataset), key=lambda row: row["id"]) == rows
+    assert read_rows(dataset.filter(lambda row: False)) == []

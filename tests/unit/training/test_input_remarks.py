@@ -24,13 +24,12 @@ from tests.support.training.import_cases import OWN, TREES, case_of
 from tests.support.training.import_errors import save_function
 from tests.support.training.model_checks import in_a_batch, prepared
 from tondo.features import col
-from tondo.features.errors import BadInput
+from tondo.features.errors import BadInput, DamagedData
 from tondo.training import custom_model, steps
 from tondo.training.dataset import make_dataset
 from tondo.training.package.columns import compile_table
 from tondo.training.package.input_remarks import position_warning
 from tondo.training.package.mlflow import pack_mlflow_model
-from tondo.training.package.own_code.process import CodeFailed
 from tondo.training.trainers.estimators.imported import load_in_process, select_inputs
 from tondo.training.trainers.estimators.imputation import impute_missing
 from tondo.training.trainers.estimators.pickled import import_pickle_in_process, is_pickle
@@ -165,7 +164,7 @@ def test_a_class_never_gets_a_rounded_integer(
     if first or is_declared:
         assert [*in_a_batch(package, rows)] == [3, 0, 5]
     else:
-        with pytest.raises(CodeFailed, match="declared_types=True"):
+        with pytest.raises(DamagedData, match="declared_types=True"):
             in_a_batch(package, rows)
 
 

@@ -47,6 +47,7 @@ def test_awkward_columns_are_ingested_or_reported(
         0: (pd.array([None, True], "boolean"), True),
         "born": ([None, date(1990, 1, 2)], datetime(1990, 1, 2, tzinfo=UTC)),
         "tags": ([[], ["a"]], ["a"]),
+        "hash": (np.array([1, 2**63], "uint64"), str(2**63)),
         "unset": ([np.nan, np.nan], None),
     }
     unusable = {
@@ -54,7 +55,6 @@ def test_awkward_columns_are_ingested_or_reported(
         "mixed": [1, "a"],
         "wait": TIMES - TIMES[0],
         "__own": [1, 2],
-        "hash": np.array([1, 2**63], "uint64"),
     }
     columns = {name: values for name, (values, _) in usable.items()}
     frame = pd.DataFrame(
