@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -13,7 +13,7 @@ import pyarrow as pa
 from tondo.app.client.input_files import as_paths
 from tondo.app.data.service.load_remarks import skipped_column_warnings
 from tondo.app.errors import TondoError
-from tondo.features.findings.results import with_findings
+from tondo.features.findings import Finding
 from tondo.features.frames.files import (
     restore_columns,
     restore_string_views,
@@ -56,15 +56,17 @@ def with_added_columns(
     return restore_columns(frame, read_arrow(out))
 
 
-def ingest_valid_columns(rows: Any, load: Callable[[Any], IngestResult]) -> IngestResult:
+def ingest_valid_columns(
+    rows: Any, load: Callable[[Any, Sequence[Finding]], IngestResult]
+) -> IngestResult:
     """Calls ``load`` to ingest the rows, skipping in-memory columns with mixed types.
 
-    The report lists the skipped columns and any skipped files in folders. Raises BadInput with the
+    ``load`` also gets the findings about skipped columns and files. Raises BadInput with the
     offending value if the source requires a skipped column.
     """
     if rows is None or as_paths(rows):
         # The client reports skipped files, because they are never uploaded.
-        return with_findings(load(rows), skipped_file_warnings(as_paths(rows)))
+        return load(rows, [*skipped_file_warnings(as_paths(rows))])
     frame = read_frame(rows)
     column_errors = {column.name: column.problem for column in frame.columns if column.problem}
     readable_columns = [
@@ -72,8 +74,9 @@ def ingest_valid_columns(rows: Any, load: Callable[[Any], IngestResult]) -> Inge
     ]
     if column_errors and not readable_columns:
         raise next(iter(column_errors.values()))
+    problems = {name: problem.what for name, problem in column_errors.items()}
     try:
-        report = load(replace(frame, columns=readable_columns))
+        report = load(replace(frame, columns=readable_columns), skipped_column_warnings(problems))
     except TondoError as error:
         error_columns = {normalize_name(name) for name in re.findall(r"'([^']+)'", error.what)}
         for name, problem in column_errors.items():
@@ -82,13 +85,8 @@ def ingest_valid_columns(rows: Any, load: Callable[[Any], IngestResult]) -> Inge
         raise
     if not column_errors:
         return report
-    skipped_columns = {
-        **report["leftOut"],
-        **{name: problem.what for name, problem in column_errors.items()},
-    }
-    report = {**report, "ignored": list(skipped_columns), "leftOut": skipped_columns}
-    problems = {name: skipped_columns[name] for name in column_errors}
-    return with_findings(report, skipped_column_warnings(problems))
+    skipped_columns = {**report["leftOut"], **problems}
+    return {**report, "ignored": list(skipped_columns), "leftOut": skipped_columns}
 
 
 def read_arrow(file: Path) -> pa.Table:

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
-from functools import partial
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
 
@@ -55,6 +54,7 @@ if TYPE_CHECKING:
     from tondo.features.definitions.labels import Label
     from tondo.features.definitions.sources import Source
     from tondo.features.definitions.views import FeatureService, FeatureView
+    from tondo.features.findings import Finding
 else:
     loading_operations = lazy_operations("tondo.app.data.operations.loading")
     join_operations = lazy_operations("tondo.app.data.operations.joins")
@@ -134,17 +134,23 @@ class DataMethods(ObjectClient):
         if sync:
             paths = rows if isinstance(rows, list | tuple) else [rows]
             request["sync"] = [str(p) if isinstance(p, str | Path) else "FILE" for p in paths]
-        run_ingest = partial(
-            self._run_long_operation, loading_operations.ingest, f"ingest {source}", source=source
-        )
+
+        def run_ingest(table: Any, findings: Sequence[Finding] = ()) -> Any:
+            notes = {"findings": [each.data() for each in findings]} if findings else {}
+            return self._run_long_operation(
+                loading_operations.ingest,
+                f"ingest {source}",
+                source=source,
+                files={"rows": table},
+                request=request | notes,
+            )
+
         if (files := as_paths(rows)) and not any(map(Path.is_dir, files)):
-            result = run_ingest(files={"rows": files}, request=request)  # needs no Arrow here
+            result = run_ingest(files)  # needs no Arrow here
         else:
             from tondo.app.client.arrow_tables import ingest_valid_columns
 
-            result = ingest_valid_columns(
-                rows, lambda table: run_ingest(files={"rows": table}, request=request)
-            )
+            result = ingest_valid_columns(rows, run_ingest)
         return as_ingest(result)
 
     def join(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -14,6 +14,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.algebra.view import to_micros_array
 from tondo.features.definitions.facts import EARLIEST_VALID_FROM, with_fact_timestamps
 from tondo.features.definitions.sources import (
     APPENDED_AT_COLUMN,
@@ -24,13 +25,14 @@ from tondo.features.definitions.sources import (
 from tondo.features.erasures.erased_keys import ErasedKeys
 from tondo.features.errors import BadInput, Conflict
 from tondo.features.findings import Finding
-from tondo.features.offline.checks.load_review import format_row_count
+from tondo.features.offline.checks.load_review import LoadReader, format_row_count
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import (
     MARK_PREFIX,
     REPEATED_ROWS_KEY,
     Condition,
     Lake,
+    PendingRows,
     TableSpec,
     source_table_spec,
 )
@@ -43,6 +45,7 @@ from tondo.features.offline.loading.loaded_files import (
     undeclared_columns,
 )
 from tondo.features.offline.loading.open_schema import RequiredColumns, with_open_schema
+from tondo.features.offline.loading.repeats import RowMatching
 from tondo.features.offline.loading.replacing import (
     check_no_emptied_days,
     check_no_erased_columns,
@@ -81,6 +84,7 @@ TimeRange = tuple[int, int]
 """An event time range [start, end), in UTC µs."""
 ALL_TIME: TimeRange = (-(1 << 62), 1 << 62)
 """The range that covers all rows, including those without an event time."""
+_NO_TIME: TimeRange = (ALL_TIME[1], ALL_TIME[0])
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,11 +102,11 @@ class IngestReport:
         left_out: Maps each skipped column to the reason.
         known: Rows skipped because they were already stored.
         erased: Rows skipped because their entity was erased.
-        doubled: Duplicate rows that were added because the source has no ``event_id``.
         replaced: Existing rows removed by a replacement.
         remarks: Warnings, for example about ambiguous local times.
         conflicting: Rows that differ from the stored row with the same event id.
         broken_rules: Violation counts by rule name.
+        late: Rows that a stream rejects as too late. A direct load stores them.
     """
 
     table: str
@@ -114,17 +118,39 @@ class IngestReport:
     skipped: tuple[str, ...] = ()
     left_out: Mapping[str, str] = field(default_factory=FrozenMap)
     known: int = 0
-    doubled: int = 0
     replaced: int = 0
     remarks: tuple[Finding, ...] = ()
     conflicting: int = 0
     broken_rules: Mapping[str, int] = field(default_factory=FrozenMap)
     erased: int = 0
+    late: int = 0
 
     @property
     def ignored(self) -> tuple[str, ...]:
         """The columns that were not loaded."""
         return tuple(self.left_out)
+
+
+@dataclass(frozen=True, slots=True)
+class StagedLoad:
+    """A load that has been read, but of which nothing is committed yet.
+
+    ``time_range`` covers the files' valid rows, including those that are already stored.
+    """
+
+    plan: IngestPlan
+    report: IngestReport
+    rows: PendingRows
+    dead_letters: LoadReader
+    time_range: TimeRange
+
+
+LoadReview = Callable[[StagedLoad], None]
+"""Examines a load before its commit, and raises an error to stop it."""
+
+
+def accept_load(load: StagedLoad) -> None:
+    """The review that lets every load through."""
 
 
 def ingest(
@@ -138,12 +164,13 @@ def ingest(
     future_tolerance: int = FUTURE_TOLERANCE,
     format: Format | None = None,
     needed: RequiredColumns | None = None,
+    review: LoadReview = accept_load,
 ) -> IngestReport:
     """Appends files or folders to a source's table in one atomic snapshot.
 
-    Previously loaded files (identified by content hash) are skipped unless ``again`` is true. The
-    same applies to individual rows if the source has an ``event_id``. A row that conflicts with a
-    stored event is never added.
+    Previously loaded files (identified by content hash) are skipped unless ``again`` is true. A
+    row with the ``event_id`` of a stored event is never added. Rows without an id always are,
+    unless ``review`` stops the load.
 
     ``future_tolerance`` is in µs. ``format`` overrides the source's format. If the source has no
     schema, columns not in ``needed`` may be skipped.
@@ -157,16 +184,20 @@ def ingest(
     source = plan.source
     now = (clock or SystemClock()).now()
     validator = RowValidator.for_lake(lake, source, plan.todo, now, future_tolerance, plan.is_first)
-    (validator.duplicates,) = find_duplicates(
-        lake, validator, [shard_from_files(plan.todo)], again=again
-    )
-    with open_duplicate_checker(lake, source, again) as stored_rows:
-        new_batches = _yield_then_store_dead_letters(
-            lake, plan, validator, iter_valid_batches(plan, validator, progress, stored_rows)
-        )
+    (validator.duplicates,) = find_duplicates(lake, validator, [shard_from_files(plan.todo)])
+    with open_duplicate_checker(lake, source) as stored_rows:
+
+        def check(rows: PendingRows) -> None:
+            load = validator.staged(
+                plan, plan.report(validator.counts, known=stored_rows.count), rows
+            )
+            review(load)
+            store_new_dead_letters(lake, load)
+
+        batches = iter_valid_batches(plan, validator, progress, stored_rows)
         try:
             snapshot = lake.append(
-                source.table, new_batches, digest=plan.digest, summary=plan.marks
+                source.table, batches, digest=plan.digest, summary=plan.marks, check=check
             )
         except Conflict:
             if again or not set(plan.digests) <= lake.describe(source.table).digests:
@@ -193,15 +224,21 @@ class IngestPlan:
     remarks: tuple[Finding, ...] = ()
     marks: Mapping[str, str] = field(default_factory=FrozenMap)
 
+    @property
+    def columns(self) -> list[str]:
+        """The source's columns that at least one of the files has."""
+        names = {name for rows in self.todo for name in (*rows.names, *rows.file.folders)}
+        return [name for name in self.source.given_columns if name in names]
+
     def report(
         self,
         counts: Mapping[str, int],
-        snapshot: int | None,
+        snapshot: int | None = None,
         remarks: Iterable[ConversionWarnings] = (),
         known: int = 0,
     ) -> IngestReport:
-        """Builds the report for a committed load, including any additional ``remarks``."""
-        skipped_count, conflict_count = known if self.source.event_id else 0, counts["conflicting"]
+        """Builds the report for a load, including any additional ``remarks``."""
+        conflict_count = counts["conflicting"]
         violation_counts = {
             key.removeprefix(RULE_VIOLATION_PREFIX): n
             for key, n in counts.items()
@@ -209,14 +246,13 @@ class IngestPlan:
         }
         return IngestReport(
             self.source.table,
-            counts["accepted"] - skipped_count - conflict_count,
+            counts["accepted"] - known - conflict_count,
             counts["refused"],
             counts["malformed"],
             snapshot,
             skipped=self.skipped,
             left_out=self.left_out,
-            known=skipped_count,
-            doubled=known - skipped_count,
+            known=known,
             remarks=(
                 *self.remarks,
                 *sum(
@@ -404,7 +440,8 @@ class RowValidator:
 
     ``latest`` is the maximum accepted ``available_at`` in UTC µs: now plus ``tolerance``. ``first``
     marks a table's first load, whose facts apply to all past times. ``duplicates`` holds the sorted
-    input positions of the rows that violate the uniqueness rule.
+    input positions of the rows that violate the uniqueness rule. ``time_range`` covers the valid
+    rows so far.
     """
 
     source: Source
@@ -415,6 +452,7 @@ class RowValidator:
     counts: Counter[str] = field(default_factory=Counter)
     dead: list[pa.Table] = field(default_factory=list)
     duplicates: Ints | None = None
+    time_range: TimeRange = _NO_TIME
     _position: int = field(default=0, init=False)
 
     @classmethod
@@ -481,6 +519,8 @@ class RowValidator:
                 self._add_dead_letters(rows.filter(pa.array(mask)), reason, file)
         self.counts.update({reason: int(mask.sum()) for reason, mask in violations.items()})
         valid_rows = rows.filter(pa.array(~is_rejected)) if is_rejected.any() else rows
+        if len(times := to_micros_array(valid_rows[self.source.event_time])):
+            self.time_range = covering([self.time_range, (int(times.min()), int(times.max()) + 1)])
         if stored_rows is None:
             return valid_rows
         new_rows, conflicting_rows = stored_rows.split(valid_rows)
@@ -489,6 +529,14 @@ class RowValidator:
             self.counts["conflicting"] += conflicting_rows.num_rows
             self._add_dead_letters(conflicting_rows, conflict_reason(self.source), file)
         return new_rows
+
+    def staged(self, plan: IngestPlan, report: IngestReport, rows: PendingRows) -> StagedLoad:
+        """Describes the load whose rows this validator has accepted."""
+
+        def read_dead_letters(columns: Sequence[str]) -> Iterator[pa.Table]:
+            return (letters.select(columns) for letters in self.dead)
+
+        return StagedLoad(plan, report, rows, read_dead_letters, self.time_range)
 
     def _add_dead_letters(self, dead_letters: pa.Table, reason: str, file: str) -> None:
         for name, text in ((REASON_COLUMN, reason), (FILE_COLUMN, file)):
@@ -524,6 +572,12 @@ class RowValidator:
         return is_duplicate
 
 
+def covering(ranges: Iterable[TimeRange]) -> TimeRange:
+    """Returns the shortest range that covers all of them."""
+    starts, ends = zip(*ranges, strict=True)
+    return min(starts), max(ends)
+
+
 LoadShard = Sequence[tuple[TypedRows, Sequence[int] | None]]
 """The (file, row groups) pairs assigned to one validator. None selects all row groups."""
 
@@ -538,7 +592,6 @@ def find_duplicates(
     validator: RowValidator,
     shards: Sequence[LoadShard],
     *,
-    again: bool = False,
     span: TimeRange | None = None,
 ) -> Sequence[Ints | None]:
     """Returns the duplicate positions in each shard. ``span`` is the range being replaced.
@@ -565,7 +618,7 @@ def find_duplicates(
                         rows.append_column(POSITION_COLUMN, positions), "", stored_ids
                     )
 
-    with open_duplicate_checker(lake, source, again) as stored_rows:
+    with open_duplicate_checker(lake, source) as stored_rows:
         stored_ids = stored_rows if source.event_id and span is None else None
         folder = getattr(lake, "root", None)
         duplicates = duplicate_positions(read_batches, source, stored_rows, span or (0, 0), folder)
@@ -593,7 +646,7 @@ def dead_letter_name(source: Source) -> str:
 def store_dead_letters(
     lake: Lake,
     source: Source,
-    dead_letters: Sequence[pa.Table],
+    dead_letters: Iterable[pa.Table],
     digest: str,
     accepted_count: int = 0,
 ) -> None:
@@ -601,19 +654,41 @@ def store_dead_letters(
 
     ``accepted_count`` is the number of dead letters that were also loaded into the source's table.
     """
-    if not dead_letters:
-        return
     table = dead_letter_spec(source)
     lake.create(table)
     try:
         lake.append(
             table.name,
-            list(dead_letters),
+            dead_letters,
             digest=digest,
             summary={REPEATED_ROWS_KEY: str(accepted_count)},
         )
     except Conflict:
         return  # an earlier attempt stored them, but did not finish
+
+
+def store_new_dead_letters(lake: Lake, load: StagedLoad) -> None:
+    """Writes a load's dead letters, except those that an earlier load has written."""
+    source = load.plan.source
+    times = [letters[source.event_time] for letters in load.dead_letters([source.event_time])]
+    if not times:
+        return
+    lake.create(dead_letter_spec(source))
+    where: list[Condition] = []
+    if not (source.has_facts or any(each.null_count for each in times)):
+        micros = np.concatenate([to_micros_array(each) for each in times])
+        where = range_conditions(source, (int(micros.min()), int(micros.max()) + 1))
+    table, columns = LakeEvents(lake, dead_letter_name(source)), [*load.plan.columns, REASON_COLUMN]
+    matching = RowMatching.for_table(lake.describe(source.table), source, columns)
+    stored_letters = table.pieces(table.latest(), columns, where)
+    is_new = ~matching.match(load.dead_letters(columns), stored_letters).is_stored
+    if count := int(is_new.sum()):
+        masks = np.split(is_new, np.cumsum([*map(len, times)])[:-1])
+        batches = load.dead_letters([*source.columns, REASON_COLUMN, FILE_COLUMN])
+        new_letters = (letters.filter(mask) for letters, mask in zip(batches, masks, strict=True))
+        report = load.report
+        loaded_count = len(is_new) - report.refused - report.malformed - report.conflicting
+        store_dead_letters(lake, source, new_letters, load.plan.digest, min(count, loaded_count))
 
 
 def iter_valid_batches(
@@ -631,16 +706,6 @@ def iter_valid_batches(
             rows_read += table.num_rows
             if progress is not None:
                 progress(task, rows_read, max(rows_read, total_rows))
-
-
-def _yield_then_store_dead_letters(
-    lake: Lake, plan: IngestPlan, validator: RowValidator, batches: Iterator[pa.Table]
-) -> Iterator[pa.Table]:
-    """Yields ``batches``, then stores the dead letters before the rows are committed."""
-    yield from batches
-    store_dead_letters(
-        lake, plan.source, validator.dead, plan.digest, validator.counts["unexpected"]
-    )
 
 
 def noop_report(lake: Lake, plan: IngestPlan) -> IngestReport:
@@ -661,6 +726,7 @@ def replace_range(
     format: Format | None = None,
     needed: RequiredColumns | None = None,
     readers: Mapping[str, str] | None = None,
+    review: LoadReview = accept_load,
 ) -> IngestReport:
     """Replaces a source's rows in a time range with the rows in ``files``.
 
@@ -724,8 +790,26 @@ def replace_range(
         if source.event_id:
             check_no_revived_duplicates(table, source, conditions, span, has_outside_id, duplicates)
 
+    def build_report() -> IngestReport:
+        report = plan.report(validator.counts)
+        remarks = (
+            *report.remarks,
+            *(() if source.has_facts else row_loss_remarks(source.table, old_days, new_days)),
+            *(
+                erased_value_remarks(source.table, old_values, new_values, missing_columns)
+                if new_days
+                else ()
+            ),
+            *_outside_duplicate_remarks(source, validator.counts["elsewhere"]),
+        )
+        return replace(report, replaced=old_rows, remarks=remarks)
+
+    def check(rows: PendingRows) -> None:
+        review(load := validator.staged(plan, build_report(), rows))
+        store_new_dead_letters(lake, load)
+
     with open_duplicate_checker(lake, source) as stored_rows:
-        rows = _yield_then_store_dead_letters(lake, plan, validator, validate_rows(stored_rows))
+        rows = validate_rows(stored_rows)
         summary = dict(plan.marks)
         if lake.describe(source.table).snapshot:  # a first load rewrites no history
             summary[REPLACED_AT_KEY] = str(now)
@@ -733,19 +817,11 @@ def replace_range(
             summary |= marks_for_replace_all(
                 lake.describe(source.table), source, plan.digests, format
             )
-        result = lake.replace(source.table, conditions, rows, digest=plan.digest, summary=summary)
-    report = plan.report(validator.counts, result.snapshot or lake.describe(source.table).snapshot)
-    remarks = (
-        *report.remarks,
-        *(() if source.has_facts else row_loss_remarks(source.table, old_days, new_days)),
-        *(
-            erased_value_remarks(source.table, old_values, new_values, missing_columns)
-            if new_days
-            else ()
-        ),
-        *_outside_duplicate_remarks(source, validator.counts["elsewhere"]),
-    )
-    return replace(report, replaced=result.removed, remarks=remarks)
+        result = lake.replace(
+            source.table, conditions, rows, digest=plan.digest, summary=summary, check=check
+        )
+    snapshot = result.snapshot or lake.describe(source.table).snapshot
+    return replace(build_report(), snapshot=snapshot, replaced=result.removed)
 
 
 def _check_rejected_days(

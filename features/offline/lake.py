@@ -15,6 +15,7 @@ import pyarrow.compute as pc
 from tondo.features.definitions.facts import VALID_FROM_COLUMN
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Source
 from tondo.features.errors import BadInput, Conflict, NotFound
+from tondo.features.offline.tables.null_counts import NullCounts
 from tondo.features.system.clock import Clock
 from tondo.features.system.keyring import Keyring
 from tondo.features.values.naming import did_you_mean
@@ -296,6 +297,22 @@ ArrowRows: TypeAlias = pa.Table | Iterable[pa.Table]
 """Rows to append: a table, or tables with the same columns that are written in order."""
 
 
+class PendingRows(Protocol):
+    """Rows that are about to be committed."""
+
+    def read(self, columns: Sequence[str]) -> Iterable[pa.Table]:
+        """Reads the new rows in batches."""
+        ...
+
+    def null_counts(self, columns: Sequence[str]) -> NullCounts:
+        """Counts the nulls that the whole table would have after the commit."""
+        ...
+
+
+CommitCheck: TypeAlias = Callable[[PendingRows], None]
+"""Called just before a commit, which it can prevent by raising an error."""
+
+
 class Lake(Protocol):
     """A collection of tables with atomic commits and snapshot-based time travel.
 
@@ -320,6 +337,7 @@ class Lake(Protocol):
         *,
         digest: str = "",
         summary: Mapping[str, str] | None = None,
+        check: CommitCheck | None = None,
     ) -> int:
         """Appends rows atomically and returns the new snapshot id.
 

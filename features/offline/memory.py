@@ -16,6 +16,7 @@ from tondo.features.offline.lake import (
     COMMIT_KIND_KEY,
     COMMIT_TIME_KEY,
     ArrowRows,
+    CommitCheck,
     Condition,
     EraseResult,
     ExpiredSnapshots,
@@ -42,6 +43,7 @@ from tondo.features.offline.tables.maintenance import (
     ReplaceResult,
     RetentionPlan,
 )
+from tondo.features.offline.tables.null_counts import NullCounts
 from tondo.features.system.clock import Clock, SystemClock
 from tondo.features.system.keyring import Keyring
 
@@ -88,6 +90,21 @@ class _MemoryTable:
         return SnapshotHistory.from_snapshots(self.spec.name, snapshots, self.past)
 
 
+@dataclass(frozen=True, slots=True)
+class _PendingTables:
+    added: Sequence[pa.Table]
+    kept: pa.Table
+
+    def read(self, columns: Sequence[str]) -> list[pa.Table]:
+        return [rows.select(columns) for rows in self.added]
+
+    def null_counts(self, columns: Sequence[str]) -> NullCounts:
+        rows = pa.concat_tables([self.kept, *self.added])
+        counts = NullCounts(rows.num_rows)
+        counts.add_nulls(rows.select(columns))
+        return counts
+
+
 class MemoryLake:
     """An in-memory lake that stores each snapshot as an Arrow table."""
 
@@ -117,10 +134,13 @@ class MemoryLake:
         *,
         digest: str = "",
         summary: Mapping[str, str] | None = None,
+        check: CommitCheck | None = None,
     ) -> int:
         """Appends rows and returns the snapshot id. Raises Conflict for a duplicate digest."""
         table = self._table(name)
         rows = table.conform(data)
+        if check is not None:
+            check(_PendingTables(rows, table.rows()))
         with self._lock:
             return self._commit(table, [table.rows(), *rows], digest, summary or {})
 
@@ -223,10 +243,13 @@ class MemoryLake:
         *,
         digest: str = "",
         summary: Mapping[str, str] | None = None,
+        check: CommitCheck | None = None,
     ) -> ReplaceResult:
         """Replaces the rows that match ``where`` with ``data``, in one snapshot."""
         table = self._table(name)
         rows = table.conform(data)
+        if check is not None:
+            check(_PendingTables(rows, exclude_rows(table.rows(), where)))
         with self._lock:
             remaining_rows = exclude_rows(table.rows(), where)
             removed_count = table.rows().num_rows - remaining_rows.num_rows

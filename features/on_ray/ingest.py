@@ -5,24 +5,28 @@ from __future__ import annotations
 import uuid
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from copy import deepcopy
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
 from tondo.features.definitions.sources import Source
-from tondo.features.errors import Conflict
 from tondo.features.offline.iceberg import IcebergLake, StagedFiles
 from tondo.features.offline.ingest import (
     IngestReport,
+    LoadReview,
     RowValidator,
+    StagedLoad,
+    TimeRange,
+    accept_load,
+    covering,
     dead_letter_spec,
     find_duplicates,
     noop_report,
     plan_ingest,
+    store_new_dead_letters,
 )
-from tondo.features.offline.lake import REPEATED_ROWS_KEY
 from tondo.features.offline.loading.known_rows import Ints, open_duplicate_checker
 from tondo.features.offline.loading.open_schema import RequiredColumns
 from tondo.features.offline.tables.lake_location import LakeLocation
@@ -73,6 +77,7 @@ class StagedChunk:
     counts: Counter[str]
     remarks: ConversionWarnings
     known: int
+    time_range: TimeRange
 
 
 def ingest_on_ray(
@@ -87,6 +92,7 @@ def ingest_on_ray(
     format: Format | None = None,
     needed: RequiredColumns | None = None,
     exchange: str = "",
+    review: LoadReview = accept_load,
 ) -> IngestReport:
     """Adds files to the source's table in one atomic snapshot, like ``ingest``, but on Ray.
 
@@ -102,42 +108,42 @@ def ingest_on_ray(
     validator = RowValidator.for_lake(
         lake, source, ingest_plan.todo, now, future_tolerance, ingest_plan.is_first
     )
-    stage_task = partial(stage_chunk, lake.place, validator, again)
+    stage_task = partial(stage_chunk, lake.place, validator)
     dead_letters = dead_letter_spec(source).name
     job = f"ingest:{source.name}"
     with lake.writing(source.table), lake.writing(dead_letters), open_share(exchange) as share:
         chunks = [chunk for rows in ingest_plan.todo for chunk in _split_file(rows, share)]
         if source.unique_columns:  # no task sees the rows of the others, so one decides for all
-            mark = partial(_mark_duplicates, lake.place, validator, again)
+            mark = partial(_mark_duplicates, lake.place, validator)
             chunks = TaskRunner(job)("duplicates", mark, [chunks])[0] if exchange else mark(chunks)
         try:
             staged_chunks = RayRunner(job, progress)("stage", stage_task, chunks)
-            if staged_letters := [
-                result.letters for result in staged_chunks if result.letters is not None
-            ]:
-                with suppress(Conflict):  # an earlier attempt committed them, and failed afterwards
-                    summary = {
-                        REPEATED_ROWS_KEY: str(
-                            sum(result.counts["unexpected"] for result in staged_chunks)
-                        )
-                    }
-                    lake.commit(
-                        dead_letters, staged_letters, digest=ingest_plan.digest, summary=summary
-                    )
+            report = ingest_plan.report(
+                sum((result.counts for result in staged_chunks), Counter[str]()),
+                remarks=[result.remarks for result in staged_chunks],
+                known=sum(result.known for result in staged_chunks),
+            )
             staged_files = [result.rows for result in staged_chunks]
+            letters = [result.letters for result in staged_chunks if result.letters is not None]
+            load = StagedLoad(
+                ingest_plan,
+                report,
+                lake.pending(source.table, staged_files),
+                lake.pending(dead_letters, letters).read if letters else lambda columns: (),
+                covering(result.time_range for result in staged_chunks),
+            )
+            review(load)
+            store_new_dead_letters(lake, load)
             snapshot = lake.commit(
                 source.table, staged_files, digest=ingest_plan.digest, summary=ingest_plan.marks
             )
         except BaseException:
             _discard_staged_files(lake, source.table, [chunk.rows_id for chunk in chunks])
+            raise
+        finally:  # the dead letters that are new were written anew
             if dead_letters in lake.tables():
                 _discard_staged_files(lake, dead_letters, [chunk.letters_id for chunk in chunks])
-            raise
-    counts = sum((result.counts for result in staged_chunks), Counter[str]())
-    existing_rows = sum(result.known for result in staged_chunks)
-    return ingest_plan.report(
-        counts, snapshot, [result.remarks for result in staged_chunks], existing_rows
-    )
+    return replace(report, snapshot=snapshot)
 
 
 def _split_file(rows: TypedRows, share: FileShare) -> list[FileChunk]:
@@ -147,16 +153,16 @@ def _split_file(rows: TypedRows, share: FileShare) -> list[FileChunk]:
 
 
 def _mark_duplicates(
-    location: LakeLocation, validator: RowValidator, again: bool, chunks: Sequence[FileChunk]
+    location: LakeLocation, validator: RowValidator, chunks: Sequence[FileChunk]
 ) -> list[FileChunk]:
     with ExitStack() as stack:
         shards = [[(stack.enter_context(c.open(validator.source)), c.row_groups)] for c in chunks]
-        duplicates = find_duplicates(IcebergLake(location), validator, shards, again=again)
+        duplicates = find_duplicates(IcebergLake(location), validator, shards)
     return [replace(c, duplicates=each) for c, each in zip(chunks, duplicates, strict=True)]
 
 
 def stage_chunk(
-    location: LakeLocation, shared_validator: RowValidator, reingest: bool, chunk: FileChunk
+    location: LakeLocation, shared_validator: RowValidator, chunk: FileChunk
 ) -> StagedChunk:
     """Reads, converts and validates a chunk's rows, and stages them for a later commit.
 
@@ -170,7 +176,7 @@ def stage_chunk(
     validator.duplicates = chunk.duplicates
     with (
         chunk.open(source) as file,
-        open_duplicate_checker(lake, source, reingest) as existing_rows,
+        open_duplicate_checker(lake, source) as existing_rows,
     ):
         new_rows = (
             validator.accept(t, file.file.name, existing_rows)
@@ -182,7 +188,14 @@ def stage_chunk(
         table = dead_letter_spec(source)
         lake.create(table)
         dead_letters = lake.stage(table.name, validator.dead, chunk.letters_id)
-    return StagedChunk(rows, dead_letters, validator.counts, file.remarks, existing_rows.count)
+    return StagedChunk(
+        rows,
+        dead_letters,
+        validator.counts,
+        file.remarks,
+        existing_rows.count,
+        validator.time_range,
+    )
 
 
 def _discard_staged_files(lake: IcebergLake, table: str, write_ids: Sequence[uuid.UUID]) -> None:

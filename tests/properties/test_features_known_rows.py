@@ -69,7 +69,7 @@ def overlaps(draw: st.DrawFn) -> tuple[list[list[Row]], list[list[Row]]]:
 def test_known_rows_are_those_with_equal_values(
     kind: str, given: tuple[list[list[Row]], list[list[Row]]], event_id: str | None
 ) -> None:
-    """With an event id, fresh rows are those whose values and id are new; without one, all are."""
+    """Fresh rows are those whose values and id are new, and all that have no id."""
     held, pieces = given
     made = source(event_id)
     with tempfile.TemporaryDirectory() as folder:
@@ -81,7 +81,11 @@ def test_known_rows_are_those_with_equal_values(
         repeated, ids = 0, {row["id"] for rows in held for row in rows} - {None}
         with open_duplicate_checker(lake, made) as known:
             for rows in pieces:
-                new = [row for row in rows if values(row) not in there]
+                new = [
+                    row
+                    for row in rows
+                    if values(row) not in there or not (event_id and row["id"] is not None)
+                ]
                 repeated += len(rows) - len(new)
                 new = [row for row in new if row["id"] not in ids]
                 fresh = known.filter_new(events_table(made, rows)).to_pylist()

@@ -137,7 +137,7 @@ class Loads(RuleBasedStateMachine):
         if not again and (self.kind != "facts" or not numbers or {*files.values()} - self.loaded):
             assert Counter(read) == Counter({*files.values()} - self.loaded)
         self._check_skipped(report, skipped, {*files.values()})
-        self._add(report, read, again=again)
+        self._add(report, read)
         assert ingest(self.lake, self.source, paths, **self._options()).nothing_to_do
 
     @rule(numbers=CHOICES, day=st.sampled_from([None, 0, 1]))
@@ -165,17 +165,15 @@ class Loads(RuleBasedStateMachine):
         if old or valid:  # otherwise there is no snapshot that could record the files
             self._record(read, valid, lambda row: day is None or row in old)
 
-    def _add(self, report: IngestReport, read: list[File], *, again: bool) -> None:
+    def _add(self, report: IngestReport, read: list[File]) -> None:
         self._account(report, read)
         valid = added = self._valid(read)
         if self.kind == "ids":
             ids = {row.id for row in self.stored}
             differing = [row for row in valid if row.id in ids and row not in self.stored]
-            added = [row for row in valid if row.id not in ids or (again and row in self.stored)]
+            added = [row for row in valid if row.id not in ids]
             assert report.conflicting == len(differing)
             assert not differing or "from the stored row" in " ".join(report.remarks)
-        elif self.kind == "events" and not again:
-            assert report.doubled == sum(row in self.stored for row in valid)
         assert report.rows == len(added)
         self.stored += added
         keys = {row.key for row in added} if self.kind == "facts" else set()

@@ -115,7 +115,7 @@ def test_repeats_of_one_event_do_not_break_the_rule(tmp_path: Path) -> None:
 
     assert load("first", (2, "a"), (1, "a"), (1, "a"), (None, "b"), (None, "b")) == (3, 2, 0, 0)
     assert load("second", (1, "a"), (1, "c"), (3, "c"), (4, "a"), (None, "a")) == (1, 2, 1, 1)
-    assert load("third", (3, "c"), again=True) == (1, 0, 0, 0)
+    assert load("third", (3, "c"), again=True) == (0, 0, 1, 0)
 
 
 @pytest.mark.usefixtures("tondo")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Mapping, Sequence
 from functools import partial
 from importlib import import_module
@@ -12,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from tondo.app.client.next_hint import suggest_next_command
+from tondo.app.client.python_wording import reword_error
 from tondo.app.client.session import current_client, parse_pairs
 from tondo.app.data.commands import preview
 from tondo.app.data.commands.statistics import stats
@@ -40,7 +42,11 @@ def ingest(
         bool, typer.Option("--stream", help="Send the rows through the source's event log.")
     ] = False,
     again: Annotated[
-        bool, typer.Option("--again", help="Load a file even if it was loaded before.")
+        bool, typer.Option("--again", help="Read a file even if it was loaded before.")
+    ] = False,
+    allow_duplicates: Annotated[
+        bool,
+        typer.Option("--allow-duplicates", help="Add rows without an id that equal stored rows."),
     ] = False,
     replace: Annotated[
         str | None,
@@ -59,15 +65,21 @@ def ingest(
     Reads Parquet, Arrow, CSV, JSON and workbooks. `tondo features preview` shows how a file would
     be read.
     """
-    result = current_client().ingest(
-        source,
-        files,
-        stream=stream,
-        again=again,
-        replace=replace,
-        project=project,
-        **written,
-    )
+    try:
+        result = current_client().ingest(
+            source,
+            files,
+            stream=stream,
+            again=again,
+            allow_duplicates=allow_duplicates,
+            replace=replace,
+            project=project,
+            **written,
+        )
+    except TondoError as error:  # a server knows only the names of its uploads
+        arguments = shlex.join(map(str, [*files, *(["--project", project] if project else [])]))
+        reword_error(error, error.what, error.hint.replace(" FILE ", f" {arguments} "))
+        raise
     for view in result.get("toMaterialize", ()):
         print_note(
             f"new rows for view {view} are not online yet. Run: tondo features materialize {view}"

@@ -18,6 +18,7 @@ from tondo.app.operations.declaring import Scope, file_field, operation
 from tondo.app.operations.permissions import require_role, require_visible, scope_to_caller
 from tondo.app.operations.requests import DefinitionsField, Written
 from tondo.app.times import parse_time_range
+from tondo.features.findings.finding import Finding, FindingData
 from tondo.features.offline.ingest import ALL_TIME
 from tondo.features.system.progress import ProgressCallback
 
@@ -39,6 +40,7 @@ class Ingest(BaseModel):
 
     ``replace`` is the event time range to overwrite, or ``all``. A non-empty ``sync`` marks the
     files as the source's complete, possibly edited data, and lists their names for use in hints.
+    ``findings`` are those that the client has made about the input, such as files that it skipped.
     """
 
     model_config = ConfigDict(extra="forbid")
@@ -47,8 +49,10 @@ class Ingest(BaseModel):
     written: Written = Written()
     stream: bool = False
     again: bool = False
+    allow_duplicates: bool = False
     replace: str | None = None
     sync: list[str] = []
+    findings: list[FindingData] = []
     definitions: DefinitionsField = []
 
 
@@ -99,6 +103,8 @@ def ingest(
         span=replace_range,
         stream=request.stream,
         again=request.again,
+        allow_duplicates=request.allow_duplicates,
+        findings=[Finding(**data) for data in request.findings],
         sync=request.sync,
         format=request.written.format,
         advance=advance,

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypedDict
@@ -15,6 +17,7 @@ from tondo.app.data.service.large_work import ingest_files
 from tondo.app.data.service.load_checks import Load, check_load
 from tondo.app.data.service.load_lock import project_ingest_lock, table_ingest_lock
 from tondo.app.data.service.load_remarks import with_omissions
+from tondo.app.data.service.load_repeats import LoadRequest
 from tondo.app.data.service.online import land_stream, outdated_views, views_to_materialize
 from tondo.app.data.service.shared_tables import other_column_readers
 from tondo.app.data.service.stream_ingest import ingest_stream
@@ -32,13 +35,16 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import SECOND
 from tondo.features.findings import Finding
-from tondo.features.findings.results import with_findings
+from tondo.features.findings.reporting import stop_on_errors
+from tondo.features.findings.results import read_findings, with_findings
 from tondo.features.language.expressions import fits_int64
 from tondo.features.language.values import validate_value
 from tondo.features.offline.ingest import (
     ALL_TIME,
     IngestReport,
+    LoadReview,
     RowValidator,
+    StagedLoad,
     TimeRange,
     open_rows,
     replace_range,
@@ -72,16 +78,21 @@ def ingest_source(
     span: TimeRange | None = None,
     stream: bool = False,
     again: bool = False,
+    allow_duplicates: bool = False,
     sync: Sequence[str] = (),
     format: Format | None = None,
+    findings: Sequence[Finding] = (),
     advance: ProgressCallback,
 ) -> IngestResult:
     """Loads files into a source's table, directly or through its event log (``stream``).
 
     ``span`` is an event time range to overwrite, and ``format`` holds the parsing options. If
     ``sync`` lists the file names, ``plan_sync`` chooses how to load them. In the result,
-    ``toMaterialize`` lists the online views that lack the new rows. Raises Conflict if the sync is
-    ambiguous or the project's quota would be exceeded.
+    ``toMaterialize`` lists the online views that lack the new rows. ``findings`` are those that the
+    caller has made about the input.
+
+    Raises FindingError for a proof or a project's error, and Conflict if the sync is ambiguous or
+    the project's quota would be exceeded. Nothing is loaded then.
     """
     source = library.source(platform.resolve_name("Source", name))
     _reject_derived(source)
@@ -103,51 +114,74 @@ def ingest_source(
     wait_for_erasures(platform.home, source.table)
     if span is not None:  # events that are only in the log would survive the replacement
         land_stream(platform, source)
-    with project_ingest_lock(quota):
+    request = LoadRequest(span, stream, again, allow_duplicates, format or Format(), sync)
+    review = _Review(platform, library, source, request, [*findings])
+    with project_ingest_lock(quota), review.locks:
+        if source.event_id or source.unique_columns or span or stream or sync:
+            review.lock_table()  # these consult the table while they read their files
         if stream:
-            return with_omissions(
-                ingest_stream(platform, source, files, again, advance, format, required_columns)
+            result = ingest_stream(
+                platform, source, files, again, advance, format, required_columns, review
             )
-        sync_warnings: Sequence[Finding] = ()
+            return review.complete(result)
         if sync and source.table in platform.tables():
             command = shlex.join(["tondo", "features", "ingest", source.name, *sync])
             action, sync_warnings, files = _prepare_sync(
                 platform.lake(), platform.clock, library, source, files, command, options
             )
             span, again = ALL_TIME if action == "replace" else None, action == "update"
+            review.request = replace(request, span=span, again=again)
+            review.findings += sync_warnings
         if files:
             quota.check_ingest(source, files, span, again, format=format, needed=required_columns)
-        report = _write_rows(platform, source, files, span, again, options)
+        report = _write_rows(platform, source, files, span, again, options, review)
     if report.rows or report.replaced:
         publish_load(platform, source, bypassed_stream=source.stream is not None)
-    result = with_findings(_ingest_result(report, source), sync_warnings)
+    result = review.complete(_ingest_result(report, review.doubled))
     if sync:
         result["replacedAll"] = span == ALL_TIME
-    lake, views = platform.lake(), _source_views(library, source)
-    load = Load(lake, library, with_table_schema(source, lake), views, report, span, again, files)
-    result = with_omissions(with_findings(result, check_load(load)))
-    return _with_next_steps(platform, library, source, report, result, sync=bool(sync))
-
-
-def _with_next_steps(
-    platform: Platform,
-    library: Library,
-    source: Source,
-    report: IngestReport,
-    result: IngestResult,
-    *,
-    sync: bool,
-) -> IngestResult:
-    """Adds the tables to derive and the views to materialize after a load."""
-    if (report.rows or report.replaced) and (names := _downstream_names(platform, library, source)):
-        message = f"to update derived tables, run: tondo features derive {' '.join(names)}"
-        result = with_findings(result, [Finding("derive-next", message, subject=source.name)])
     views = [] if result["nothingToDo"] else views_to_materialize(platform, library, source)
     if sync or report.rows or report.replaced:
         views += outdated_views(platform, library, source)
     if views:
         result["toMaterialize"] = views
     return result
+
+
+@dataclass(slots=True)
+class _Review:
+    """Checks a load before its commit, and keeps what it has found for the result."""
+
+    platform: Platform
+    library: Library
+    source: Source
+    request: LoadRequest
+    findings: list[Finding]
+    doubled: int = 0
+    locks: ExitStack = field(default_factory=ExitStack)
+    is_locked: bool = False
+
+    def lock_table(self) -> None:
+        """Keeps other loads out from the comparison with the stored rows until the commit."""
+        if not self.is_locked:
+            self.locks.enter_context(table_ingest_lock(self.platform, self.source))
+            self.is_locked = True
+
+    def __call__(self, staged: StagedLoad) -> None:
+        self.lock_table()
+        lake, library, source = self.platform.lake(), self.library, self.source
+        views, report = _source_views(library, source), staged.report
+        load = Load(lake, library, with_table_schema(source, lake), views, staged, self.request)
+        self.findings += check_load(load)
+        self.doubled = load.repeats.stored.count
+        is_change = (report.rows or report.replaced) and not self.request.stream
+        if is_change and (names := _downstream_names(self.platform, library, source)):
+            message = f"to update derived tables, run: tondo features derive {' '.join(names)}"
+            self.findings.append(Finding("derive-next", message, subject=source.name))
+        stop_on_errors(read_findings(self.complete(_ingest_result(report))), "nothing was loaded")
+
+    def complete(self, result: IngestResult) -> IngestResult:
+        return with_omissions(with_findings(result, self.findings))
 
 
 def _reject_derived(source: Source) -> None:
@@ -166,17 +200,16 @@ def _write_rows(
     span: tuple[int, int] | None,
     again: bool,
     options: _LoadOptions,
+    review: LoadReview,
 ) -> IngestReport:
-    with table_ingest_lock(platform, source):
-        if not files:
-            snapshot = platform.lake().describe(source.table).snapshot
-            report = IngestReport(source.table, snapshot=snapshot, nothing_to_do=True)
-        elif span is None:
-            report = ingest_files(platform, source, files, again=again, **options)
-        else:
-            readers = other_column_readers(platform, source)
-            report = replace_range(platform.lake(), source, files, span, readers=readers, **options)
-    return report
+    lake = platform.lake()
+    if not files:
+        snapshot = lake.describe(source.table).snapshot
+        return IngestReport(source.table, snapshot=snapshot, nothing_to_do=True)
+    if span is None:
+        return ingest_files(platform, source, files, again=again, review=review, **options)
+    readers = other_column_readers(platform, source)
+    return replace_range(lake, source, files, span, readers=readers, review=review, **options)
 
 
 def _downstream_names(platform: Platform, library: Library, source: Source) -> list[str]:
@@ -282,21 +315,12 @@ def _to_json_value(value: Any) -> Any:
     return value.item() if hasattr(value, "item") else value
 
 
-def _ingest_result(report: IngestReport, source: Source) -> IngestResult:
-    duplicate_warning = Finding(
-        "duplicate-rows",
-        f"{report.doubled:,} of these rows were already in {report.table} and now count twice",
-        "To deduplicate events, set the source's event_id= to an id column. If the stored rows "
-        "lack that column, they must be reloaded. To reload whole days, use --replace FROM/UNTIL. "
-        f"Only if these files have the whole history, run: tondo features ingest {source.name} "
-        "FILE --replace all",
-        subject=source.name,
-    )
+def _ingest_result(report: IngestReport, doubled: int = 0) -> IngestResult:
     result: IngestResult = {
         "table": report.table,
         "rows": report.rows,
         "known": report.known,
-        "doubled": report.doubled,
+        "doubled": doubled,
         "replaced": report.replaced,
         "refused": report.refused,
         "malformed": report.malformed,
@@ -307,11 +331,11 @@ def _ingest_result(report: IngestReport, source: Source) -> IngestResult:
         "leftOut": dict(report.left_out),
         "remarks": [],
     }
-    result = with_findings(
-        result, [*report.remarks, *([duplicate_warning] if report.doubled else [])]
-    )
+    result = with_findings(result, report.remarks)
     if report.conflicting:
         result["conflicting"] = report.conflicting
+    if report.late:
+        result["late"] = report.late
     if report.erased:
         result["erased"] = report.erased
     if report.broken_rules:

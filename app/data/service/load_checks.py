@@ -1,20 +1,22 @@
-"""The checks of the rows that a load has written."""
+"""The checks of a load's rows, which run before its commit."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from functools import cached_property, partial
-from pathlib import Path
+from functools import cached_property
 
+import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.app.data.service.load_repeats import LoadRequest, RepeatCheck
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.findings import Finding
 from tondo.features.findings.finding import run_checks
-from tondo.features.offline.checks.column_history import missing_id_remarks, missing_value_remarks
+from tondo.features.offline.checks.column_history import missing_id_remarks
+from tondo.features.offline.checks.column_periods import load_period_remarks
 from tondo.features.offline.checks.empty_facts import stale_value_remarks
 from tondo.features.offline.checks.load_review import (
     LoadReader,
@@ -23,52 +25,54 @@ from tondo.features.offline.checks.load_review import (
 )
 from tondo.features.offline.checks.stored_review import before_image_remarks
 from tondo.features.offline.checks.text_constants import rule_constant_remarks
-from tondo.features.offline.ingest import IngestReport, range_conditions
-from tondo.features.offline.loading.comparison import overlap_remarks, reload_remarks
-from tondo.features.offline.tables.maintenance import MaintainedLake
-from tondo.features.reading.files import list_data_files
+from tondo.features.offline.ingest import IngestReport, StagedLoad, range_conditions
+from tondo.features.offline.lake import Condition, Lake, exclude_rows
+from tondo.features.offline.loading.comparison import reload_remarks
 
 
 @dataclass(frozen=True)
 class Load:
-    """A finished load. ``span`` is the range that it replaced, and ``is_reload`` is ``--again``."""
+    """A load that is about to be committed."""
 
-    lake: MaintainedLake
+    lake: Lake
     library: Library
     source: Source
     views: Sequence[FeatureView]
-    report: IngestReport
-    span: tuple[int, int] | None
-    is_reload: bool
-    files: Sequence[Path]
+    staged: StagedLoad
+    request: LoadRequest
 
     @property
-    def snapshot(self) -> int:
-        """The snapshot that it created."""
-        return self.report.snapshot or 0
+    def report(self) -> IngestReport:
+        """What it would do."""
+        return self.staged.report
 
-    @cached_property
-    def previous_snapshot(self) -> int | None:
-        """The snapshot before that one, if any."""
-        ids = [each.id for each in self.lake.history(self.source.table).snapshots]
-        return dict(zip(ids[1:], ids, strict=False)).get(self.snapshot)
-
-    @cached_property
+    @property
     def new_rows(self) -> LoadReader:
-        """A reader of the rows that it added."""
-        where = range_conditions(self.source, self.span) if self.span else ()
-        return added_rows_reader(
-            self.lake, self.source.table, self.previous_snapshot, self.snapshot, where
-        )
+        """A reader of the rows that it would add."""
+        return self.staged.rows.read
+
+    @cached_property
+    def snapshot(self) -> int:
+        """The table's current snapshot, or 0."""
+        return self.lake.describe(self.source.table).snapshot or 0
+
+    @cached_property
+    def repeats(self) -> RepeatCheck:
+        """The comparison of its rows with the stored ones."""
+        return RepeatCheck(self.lake, self.staged, self.request, has_views=bool(self.views))
+
+    def stored_rows(self, where: Sequence[Condition] = ()) -> LoadReader:
+        """Returns a reader of the rows that the table has now."""
+        if not self.snapshot:
+            return lambda columns: ()
+        return added_rows_reader(self.lake, self.source.table, None, self.snapshot, where)
 
 
 def check_load(load: Load) -> list[Finding]:
     """Runs all checks of a load."""
-    findings = list(_check_replacement(load))
-    if not (load.report.rows and load.snapshot):
-        return findings
     with load.lake.reading(load.source.table, load.snapshot):
-        return run_checks(_ROW_CHECKS, load) + findings
+        row_checks = _ROW_CHECKS if load.report.rows else ()
+        return [*load.repeats.findings(), *run_checks([*row_checks, _check_replacement], load)]
 
 
 def _check_replacement(load: Load) -> Iterator[Finding]:
@@ -97,35 +101,44 @@ def _check_missing_values(load: Load) -> Iterator[Finding]:
             n for view in load.views for each in view.aggregations.values() for n in each.columns()
         }
         columns = [name for name in load.source.given_columns if name in used]
-        yield from missing_value_remarks(
-            load.new_rows, load.source, columns, load.lake, load.snapshot
-        )
-
-
-def _check_overlapping_files(load: Load) -> Iterator[Finding]:
-    # Views only read the latest fact per key, so duplicate facts are harmless.
-    is_harmless = load.source.id_columns or load.is_reload or (load.source.has_facts and load.views)
-    if not is_harmless and len(list_data_files(load.files)) > 1:
-        yield from overlap_remarks(load.new_rows, load.source)
+        counts = load.staged.rows.null_counts(columns)
+        yield from load_period_remarks(load.new_rows, load.source.event_time, counts)
 
 
 def _check_before_images(load: Load) -> Iterator[Finding]:
-    flag = load.source.before_image
-    if flag and any(pc.any(rows[flag]).as_py() for rows in load.new_rows([flag])):
-        all_rows = added_rows_reader(load.lake, load.source.table, None, load.snapshot)
-        yield from before_image_remarks(all_rows, load.source, load.views)
+    source, span, flag = load.source, load.request.span, load.source.before_image
+    if not (flag and any(pc.any(rows[flag]).as_py() for rows in load.new_rows([flag]))):
+        return
+
+    def read_after_commit(columns: Sequence[str]) -> Iterator[pa.Table]:
+        for rows in load.stored_rows()([*dict.fromkeys([*columns, source.event_time])]):
+            yield exclude_rows(rows, range_conditions(source, span)) if span else rows
+        yield from load.new_rows(columns)
+
+    findings = [*before_image_remarks(read_after_commit, source, load.views)]
+    # A stream subtracts a before-image even without its row. That row is known to be missing only
+    # if the table has the whole history, and this load is to blame only if none was missing before.
+    is_proof = (
+        findings
+        and not (source.matches_retractions or source.keep or source.is_hybrid)
+        and not any(before_image_remarks(load.stored_rows(), source, load.views))
+    )
+    for each in findings:
+        yield (
+            Finding(each.code, each.message, each.hint, each.subject, "error") if is_proof else each
+        )
 
 
 def _check_against_earlier_rows(load: Load) -> Iterator[Finding]:
-    if not load.previous_snapshot or load.span:
+    source, views, request = load.source, load.views, load.request
+    if not load.snapshot or request.span:
         return
-    source, views = load.source, load.views
-    earlier_rows = partial(added_rows_reader, load.lake, source.table, None, load.previous_snapshot)
-    with load.lake.reading(source.table, load.previous_snapshot):
-        if source.has_facts:
-            yield from stale_value_remarks(load.new_rows, earlier_rows(), source, views)
-        if not (source.event_id or load.is_reload or load.report.doubled):
-            yield from reload_remarks(load.new_rows, earlier_rows, source, views, load.report.rows)
+    yield from stale_value_remarks(
+        load.new_rows, load.stored_rows(), source, views, load.staged.plan.columns
+    )
+    is_intended = request.allow_duplicates or (request.again and source.has_facts)
+    if not (source.event_id or is_intended or load.repeats.stored.count):
+        yield from reload_remarks(load.new_rows, load.stored_rows, source, views, load.report.rows)
 
 
 def _shared_table_warnings(library: Library, source: Source) -> list[Finding]:
@@ -146,14 +159,15 @@ def _shared_table_warnings(library: Library, source: Source) -> list[Finding]:
 
 
 _ROW_CHECKS: Sequence[Callable[[Load], Iterable[Finding]]] = (
-    lambda load: review_loaded_rows(load.new_rows, load.source, load.views),
-    lambda load: missing_id_remarks(load.source, load.lake, load.snapshot),
+    lambda load: review_loaded_rows(
+        load.new_rows, load.source, load.views, is_streamed=load.request.stream
+    ),
+    lambda load: missing_id_remarks(load.source, load.staged.rows),
     lambda load: rule_constant_remarks(
         load.source, load.new_rows, load.report.broken_rules, load.lake
     ),
     lambda load: _shared_table_warnings(load.library, load.source),
     _check_missing_values,
-    _check_overlapping_files,
     _check_before_images,
     _check_against_earlier_rows,
 )

@@ -1,4 +1,4 @@
-"""Locks that serialize concurrent loads for quota and uniqueness checks."""
+"""Locks that serialize concurrent loads for the checks of quotas and duplicates."""
 
 from __future__ import annotations
 
@@ -20,12 +20,8 @@ def project_ingest_lock(quota: StorageQuota) -> Iterator[None]:
 
 @contextmanager
 def table_ingest_lock(platform: Platform, source: Source) -> Iterator[None]:
-    """Serializes loads into a source's table if the source has event ids or unique columns."""
-    with (
-        _file_lock(platform, f"@{source.table}")
-        if (source.event_id or source.unique_columns) and not source.at
-        else nullcontext()
-    ):
+    """Serializes loads into a source's table, so that each is compared with those before it."""
+    with _file_lock(platform, f"@{source.table}"):
         yield
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from tondo.features.findings import Finding
@@ -11,18 +11,30 @@ from tondo.features.findings.results import with_findings
 if TYPE_CHECKING:
     from tondo.app.data.results.loading import IngestResult
 
+_MAX_NAMES, _MAX_NAME_LENGTH = 10, 60
+
 
 def skipped_column_warnings(columns: Mapping[str, str]) -> list[Finding]:
     """Describes the skipped columns, with one line per reason."""
     columns_by_reason: dict[str, list[str]] = {}
     for name, reason in columns.items():
         columns_by_reason.setdefault(reason, []).append(name)
+    groups = [*columns_by_reason.items()]
+    if len(groups) > _MAX_NAMES:  # a reason that quotes a value differs for each column
+        other_names = [name for _, names in groups[_MAX_NAMES:] for name in names]
+        groups[_MAX_NAMES:] = [("for the reasons, see leftOut in the JSON result", other_names)]
     return [
-        Finding(
-            "skipped-columns", f"skipped {', '.join(names)}: {reason}", subject=", ".join(names)
-        )
-        for reason, names in columns_by_reason.items()
+        Finding("skipped-columns", f"skipped {_list_names(names)}: {reason}", "", ", ".join(names))
+        for reason, names in groups
     ]
+
+
+def _list_names(names: Sequence[str]) -> str:
+    text = ", ".join(
+        name if len(name) <= _MAX_NAME_LENGTH else f"{name[:_MAX_NAME_LENGTH]}…"
+        for name in names[:_MAX_NAMES]
+    )
+    return f"{text} and {len(names) - _MAX_NAMES:,} more" if names[_MAX_NAMES:] else text
 
 
 def rejection_warnings(result: IngestResult) -> Iterator[Finding]:

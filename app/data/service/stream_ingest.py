@@ -21,7 +21,9 @@ from tondo.app.quotas.service.storage import StorageQuota
 from tondo.app.streams.service.event_sources import check_no_topic
 from tondo.app.streams.service.held_views import describe_lagging_views
 from tondo.app.streams.service.processors import open_local_processors
-from tondo.features.definitions.sources import Source
+from tondo.features.algebra.view import late_event_mask
+from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Source
+from tondo.features.durations import SECOND
 from tondo.features.erasures.erased_keys import ErasedKeys
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
@@ -34,7 +36,12 @@ from tondo.features.offline.checks.load_review import (
 from tondo.features.offline.ingest import (
     REASON_COLUMN,
     RULE_VIOLATION_PREFIX,
+    IngestPlan,
+    LoadReview,
+    RowValidator,
+    accept_load,
     dead_letter_name,
+    iter_valid_batches,
     open_rows,
 )
 from tondo.features.offline.lake import Lake, source_table_spec
@@ -57,12 +64,13 @@ def ingest_stream(
     on_progress: ProgressCallback,
     format: Format | None = None,
     required_columns: RequiredColumns | None = None,
+    review: LoadReview = accept_load,
 ) -> IngestResult:
     """Appends files to the source's event log and waits until their rows are in the lake.
 
     The events are processed on the cluster if it is running, and in-process otherwise. Raises
     BadInput if the source has no stream, and Conflict if the quota is exceeded. Errors from
-    ``append_files`` propagate.
+    ``review`` and ``append_files`` propagate.
     """
     from tondo.features.stream.intake import append_files
 
@@ -72,10 +80,18 @@ def ingest_stream(
     lake, cluster = platform.lake(), platform.cluster()
     source, typed_files, skipped_columns = open_rows(lake, source, files, format, required_columns)
     folder = platform.home.log / str(source.stream) / "files"
-    check_quota = StorageQuota.for_resource(platform, "Source", source.name).check_files
     counts_before = _flush_and_count(platform, source)
     dead_letter_snapshot = _dead_letter_snapshot(lake, source)
     conflict_warnings = [*_conflict_warnings(lake, source, typed_files)]
+
+    def admit(new_files: Sequence[TypedRows]) -> None:
+        StorageQuota.for_resource(platform, "Source", source.name).check_files(new_files)
+        if new_files:
+            copies = tuple(replace(file, remarks=ConversionWarnings()) for file in new_files)
+            remarks = tuple(conflict_warnings)
+            plan = IngestPlan(source, copies, (), (), "", skipped_columns, remarks=remarks)
+            _rehearse(platform, plan, review)
+
     with closing(_open_log(platform, source)) as log:
         writer: Any = log if cluster is None else ForwardedLog(log, platform, cluster, source.name)
         report = append_files(
@@ -86,7 +102,7 @@ def ingest_stream(
             erased=ErasedKeys.for_files(source, lake, typed_files),
             again=again,
             progress=on_progress,
-            admit=check_quota,
+            admit=admit,
         )
     on_progress("landing", 0, 0)
     counts_after = _flush_and_count(platform, source)
@@ -115,6 +131,31 @@ def ingest_stream(
     if violations:
         result["brokenRules"] = violations
     return result
+
+
+def _rehearse(platform: Platform, plan: IngestPlan, review: LoadReview) -> None:
+    """Reviews the files like a direct load, since nothing can be taken back from the log."""
+    lake, source, now = platform.lake(), plan.source, platform.clock.now()
+    tolerance = platform.settings.lake.future_tolerance_s * SECOND
+    validator, late_counts = RowValidator.for_lake(lake, source, plan.todo, now, tolerance), []
+
+    def on_time(rows: pa.Table) -> pa.Table:
+        if source.available_at == APPENDED_AT_COLUMN:
+            times = pa.repeat(pa.scalar(now, rows[APPENDED_AT_COLUMN].type), rows.num_rows)
+            rows = rows.drop_columns(APPENDED_AT_COLUMN).append_column(APPENDED_AT_COLUMN, times)
+        is_late = late_event_mask(rows, source)
+        late_counts.append(int(is_late.sum()))
+        return rows.filter(~is_late)
+
+    lake.create(source_table_spec(source))
+    with lake.writing(source.table):
+        staged = [lake.stage(source.table, map(on_time, iter_valid_batches(plan, validator, None)))]
+        try:
+            report, late = plan.report(validator.counts), sum(late_counts)
+            report = replace(report, rows=report.rows - late, late=late)
+            review(validator.staged(plan, report, lake.pending(source.table, staged)))
+        finally:
+            lake.discard(source.table, staged)
 
 
 def _conflict_warnings(lake: Lake, source: Source, files: Sequence[TypedRows]) -> Iterator[Finding]:

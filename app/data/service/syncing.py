@@ -82,7 +82,7 @@ def plan_sync(
         return SyncPlan("nothing")
     # Ingestion skips any file that was loaded before, even if its rows were later replaced.
     was_replaced = bool(({*digests} - loaded_digests) & file_digests(table.digests))
-    would_duplicate = difference.repeated and (difference.filled or not source.event_id)
+    would_duplicate = difference.repeated_without_id or (difference.repeated and difference.filled)
     if not (difference.changed or would_duplicate or was_replaced):
         return SyncPlan("add", warnings)
     if difference.missing or difference.streamed:
@@ -122,8 +122,10 @@ def _ambiguous_sync_error(
     source: Source, difference: TableDifferences, command: str, needs_reload: bool
 ) -> Conflict:
     caveat = "rows with an existing ID are skipped"
-    if not source.event_id:
-        caveat = f"{format_row_count(difference.repeated)} will be counted twice"
+    options = " --again" * needs_reload
+    if difference.repeated_without_id:
+        caveat = f"{format_row_count(difference.repeated_without_id)} will be counted twice"
+        options += " --allow-duplicates"
     return Conflict(
         f"the files of {source.name} have changed since they were loaded: they add "
         f"{format_row_count(difference.added)} and are missing "
@@ -131,5 +133,5 @@ def _ambiguous_sync_error(
         f"{source.table}",
         f"To keep only the rows in the files{_stream_loss_clause(difference)}: {command} "
         "--replace all\n"
-        f"To add them to the stored rows ({caveat}): {command}{' --again' * needs_reload}",
+        f"To add them to the stored rows ({caveat}): {command}{options}",
     )

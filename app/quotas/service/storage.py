@@ -95,7 +95,7 @@ class StorageQuota:
             tolerance,
             ingest_plan.is_first,
         )
-        with open_duplicate_checker(lake, ingest_plan.source, reingest) as stored_rows:
+        with open_duplicate_checker(lake, ingest_plan.source) as stored_rows:
             tables = (table for file in ingest_plan.todo for table in validator.read(file))
             accepted_data = _measure_tables(
                 validator.accept(table, "", None if span else stored_rows) for table in tables

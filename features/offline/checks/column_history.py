@@ -15,11 +15,9 @@ from tondo.features.findings import Finding
 from tondo.features.offline.checks.column_periods import (
     PARTIAL_CHECK_PREFIX,
     column_period_remarks,
-    load_period_remarks,
 )
-from tondo.features.offline.checks.load_review import LoadReader
 from tondo.features.offline.hybrid.boundary import read_boundary
-from tondo.features.offline.lake import Condition, Lake, TableInfo
+from tondo.features.offline.lake import Condition, Lake, PendingRows, TableInfo
 from tondo.features.offline.loading.loaded_files import unfilled_columns
 from tondo.features.offline.tables.null_counts import NullCounts
 from tondo.features.outside.table import open_external
@@ -87,23 +85,12 @@ def spine_history_remarks(table: str, columns: Sequence[str], lake: Lake) -> Ite
             )
 
 
-def missing_id_remarks(source: Source, lake: Lake, snapshot: int) -> Iterator[Finding]:
+def missing_id_remarks(source: Source, rows: PendingRows) -> Iterator[Finding]:
     """Warns about rows that cannot be deduplicated because they have no event id."""
-    if source.id_columns and _describe_nonempty_table(source, lake, snapshot):
-        iceberg: Any = lake
-        columns = [*_time_columns(source), *source.id_columns]
-        counts = iceberg.null_counts(source.table, columns, snapshot=snapshot)
-        yield from _id_remarks(source, counts)
-
-
-def missing_value_remarks(
-    read_load: LoadReader, source: Source, columns: Sequence[str], lake: Lake, snapshot: int
-) -> Iterator[Finding]:
-    """Reports time ranges in a load where a column is entirely null."""
-    if _describe_nonempty_table(source, lake, snapshot):
-        iceberg: Any = lake
-        counts = iceberg.null_counts(source.table, columns, snapshot=snapshot)
-        yield from load_period_remarks(read_load, source.event_time, counts)
+    if source.id_columns:
+        yield from _id_remarks(
+            source, rows.null_counts([*_time_columns(source), *source.id_columns])
+        )
 
 
 def _describe_nonempty_table(source: Source, lake: Lake, snapshot: int | None) -> TableInfo | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 import numpy as np
 import pyarrow as pa
@@ -31,10 +31,15 @@ _MAX_COLUMNS_SHOWN = 5
 
 
 def stale_value_remarks(
-    read_new: LoadReader, read_earlier: LoadReader, source: Source, views: Sequence[FeatureView]
+    read_new: LoadReader,
+    read_earlier: LoadReader,
+    source: Source,
+    views: Sequence[FeatureView],
+    file_columns: Collection[str],
 ) -> Iterator[Finding]:
-    """Yields a warning for each view that now mixes new and stale values.
+    """Yields a finding for each view that would mix new and stale values.
 
+    It is a proof unless the files lack the whole column, which plainly leaves it as it was.
     Earlier loads are only read if the new one has empty fields.
     """
     for view in views if source.has_facts else ():
@@ -55,7 +60,8 @@ def stale_value_remarks(
             "keeps the earlier values",
             "If an empty field means that the value was cleared, put fill_null(…) inside "
             f"last() in the feature {public_name(name)}",
-            subject=view.name,
+            view.name,
+            "error" if {*columns} & {*file_columns} else "warning",
         )
 
 

@@ -72,9 +72,12 @@ def added_rows_reader(
 
 
 def review_loaded_rows(
-    read: LoadReader, source: Source, views: Sequence[FeatureView]
+    read: LoadReader, source: Source, views: Sequence[FeatureView], *, is_streamed: bool = False
 ) -> Iterator[Finding]:
-    """Yields warnings about late rows, missing keys and conflicting rows in a load."""
+    """Yields findings about late rows, missing keys and conflicting rows in a load.
+
+    A stream resolves conflicting ids by another rule, and reports them itself.
+    """
     yield from late_row_remarks(read, source)
     for keys in dict.fromkeys(view.event_key_columns for view in views):
         if keys and {*keys} <= source.columns.keys():
@@ -86,8 +89,8 @@ def review_loaded_rows(
                     subject=source.name,
                 )
     yield from computed_key_remarks(read, source, views)
-    yield from key_remarks(read, source, views, "this load")
-    if source.id_columns:
+    yield from key_remarks(read, source, views, "this load", can_refuse=True)
+    if source.id_columns and not is_streamed:
         read_on_time = partial(read_on_time_rows, read, source)
         yield from conflict_remark(
             find_conflicts(read_on_time, source, source.id_columns),
@@ -128,7 +131,12 @@ def _views_with_computed_keys(source: Source, views: Sequence[FeatureView]) -> l
 
 
 def key_remarks(
-    read: LoadReader, source: Source, views: Sequence[FeatureView], label: str
+    read: LoadReader,
+    source: Source,
+    views: Sequence[FeatureView],
+    label: str,
+    *,
+    can_refuse: bool = False,
 ) -> Iterator[Finding]:
     """Reports suspiciously formatted string keys and ids."""
     keys = dict.fromkeys(
@@ -136,7 +144,9 @@ def key_remarks(
     )
     if string_columns := [name for name in keys if source.columns.get(name) == "str"]:
         yield from key_spelling_remarks(
-            (rows.select(string_columns) for rows in read(string_columns)), label
+            (rows.select(string_columns) for rows in read(string_columns)),
+            label,
+            can_refuse=can_refuse,
         )
 
 

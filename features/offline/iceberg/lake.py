@@ -44,6 +44,7 @@ from tondo.features.offline.iceberg.metadata_store import (
     MetadataTransaction,
     get_current_snapshot,
 )
+from tondo.features.offline.iceberg.pending import PendingFiles, count_nulls
 from tondo.features.offline.iceberg.planning import ManifestCache, plan_data_files
 from tondo.features.offline.iceberg.publishing import CatalogPublisher
 from tondo.features.offline.iceberg.relocation import relocate
@@ -62,6 +63,7 @@ from tondo.features.offline.iceberg.tables import (
 )
 from tondo.features.offline.lake import (
     ArrowRows,
+    CommitCheck,
     Condition,
     EraseResult,
     RowMatcher,
@@ -217,11 +219,41 @@ class IcebergLake:
         *,
         digest: str = "",
         summary: Mapping[str, str] | None = None,
+        check: CommitCheck | None = None,
     ) -> int:
         """Adds rows as one snapshot, sorted and bucketed, and returns its id."""
         self._check_digest_is_new(self._table(name), digest)
         with self.writing(name):
-            return self.commit(name, [self.stage(name, data)], digest=digest, summary=summary)
+            staged = [self.stage(name, data)]
+            self.check_staged(name, staged, check)
+            return self.commit(name, staged, digest=digest, summary=summary)
+
+    def pending(
+        self,
+        name: str,
+        staged: Sequence[StagedFiles],
+        instead_of: Sequence[DataFile] = (),
+        where: Sequence[Condition] = (),
+    ) -> PendingFiles:
+        """Returns a view of staged files. ``where`` selects the new rows in a replacement."""
+        files = [_to_lake_file(name, 0, file) for group in staged for file in group.files]
+        return PendingFiles(self, name, self._table(name).schema(), files, instead_of, where)
+
+    def check_staged(
+        self,
+        name: str,
+        staged: Sequence[StagedFiles],
+        check: CommitCheck | None,
+        instead_of: Sequence[DataFile] = (),
+        where: Sequence[Condition] = (),
+    ) -> None:
+        """Passes staged files to ``check``, and deletes them if it raises an error."""
+        try:
+            if check is not None:
+                check(self.pending(name, staged, instead_of, where))
+        except BaseException:
+            self.discard(name, staged)
+            raise
 
     def writing(self, name: str) -> AbstractContextManager[None]:
         """Returns the table's shared write lock. Hold it from staging until commit.
@@ -292,10 +324,11 @@ class IcebergLake:
         *,
         digest: str = "",
         summary: Mapping[str, str] | None = None,
+        check: CommitCheck | None = None,
     ) -> ReplaceResult:
         """Replaces the rows that match ``where`` with ``data``, in one snapshot."""
         with self.rewriting(name):
-            return replace_rows(self, name, where, data, digest, summary or {})
+            return replace_rows(self, name, where, data, digest, summary or {}, check=check)
 
     def remove(self, name: str, where: Sequence[Condition], matches: RowMatcher) -> int:
         """Removes the matching rows from the files that ``where`` selects, and counts them."""
@@ -493,26 +526,8 @@ class IcebergLake:
         self, name: str, columns: Sequence[str], *, snapshot: int | None = None
     ) -> NullCounts:
         """Counts the nulls in the given columns, using data file statistics."""
-        fields = {field.name: field for field in self._table(name).schema().fields}
         files = [file.data for file in self.files(name, snapshot=snapshot)]
-        counts = NullCounts(sum(file.record_count for file in files))
-        for column in dict.fromkeys(columns):
-            field = fields.get(column)
-            # Statistics are kept for the elements of a list, not for the list.
-            leaf_field_id = field and getattr(field.field_type, "element_id", field.field_id)
-            for file in (data_file for data_file in files if data_file.value_counts):
-                value_count, null_count = (
-                    file.value_counts.get(leaf_field_id),
-                    file.null_value_counts.get(leaf_field_id),
-                )
-                if value_count is None:
-                    counts.add_absent(column, file.record_count)
-                elif value_count == null_count:
-                    counts.nulls[column] += file.record_count
-                    counts.empty[column] += file.record_count
-                elif field and leaf_field_id == field.field_id:
-                    counts.nulls[column] += null_count or 0
-        return counts
+        return count_nulls(self._table(name).schema(), files, columns)
 
     def spans(self, name: str, column: str) -> list[ColumnSpan]:
         """Returns each data file's row count and value range for a column."""

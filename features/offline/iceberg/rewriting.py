@@ -20,6 +20,7 @@ from tondo.features.offline.lake import (
     COMMIT_KIND_KEY,
     REMOVED_ROWS_KEY,
     ArrowRows,
+    CommitCheck,
     Condition,
     RowMatcher,
     StepCallback,
@@ -46,6 +47,7 @@ def replace_rows(
     digest: str,
     summary: Mapping[str, str],
     matches: RowMatcher | None = None,
+    check: CommitCheck | None = None,
 ) -> ReplaceResult:
     """Replaces the rows that match ``where`` with ``data``, rewriting one file at a time.
 
@@ -70,6 +72,7 @@ def replace_rows(
         yield from [data] if isinstance(data, pa.Table) else data
 
     staged_files = lake.stage(name, iter_new_rows())
+    lake.check_staged(name, [staged_files], check, old_files, where)
     if not (old_files or staged_files.files):
         return ReplaceResult(None, 0)
     properties = {**summary, COMMIT_KIND_KEY: "replace", REMOVED_ROWS_KEY: str(removed_count)}

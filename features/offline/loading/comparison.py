@@ -26,6 +26,7 @@ class TableDifferences:
         added: Rows that are only in the files.
         missing: Loaded rows that are only in the table.
         repeated: Rows in the new files that are already stored.
+        repeated_without_id: Those of them that have no complete event id.
         changed: Rows in the new files that have a stored event id but different values.
         streamed: Rows in the table that came from a stream.
         filled: Columns that have values only in the files. These are not compared.
@@ -34,6 +35,7 @@ class TableDifferences:
     added: int
     missing: int
     repeated: int
+    repeated_without_id: int
     changed: int
     streamed: int
     filled: tuple[str, ...]
@@ -64,6 +66,7 @@ def compare_with_table(
         added=_count_unmatched(file_hashes, stored_digests.contents),
         missing=_count_unmatched(stored_digests.contents, file_hashes),
         repeated=int(is_duplicate.sum()),
+        repeated_without_id=int((is_duplicate & (new_digests.ids == 0)).sum()),
         changed=int((is_known_id & ~is_duplicate).sum()),
         streamed=streamed_count,
         filled=tuple(name for name in names if name in empty_columns & new_digests.with_values),
@@ -104,19 +107,15 @@ def reload_remarks(
             )
         return
     columns = [*source.given_columns]
-    match_count = _count_matches(read_new(columns), stored_reader(())(columns), source, columns)
-    if match_count and views:
+    if views and (
+        match_count := _count_matches(
+            read_new(columns), stored_reader(())(columns), source, columns
+        )
+    ):
         yield Finding(
             "duplicate-rows",
             f"{match_count:,} of these rows were already in {source.table}. Features use the "
             "latest copy, but a model trained directly on this table sees both copies",
-            hint,
-            subject=source.name,
-        )
-    elif match_count:
-        yield Finding(
-            "duplicate-rows",
-            f"{match_count:,} of these rows were already in {source.table} and now count twice",
             hint,
             subject=source.name,
         )
@@ -134,19 +133,6 @@ def count_duplicate_rows(read: LoadReader, source: Source, columns: Sequence[str
     columns = [*(columns or source.given_columns)]
     digests = _concat([_hash_rows(batch, source, columns) for batch in read(columns)])
     return len(digests) - len(np.unique(digests))
-
-
-def overlap_remarks(read_new: LoadReader, source: Source) -> Iterator[Finding]:
-    """Warns about duplicate rows in a multi-file load without ids, as in overlapping exports."""
-    if duplicates := count_duplicate_rows(read_new, source):
-        yield Finding(
-            "duplicate-rows",
-            f"these files contain {format_row_count(duplicates)} identical to another row in "
-            f"all columns of {source.name}, and all copies are counted",
-            "If the files overlap, declare the id columns with event_id= in the source, apply "
-            f"it, and run: tondo features ingest {source.name} FILE --replace all",
-            subject=source.name,
-        )
 
 
 def _count_matches(

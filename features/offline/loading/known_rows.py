@@ -39,19 +39,17 @@ class DuplicateChecker:
     """Checks incoming rows against a source's table. Create it with ``open_duplicate_checker``.
 
     ``count`` is the number of already stored rows seen by ``split``. ``redelivered`` counts those
-    stored with a different ``available_at``. With ``allow_reload``, identical rows are added and
-    not counted.
+    stored with a different ``available_at``. Rows without a complete id are always new here:
+    ``repeats`` compares those.
     """
 
-    def __init__(self, table: _TableSnapshot, allow_reload: bool = False) -> None:
+    def __init__(self, table: TableSnapshot) -> None:
         source = table.source
         self.count = self.redelivered = 0
-        self._table, self._source, self._allow_reload = table, source, allow_reload
+        self._table, self._source = table, source
         self._seen_times = _SeenRows(table, [source.event_time], hash_words=1)
-        # A row from a file and one from the stream differ in when they became available. Without
-        # an id they still count twice.
         columns = [name for name in source.columns if name not in source.lateness_columns]
-        self._rows = _SeenRows(table, columns if source.event_id else [*source.given_columns])
+        self._rows = _SeenRows(table, columns)
         has_availability_column = source.available_at != source.event_time
         content_columns = [
             name
@@ -74,14 +72,13 @@ class DuplicateChecker:
     def split(self, rows: pa.Table) -> tuple[pa.Table, pa.Table]:
         """Returns (rows to add, rows that conflict with a stored event).
 
-        If the source has an ``event_id``, the stored row wins a conflict. Otherwise, identical rows
-        are treated as separate events, so they are counted but still added. With a duplicate
-        window, a copy with another ``available_at`` is always added, since it extends the window.
+        The stored row wins a conflict. With a duplicate window, a copy with another
+        ``available_at`` is always added, since it extends the window.
         """
         if self._source.event_id is None:
-            self.count += 0 if self._allow_reload else int(self._match_rows(self._rows, rows).sum())
             return rows, rows.slice(0, 0)
-        is_equal, is_loaded = self._match_rows(self._rows, rows), self._loaded_ids.contains(rows)
+        is_equal = self._match_rows(self._rows, rows) & non_null_mask(rows, self._source.id_columns)
+        is_loaded = self._loaded_ids.contains(rows)
         has_stored_id = (
             is_loaded | self._streamed_ids.contains(rows) if self._table.is_streamed else is_loaded
         )
@@ -92,7 +89,7 @@ class DuplicateChecker:
         )
         # A file may show that a streamed event was known earlier, so that copy is added.
         is_redelivered = is_loaded & ~is_equal & ~is_conflict
-        is_duplicate = is_redelivered | (is_equal & (not self._allow_reload))
+        is_duplicate = is_redelivered | is_equal
         self.redelivered += int(is_redelivered.sum())
         self.count += int(is_duplicate.sum())
         is_dropped = is_duplicate | is_conflict
@@ -132,17 +129,14 @@ def non_null_mask(rows: pa.Table, columns: Sequence[str]) -> Mask:
 
 
 @contextmanager
-def open_duplicate_checker(
-    lake: Lake, source: Source, allow_reload: bool = False
-) -> Iterator[DuplicateChecker]:
+def open_duplicate_checker(lake: Lake, source: Source) -> Iterator[DuplicateChecker]:
     """Creates a duplicate checker against the current snapshot of a source's table."""
-    snapshot = lake.describe(source.table).snapshot or 0
-    with lake.reading(source.table, snapshot):
-        yield DuplicateChecker(_open_snapshot(lake, source, snapshot), allow_reload)
+    with open_snapshot(lake, source) as table:
+        yield DuplicateChecker(table)
 
 
 @dataclass(frozen=True)
-class _TableSnapshot:
+class TableSnapshot:
     """A table snapshot with each data file's event time range.
 
     A lake without files is treated as one file.
@@ -163,9 +157,11 @@ class _TableSnapshot:
 
     def files_for_times(self, rows: pa.Table) -> Ints:
         """Returns the indices of files whose time range contains any row's event time."""
-        return _ranges_containing(
-            self.lower, self.upper, to_micros_array(rows.column(self.source.event_time))
-        )
+        return self.files_at(to_micros_array(rows.column(self.source.event_time)))
+
+    def files_at(self, times: Ints) -> Ints:
+        """Returns the indices of files whose time range contains any of the times."""
+        return _ranges_containing(self.lower, self.upper, times)
 
     def files_for_ids(self, rows: pa.Table) -> Ints:
         """Returns the indices of files that may contain any row's event id."""
@@ -207,6 +203,8 @@ class _TableSnapshot:
 
     def read(self, files: Sequence[int], columns: Sequence[str]) -> Iterator[pa.Table]:
         """Reads the given files in batches of bounded size."""
+        if not files:
+            return
         if not self.files:
             yield self.lake.scan(self.source.table, columns=columns, snapshot=self.snapshot)
             return
@@ -228,16 +226,19 @@ def _ranges_containing(lower: Ints, upper: Ints, values: Ints) -> Ints:
     ]
 
 
-def _open_snapshot(lake: Lake, source: Source, snapshot: int) -> _TableSnapshot:
-    files, ranges = [], []
-    if snapshot and hasattr(lake, "ranges"):
-        for file, *span in lake.ranges(source.table, source.event_time, snapshot=snapshot):
-            files.append(EventFile(file.path, file.rows))
-            ranges.append(span)
-    elif snapshot:
-        ranges.append([-(1 << 63), (1 << 63) - 1])
-    lower, upper = np.array(ranges, np.int64).reshape(-1, 2).T
-    return _TableSnapshot(lake, source, source.identity_columns, snapshot, files, lower, upper)
+@contextmanager
+def open_snapshot(lake: Lake, source: Source) -> Iterator[TableSnapshot]:
+    """Opens the current snapshot of a source's table, and keeps it from expiring."""
+    snapshot, files, ranges = lake.describe(source.table).snapshot or 0, [], []
+    with lake.reading(source.table, snapshot):
+        if snapshot and hasattr(lake, "ranges"):
+            for file, *span in lake.ranges(source.table, source.event_time, snapshot=snapshot):
+                files.append(EventFile(file.path, file.rows))
+                ranges.append(span)
+        elif snapshot:
+            ranges.append([-(1 << 63), (1 << 63) - 1])
+        lower, upper = np.array(ranges, np.int64).reshape(-1, 2).T
+        yield TableSnapshot(lake, source, source.identity_columns, snapshot, files, lower, upper)
 
 
 class _SeenRows:
@@ -247,7 +248,7 @@ class _SeenRows:
     a collision only costs time.
     """
 
-    def __init__(self, table: _TableSnapshot, columns: Sequence[str], hash_words: int = 2) -> None:
+    def __init__(self, table: TableSnapshot, columns: Sequence[str], hash_words: int = 2) -> None:
         self._table = table
         self._columns = columns
         self._loaded_files: set[int] = set()
@@ -284,7 +285,7 @@ class _SeenRows:
 class _SeenIds(_SeenRows):
     """The event ids of stored, on-time rows that pass a filter."""
 
-    def __init__(self, table: _TableSnapshot, row_filter: RowFilter) -> None:
+    def __init__(self, table: TableSnapshot, row_filter: RowFilter) -> None:
         super().__init__(table, table.id_columns)
         self._keep = row_filter
         self._is_first_call = True

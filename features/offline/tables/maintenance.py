@@ -14,6 +14,7 @@ from tondo.features.errors import Conflict
 from tondo.features.offline.lake import (
     MARK_PREFIX,
     ArrowRows,
+    CommitCheck,
     Condition,
     Lake,
     SnapshotHistory,
@@ -132,6 +133,7 @@ class MaintainedLake(Lake, Protocol):
         *,
         digest: str = "",
         summary: Mapping[str, str] | None = None,
+        check: CommitCheck | None = None,
     ) -> ReplaceResult:
         """Atomically replaces the rows that match ``where`` with ``data``.
 

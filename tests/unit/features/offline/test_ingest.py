@@ -147,10 +147,10 @@ def test_rows_of_overlapping_files_are_told(
     take(lake, write_csv(tmp_path / "may.csv", may), source=source)
     june = write_parquet(tmp_path / "june.parquet", [may[1], *rows_of({"carrier": "DL"})])
     report = take(lake, june, source=source)
-    expected = (2, 0, 1) if event_id is None else (1, 1, 0)
-    assert (report.rows, report.known, report.doubled) == expected
+    expected = (2, 0) if event_id is None else (1, 1)
+    assert (report.rows, report.known) == expected
     assert lake.describe("lake.landings").rows == 2 + report.rows
-    assert take(lake, june, source=source, again=True).rows == 2
+    assert take(lake, june, source=source, again=True).rows == (0 if event_id else 2)
 
 
 @in_both_lakes

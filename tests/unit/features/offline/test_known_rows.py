@@ -15,6 +15,7 @@ from tondo.features.durations import DAY
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import OFFSET_COLUMN, source_table_spec
 from tondo.features.offline.loading.known_rows import open_duplicate_checker
+from tondo.features.offline.loading.repeats import match_stored_rows
 from tondo.features.offline.memory import MemoryLake
 
 SCHEMA = {"order": str, "price": float, "at": "time"}
@@ -45,9 +46,9 @@ def test_only_files_of_the_same_time_are_read(tmp_path: Path) -> None:
         assert known.count == 1
 
 
-@pytest.mark.parametrize(("event_id", "count"), [("order", 0), (None, 1)])
-def test_a_streamed_row_in_a_file(event_id: str | None, count: int) -> None:
-    """With an id the file's row is added, because it was available earlier; else it counts twice.
+@pytest.mark.parametrize("event_id", ["order", None])
+def test_a_streamed_row_in_a_file(event_id: str | None) -> None:
+    """With an id the file's row is added, because it was available earlier; else it is a repeat.
 
     The stream's row became available when the log appended it, that of the file when it happened.
     """
@@ -63,4 +64,6 @@ def test_a_streamed_row_in_a_file(event_id: str | None, count: int) -> None:
     lake.append(source.table, streamed)
     with open_duplicate_checker(lake, source) as known:
         assert known.filter_new(row).num_rows == 1
-        assert known.count == count
+        assert known.count == 0
+    repeats = match_stored_rows(lake, source, lambda _: [row], [*source.given_columns])[1]
+    assert repeats.count == (0 if event_id else 1)
