@@ -138,6 +138,8 @@ REPEATED_ROWS_KEY = "tondo.repeated"
 PARTITION_COLUMN, OFFSET_COLUMN = "__partition", "__offset"
 """The hidden columns of a source's table: the position of a streamed event in its log."""
 DEFAULT_BUCKETS = 16
+NOTHING_ADDED = "; nothing was added"
+"""Ends the error of a failed write. Work that has several steps states its own outcome instead."""
 
 
 @dataclass(frozen=True, slots=True)

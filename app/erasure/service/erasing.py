@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Sequence
-from contextlib import ExitStack
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -27,7 +27,7 @@ from tondo.app.erasure.service.proof import key_hash, read_proof, write_proof
 from tondo.app.erasure.service.requests import accept_request, select_batch
 from tondo.app.erasure.service.runtime import ErasureRuntime, retry
 from tondo.app.erasure.service.scope import ErasureScope, compute_scope
-from tondo.app.errors import Conflict, TondoError
+from tondo.app.errors import Conflict, TondoError, Unavailable
 from tondo.app.installation.audit_log.entries import FAILED
 from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt
 from tondo.app.installation.compose import Platform
@@ -42,6 +42,7 @@ from tondo.app.installation.pending_erasures import (
 from tondo.app.projects.service.applying import preview_library
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.subject import Subject
+from tondo.features.offline.lake import NOTHING_ADDED
 from tondo.features.system.progress import ProgressCallback
 
 
@@ -117,12 +118,28 @@ def process_requests(
             refuse_during_handover(home)  # it may have begun during the previous batch
             batch = select_batch(first, requests)
             try:
-                _process_batch(platform, runtime, batch, on_progress)
+                with _stating_partial_work():
+                    _process_batch(platform, runtime, batch, on_progress)
             except Exception as error:
                 _record_failure(platform, batch, error)
                 errors |= {request.id: error for request in batch}
     if errors:
         raise next(iter(errors.values()))
+
+
+@contextmanager
+def _stating_partial_work() -> Iterator[None]:
+    """Corrects the error of a full disk, which speaks only for the write that failed."""
+    try:
+        yield
+    except Unavailable as error:
+        if not error.what.endswith(NOTHING_ADDED):
+            raise
+        raise Unavailable(
+            "the erasure is unfinished, and what it has removed so far stays removed: "
+            f"{error.what.removesuffix(NOTHING_ADDED)}",
+            f"{error.hint} Repeating the erasure finishes it.",
+        ) from error
 
 
 def _process_batch(
@@ -203,7 +220,8 @@ def _erase_directly(scope: ErasureScope, on_progress: ProgressCallback) -> Erasu
 
     with up.lifecycle_lock(scope.platform, "tondo features erase"):
         job.start_erasure(scope)
-        proof = job.clean(scope, on_progress, clean_backups)
+        with _stating_partial_work():
+            proof = job.clean(scope, on_progress, clean_backups)
     job.finish_erasure(scope, proof)
     return proof
 

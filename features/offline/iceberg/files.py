@@ -23,6 +23,7 @@ from tondo.features.offline.iceberg.manifests import (
     read_entries,
     read_manifest_list,
 )
+from tondo.features.offline.lake import NOTHING_ADDED
 from tondo.features.system.lake_files import resolve_file_system
 
 
@@ -127,7 +128,7 @@ def translate_storage_errors(subject: str) -> Iterator[None]:
 
 def _disk_full_error(subject: str) -> Unavailable:
     return Unavailable(
-        f"no space left on the disk while writing {subject}; nothing was added",
+        f"no space left on the disk while writing {subject}{NOTHING_ADDED}",
         "Free some space, or set TONDO_HOME to a folder on a larger disk, and try again.",
     )
 

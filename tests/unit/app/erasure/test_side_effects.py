@@ -1,5 +1,6 @@
 """What an erasure does to other entities' duplicates, to backups, and to its own proof."""
 
+import errno
 import json
 import shutil
 
@@ -8,6 +9,7 @@ import pytest
 from tondo import open as open_store
 from tondo.app.backup.service.erased import undone_erasures
 from tondo.app.erasure.service import erasing
+from tondo.features.offline.iceberg import erasure
 
 DEFINITIONS = """
 import tondo.features as f
@@ -63,8 +65,19 @@ def test_the_proof_waits_for_the_backups(tondo, store, monkeypatch):
 
     monkeypatch.setattr(erasing, "erase_in_backups", fail)
     assert tondo("features", "erase", "customer", "--key", "customer=x", "--yes").code
-    (erasure,) = json.loads(tondo("features", "erasures", "-o", "json").out)
-    assert erasure["state"] == "begun"
+    (proof,) = json.loads(tondo("features", "erasures", "-o", "json").out)
+    assert proof["state"] == "begun"
+
+
+def test_a_full_disk_does_not_claim_that_nothing_has_changed(tondo, store, monkeypatch):
+    def fail(*arguments, **options):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(erasure, "write_manifest_list", fail)
+        error = tondo("features", "erase", "customer", "--key", "customer=x", "--yes").err
+    assert "stays removed: no space left on the disk while writing lake.orders\n" in error
+    assert erase(tondo, "--key", "customer=x")["complete"]
 
 
 @pytest.mark.thorough
