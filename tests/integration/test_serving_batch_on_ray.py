@@ -64,7 +64,13 @@ def test_a_cluster_does_what_one_process_does(
     )
     assert joined_for_a_check.to_pylist() == pq.read_table(here[0]).to_pylist()
     done = ingest_source(
-        platform, flights_library(), "landings", [landings], again=True, advance=advance
+        platform,
+        flights_library(),
+        "landings",
+        [landings],
+        again=True,
+        allow_duplicates=True,
+        advance=advance,
     )
     assert done["rows"] == 4
     stages = {"ingest:landings stage", "join:late join bucket", "predictions predict"}

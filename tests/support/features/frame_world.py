@@ -293,7 +293,9 @@ def ingest(world: World, random: Random) -> Call:
     def check() -> None:
         before = stored()
         try:
-            report = world.store.ingest(source, case.rows, again=True, **case.options)
+            report = world.store.ingest(
+                source, case.rows, again=True, allow_duplicates=True, **case.options
+            )
         except TondoError:
             _equal("the table", stored(), before)
             raise

@@ -117,7 +117,7 @@ def derive_scheduled(lab):
 
 @case
 def duplicate_rows(lab):
-    lab.apply().load(row(1), row(2)).load(row(lab(2, 4)), row(3))
+    lab.apply().load(row(1), row(2)).load(row(lab(2, 4), x=2.5))
 
 
 @case
@@ -193,9 +193,8 @@ def skipped_files(lab):
 
 @case
 def stale_last_value(lab):
-    lab.apply("last(col('x'))", source="event_time=None").load(row()).load(
-        row(x=lab(None, 2.5)), row(k="b")
-    )
+    lab.apply("last(col('x'))", source="event_time=None, optional=['x']").load(row())
+    lab.load({name: value for name, value in row(2).items() if name != lab("x", "")})
 
 
 @case

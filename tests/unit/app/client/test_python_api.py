@@ -91,16 +91,14 @@ days = f.Source("days", table="lake.days", event_time="at", schema={"who": str, 
 """
 
 
-def test_rows_that_count_twice_are_warned_of(tmp_path: Path, reported) -> None:
-    """An export that has grown is loaded again, and nothing identifies its rows."""
+def test_a_load_reports_its_warnings(tmp_path: Path, reported) -> None:
     (tmp_path / "definitions.py").write_text(DAYS)
     store = tondo.open(tmp_path / "home")
     store.apply(tmp_path / "definitions.py")
-    rows = [{"who": "ann", "at": f"2026-01-{day:02}T00:00:00Z"} for day in range(1, 11)]
-    assert store.ingest("days", rows[:9])["remarks"] == []
+    assert store.ingest("days", [{"who": "ann", "at": "2026-01-01T00:00:00Z"}])["remarks"] == []
     assert reported == []
-    (remark,) = store.ingest("days", rows)["remarks"]
-    assert remark.startswith("9 of these rows were already in lake.days and now count twice.")
+    (remark,) = store.ingest("days", [{"who": "ann", "at": "2226-01-01T00:00:00Z"}])["remarks"]
+    assert remark.startswith("rows were sent to the dead-letter table")
     assert reported == [remark]
 
 

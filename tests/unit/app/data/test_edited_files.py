@@ -14,6 +14,7 @@ import tondo as api
 from tests.conftest import Tondo
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import open_platform
+from tondo.features.findings.reporting import FindingError
 
 Rows = list[tuple[int, str, int]]
 KINDS = {
@@ -113,10 +114,16 @@ def test_the_table_follows_the_file(
 @pytest.mark.sampled
 @pytest.mark.parametrize("edit", ["sorted", "corrected", "rescaled"])
 @pytest.mark.parametrize("kind", KINDS)
-def test_ingest_is_right_or_warns(kind: str, edit: str, loaded: Any, tmp_path: Path) -> None:
-    """A plain load of an edited file has a remark exactly if the table then differs from it."""
-    done = loaded(kind).ingest("sales", write(tmp_path / "first.csv", EDITS[edit]))
-    assert any("--replace" in each for each in done["remarks"]) == (stored() != values(EDITS[edit]))
+def test_ingest_is_right_or_says_so(kind: str, edit: str, loaded: Any, tmp_path: Path) -> None:
+    """Repeated rows without an id are refused. Otherwise, a remark means that the table differs."""
+    store, file = loaded(kind), write(tmp_path / "first.csv", EDITS[edit])
+    if kind != "both" and edit != "rescaled":
+        with pytest.raises(FindingError, match="--replace"):
+            store.ingest("sales", file)
+        assert stored() == values(FIRST)
+        return
+    remarks = store.ingest("sales", file)["remarks"]
+    assert any("--replace" in each for each in remarks) == (stored() != values(EDITS[edit]))
 
 
 @pytest.mark.sampled

@@ -136,7 +136,7 @@ def test_a_column_without_history(store: Shop, tondo: Tondo) -> None:
 
 
 def test_empty_facts_that_keep_an_earlier_value(store: Shop, tondo: Tondo) -> None:
-    """The load counts them, and the hint gives a feature that sees the field as cleared."""
+    """The load is refused, and the hint gives a feature that sees the field as cleared."""
 
     def load(rows: str) -> str:
         (store.folder / "homes.csv").write_text("who,city,zip\n" + "\n".join(rows.split()) + "\n")
@@ -156,5 +156,6 @@ def test_empty_facts_that_keep_an_earlier_value(store: Shop, tondo: Tondo) -> No
     assert "2 fields are empty" in load("ann,,1 cy,,3 ,,7")
     assert city() == "Bonn"
     store.apply(DEFINITIONS.replace('col("city")', 'col("city").fill_null("none")'))
+    assert "empty" not in load("ann,,1")
     assert city() == "none"
     assert "empty" not in load("di,,4")

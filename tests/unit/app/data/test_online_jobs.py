@@ -246,7 +246,7 @@ def test_unmaterialized_file_rows_are_reported(tondo: Tondo, shop: Path) -> None
     bring = ("features", "materialize", "spending", "-o", "json")
     assert "toMaterialize" not in tondo(*ingest).data  # it is not online at all
     early, now = tondo(*bring, "--until", "2013-01-01T01:00:00Z"), tondo(*bring)
-    again, known = tondo(*ingest, "--again"), tondo(*ingest)
+    again, known = tondo(*ingest, "--again", "--allow-duplicates"), tondo(*ingest)
     assert again.data["toMaterialize"] == ["spending"]
     assert "online yet. Run: tondo features materialize spending" in again.err
     assert "toMaterialize" not in known.data

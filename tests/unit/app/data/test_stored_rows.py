@@ -69,7 +69,7 @@ def test_rows_with_one_id_are_reported_if_they_differ(
     if not is_outside:
         apply(tondo, tmp_path, LAKE)
         for file in files:
-            tondo("features", "ingest", "sales", file, "--again")
+            tondo("features", "ingest", "sales", file, "--again", "--allow-duplicates")
     table = f"at=f.Parquet({str(tmp_path / 'd')!r})" if is_outside else LAKE
     apply(tondo, tmp_path, f'{table}, event_id="id"')
     for text in remarks(tondo, tmp_path):

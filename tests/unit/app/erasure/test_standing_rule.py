@@ -98,6 +98,10 @@ def erased(shop):
     return shop
 
 
+ANYWAY = {"again": True, "allow_duplicates": True}
+"""The rows of the other entities are stored already."""
+
+
 def old_rows(column="cid"):
     return [{column: key, "ts": OLD + timedelta(days=day)} for key in (ANN, BOB) for day in (0, 1)]
 
@@ -347,7 +351,7 @@ def test_undo_does_not_lift_the_rule(erased):
         ORDERS.replace('"orders"', '"orders", schema={"cid": str, "ts": "time", "x": int}')
     )
     erased.store.undo("Source", "orders")
-    assert erased.store.ingest("orders", old_rows(), again=True)["erased"] == 2
+    assert erased.store.ingest("orders", old_rows(), **ANYWAY)["erased"] == 2
 
 
 @pytest.mark.thorough
@@ -356,7 +360,7 @@ def test_a_change_that_loses_track_of_the_key_is_refused(erased):
     with pytest.raises(f.TondoError, match="without column cid, source 'orders' would let erased"):
         erased.apply(renamed)
     erased.apply('orders = counted("orders", "buyer")')
-    assert erased.store.ingest("orders", old_rows("buyer"), again=True)["erased"] == 2
+    assert erased.store.ingest("orders", old_rows("buyer"), **ANYWAY)["erased"] == 2
 
 
 @pytest.mark.thorough
@@ -415,7 +419,7 @@ def test_a_restore_applies_the_erasures_that_did_not_reach_its_backup(shop):
     ran = shop.command("restore", tape)
     assert (ran.code, "keys that it still had: 1" in ran.out) == (0, True), ran.err
     assert held(shop.folder / "home", ANN) == []
-    assert shop.store.ingest("orders", old_rows(), again=True)["erased"] == 2
+    assert shop.store.ingest("orders", old_rows(), **ANYWAY)["erased"] == 2
     assert shop.values("orders:n")[0] == 0
     assert proofs[0] in shop.command("features", "erasures", "-o", "json").data
 
@@ -444,7 +448,7 @@ def test_without_the_secret_nothing_is_loaded_until_the_keys_are_given_up(erased
         erased.store.ingest("orders", old_rows(), again=True)
     assert "keys again: customer" in erased.command("features", "erasures", "--forget-lost").err
     assert erased.erase().code == 0
-    assert erased.store.ingest("orders", old_rows(), again=True)["erased"] == 2
+    assert erased.store.ingest("orders", old_rows(), **ANYWAY)["erased"] == 2
 
 
 @pytest.mark.thorough
@@ -467,4 +471,4 @@ def test_the_hashes_of_release_1_0_lose_their_salt_and_follow_the_entity(
     follow_definitions(store._platform)
     assert [held(home, salt) for salt in salts] == [["keys/erasure"]] * 2
     assert store.join("questions.csv", "accounts").to_pylist() == before
-    assert store.ingest("rides", "rides.parquet", again=True)["erased"] > 0
+    assert store.ingest("rides", "rides.parquet", **ANYWAY)["erased"] > 0

@@ -88,7 +88,7 @@ def test_a_quota_can_keep_projects_from_the_first_tier() -> None:
 def test_a_full_project_gets_no_more_rows(tondo: Tondo, applied: Path) -> None:
     """Others go on, and so does this one once it may have more."""
     Path("paid.csv").write_text("card,amount,paid_at\na,1.0,2013-01-01T00:00:00Z\n")
-    ingest = ("features", "ingest", "payments", "paid.csv", "--again")
+    ingest = ("features", "ingest", "payments", "paid.csv", "--again", "--allow-duplicates")
     assert tondo(*ingest).code == 0
     platform = open_platform()
     with platform.catalog_writer("a test") as catalog:
