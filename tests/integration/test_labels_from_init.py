@@ -129,16 +129,14 @@ def test_labels_equal_those_of_sql(
             assert len(rows) == len(pq.read_table(project / "data" / f"{table}.parquet"))
 
 
-@pytest.mark.parametrize(("days", "has_room"), [(30, True), (55, False)])
-def test_a_label_column_that_looks_ahead_declares_its_delay(
-    tmp_path: Path, days: int, has_room: bool
-) -> None:
-    """The test period has mature rows, even if the history is too short to omit the newest."""
+@pytest.mark.parametrize("days", [30, 55])
+def test_a_label_column_that_looks_ahead_declares_its_delay(tmp_path: Path, days: int) -> None:
+    """The test period has mature rows, and no fixed end keeps later ones out."""
     label, store = f"returned_within_{days}d", tondo.open()
     orders = query(f"SELECT *, hash(order_id) % 150 < amount AS {label} FROM t", t=ORDERS)
     project = run_init(tmp_path, f"--predict {label}", orders=orders)
     spine = runpy.run_path(str(project / "models" / label / "model.py"))["MODEL"].spine
-    assert (spine.label_delay, spine.complete_until is None) == (days * DAY, has_room)
+    assert (spine.label_delay, spine.complete_until) == (days * DAY, None)
     store.train(load_project(store, project), project=project, local=True)
     assert len(training_rows(store, "customer_id", "ordered_at")[-1]) > len(orders) / 10
 

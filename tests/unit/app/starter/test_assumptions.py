@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import runpy
-
 import numpy as np
 import pandas as pd
 import pytest
@@ -67,10 +65,8 @@ def test_names_that_look_ahead(draft: Drafter, random: Random, name: str, horizo
 def test_overlapping_labels_get_a_gap(draft: Drafter, random: Random, horizon: int) -> None:
     """The labels of the last rows of a period are decided before the next one begins."""
     project = draft({"machines": panel(random, fails_within(random, 30, 200, horizon))})
-    model = runpy.run_path(str(project.folder / "models/y/model.py"))["MODEL"]
-    train, validate, test = model.split.bounds().values()
-    assert horizon * DAY <= test[0] - validate[1] == validate[0] - train[1] <= 2 * horizon * DAY
-    assert model.spine.delay == test[0] - validate[1]
+    assert "RollingSplit" in project.split
+    assert horizon * DAY <= project.model.spine.delay <= 2 * horizon * DAY
     assert "--label-delay" in assumptions(project)[-1]
 
 
@@ -80,7 +76,7 @@ def test_without_room_for_a_gap_subjects_stay_together(draft: Drafter, random: R
     assert 'RandomSplit(by="machine_id"' in project.split
     shared = np.tile(np.arange(24) // 12 == 0, (150, 1)) ^ (random.random((150, 24)) < 0.02)
     project = draft({"machines": panel(random, shared)})
-    assert "TimeSplit" in project.split
+    assert "RollingSplit" in project.split
     assert project.questions == ["test-overlap"]
     assert not project.reads("y")
 
@@ -88,9 +84,7 @@ def test_without_room_for_a_gap_subjects_stay_together(draft: Drafter, random: R
 def test_lasting_differences_between_subjects_need_no_gap(draft: Drafter, random: Random) -> None:
     """A machine that always fails often is honest signal."""
     labels = random.random((40, 80)) < random.choice([0.1, 0.9], (40, 1))
-    assert draft({"machines": panel(random, labels)}).split.startswith(
-        "TimeSplit(train=(START, VALIDATE), "
-    )
+    assert draft({"machines": panel(random, labels)}).model.spine.label_delay == 0
 
 
 def test_a_copy_of_the_last_outcome_is_left_out(draft: Drafter, random: Random) -> None:

@@ -33,7 +33,7 @@ def test_lines_get_the_time_and_the_customer_of_their_order(draft, random, optio
     stored = pd.read_parquet(project.folder / "data/lines.parquet")
     assert stored.ordered_at.tolist() == expected.ordered_at.tolist()
     assert stored.customer_id.tolist() == expected.customer_id.tolist()
-    assert project.split.startswith("TimeSplit")
+    assert project.split.startswith("RollingSplit")
     assert "earlier y by customer_id," in project.report.summary["History"]
     assert (project.reads("rush"), project.reads("joined_at")) == (True, True)
     assert "Left out: orders.customer_id, because lines has the same values" in project.said
@@ -57,7 +57,7 @@ def test_the_signup_of_a_customer_is_not_the_time_of_a_row(draft, random):
     tables["lines"]["customer_id"] = np.arange(ROWS) % 40
     del tables["orders"]
     assert draft(tables).split.startswith("RandomSplit")
-    assert draft(tables, time="customers.joined_at").split.startswith("TimeSplit")
+    assert draft(tables, time="customers.joined_at").split.startswith("RollingSplit")
     assert draft(shop(random), time="none").split.startswith("RandomSplit")
 
 

@@ -57,7 +57,7 @@ def test_parts_give_back_the_times_that_they_were_made_of(
     for option in ("", ",".join(spell(times))):
         project = draft({"sales": columns | spell(times)}, time=option)
         assert stored_times(project) == list(times)
-        assert project.split.startswith("TimeSplit")
+        assert project.split.startswith("RollingSplit")
         assert check_prepare_script(project.folder) == {"sales"}
     assert draft({"sales": columns | spell(times)}, time="none").split.startswith("RandomSplit")
 
@@ -78,14 +78,22 @@ def test_histories_reach_the_previous_period(
     assert 'f.mean(f.col("year"))' not in definitions
 
 
-@pytest.mark.parametrize("periods", [3, 4, 5, 7])
-def test_each_part_of_the_split_gets_a_period(draft: Drafter, random: Random, periods: int) -> None:
-    """Even with only three years."""
-    times, columns = panel(random, "YS", periods)
-    project = draft({"sales": columns | {"year": times.year}})
-    text = (project.folder / "models/y/model.py").read_text()
-    bounds = pd.to_datetime(re.findall(r'fromisoformat\("(.*)"', text))
-    assert set(bounds.searchsorted(times, side="right")) == {1, 2, 3}
+@pytest.mark.parametrize("periods", [3, 4, 7, 40])
+@pytest.mark.parametrize("frequency", ["YS", "MS", "D", "h"])
+def test_each_part_of_the_split_gets_a_period_and_follows_new_rows(
+    draft: Drafter, random: Random, frequency: str, periods: int
+) -> None:
+    """Even with only three periods, and whatever the lengths of later months."""
+    times = pd.date_range("1960", periods=periods + 14, freq=frequency, tz="UTC")
+    rows = {"at": times[:periods].repeat(30), "y": random.normal(size=30 * periods)}
+    split = draft({"sales": rows | {"x": random.random(30 * periods)}}).model.split
+    micros, sizes = times.as_unit("us").asi8, set()
+    for last in range(periods - 1, len(times)):
+        bounds = split.at(int(micros[last]) + 1).bounds().values()
+        sizes.add(tuple(((micros >= start) & (micros < end)).sum() for start, end in bounds))
+    (counts,) = sizes
+    assert (sum(counts), min(counts) > 0) == (periods, True)
+    assert abs(counts[0] - 0.7 * periods) < 2
 
 
 @pytest.mark.sampled
@@ -99,9 +107,9 @@ def test_a_year_that_may_be_an_attribute_is_not_assumed(
     project = draft(tables)
     assert project.split.startswith("RandomSplit")
     assert ("add --time year. [uncertain-time]" in project.said) == (name == "year")
-    assert draft(tables, time=name).split.startswith("TimeSplit")
+    assert draft(tables, time=name).split.startswith("RollingSplit")
     if name == "year":
-        assert draft(tables, ask=lambda *_: "yes").split.startswith("TimeSplit")
+        assert draft(tables, ask=lambda *_: "yes").split.startswith("RollingSplit")
         with pytest.raises(BadInput, match="--time year"):
             draft(tables, ahead=DAY)
 

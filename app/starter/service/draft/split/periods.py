@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 import numpy as np
-import pyarrow.compute as pc
+import pyarrow as pa
 
-from tondo.app.starter.service.draft.profile.periods import plausible_time_mask
+from tondo.app.starter.service.draft.profile.periods import drop_placeholder_times
 from tondo.app.starter.service.draft.tables import DraftColumn, Ints
 from tondo.app.starter.service.draft.target.outcomes import Outcome
-from tondo.features.durations import DAY, SECOND
+from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND
 from tondo.features.labels.timeline import Timeline
+from tondo.features.system.clock import SystemClock
+from tondo.features.values.timestamps import FUTURE_TOLERANCE
 
 _VALIDATION_QUANTILE, _TEST_QUANTILE = 0.7, 0.85
 """The quantiles of the event time at which the validation and test periods start."""
@@ -20,79 +22,78 @@ _MIN_TRAINING_FRACTION = 0.4
 
 
 @dataclass(frozen=True, slots=True)
-class SplitBoundaries:
-    """The boundaries of the training, validation and test periods (µs)."""
+class SplitLengths:
+    """The lengths (µs) of the periods of a ``RollingSplit``."""
 
-    start: int
+    train: int
     validate: int
     test: int
-    end: int
 
 
-def find_split_boundaries(time_column: DraftColumn, outcome: Outcome, gap: int) -> SplitBoundaries:
-    """Computes the split boundaries, leaving ``gap`` µs between consecutive periods."""
-    times = labeled_times(time_column, outcome)
-    last_index = len(times) - 1
-    start, validation_start, test_start, end = (
-        int(times[int(quantile * last_index)])
-        for quantile in (0.0, _VALIDATION_QUANTILE, _TEST_QUANTILE, 1.0)
-    )
+def find_split_lengths(times: Ints, gap: int, warm_up: int = 0) -> SplitLengths:
+    """Returns periods that end with the last of the sorted ``times``, and are ``gap`` µs apart.
+
+    Training skips the first ``warm_up`` µs, if that leaves most of its period.
+    """
+    distinct, last_index = np.unique(times), len(times) - 1
     # With years or months, two quantiles may fall on the same time, and leave a part without rows.
-    if len(unique_times := np.unique(times)) > 2:
-        test_index = max(int(np.searchsorted(unique_times, test_start)), 2)
-        validation_index = min(
-            max(int(np.searchsorted(unique_times, validation_start)), 1), test_index - 1
-        )
-        validation_start, test_start = (
-            int(unique_times[validation_index]),
-            int(unique_times[test_index]),
-        )
-    step = DAY if end - start > 30 * DAY else SECOND
-    if gap:
-        rows_before_gap = int(np.searchsorted(times, test_start // step * step - gap))
-        validation_start = int(
-            times[
-                max(
-                    0,
-                    rows_before_gap - 1 - int((_TEST_QUANTILE - _VALIDATION_QUANTILE) * last_index),
-                )
-            ]
-        )
-    return SplitBoundaries(
-        *(
-            timestamp // step * step
-            for timestamp in (start, validation_start, test_start, end + step)
-        )
+    test_index = max(int(distinct.searchsorted(times[int(_TEST_QUANTILE * last_index)])), 2)
+    index = int(distinct.searchsorted(times[int(_VALIDATION_QUANTILE * last_index)]))
+    start, validation_start, test_start, last = (
+        int(distinct[each]) for each in (0, min(max(index, 1), test_index - 1), test_index, -1)
     )
+    # Periods begin between two times, so that they keep their rows when a shorter month follows.
+    margin = max(1, int(np.diff(distinct).min()) // 2)
+    limit = min(
+        (last - start) // 30, (test_start - validation_start) // 2, (validation_start - start) // 2
+    )
+    unit = next((int(u) for u in (DAY, HOUR, MINUTE, SECOND) if u <= limit), int(MILLISECOND))
+
+    def length(first: int, end: int) -> int:
+        return -((first - margin - end) // unit) * unit
+
+    test = length(test_start, last)
+    validation_end = last - test - gap
+    if gap:
+        count = int((_TEST_QUANTILE - _VALIDATION_QUANTILE) * last_index)
+        index = int(times.searchsorted(validation_end, "right")) - 1 - count
+        validation_start = int(times[max(0, index)])
+    validate = length(validation_start, validation_end)
+    start += warm_up if 2 * warm_up < validation_start - start else 0
+    return SplitLengths(length(start, validation_end - validate - gap), validate, test)
 
 
 def has_room_for_gap(time_column: DraftColumn, outcome: Outcome, gap: int) -> bool:
     """Checks whether enough training rows remain with this gap between the periods."""
-    training_end = find_split_boundaries(time_column, outcome, gap).validate - gap
-    return bool(
-        (labeled_times(time_column, outcome) < training_end).mean() >= _MIN_TRAINING_FRACTION
-    )
 
+    def training_fraction(times: Ints) -> float:
+        if len(np.unique(times)) < 3:
+            return 0.0
+        lengths = find_split_lengths(times, gap)
+        return float((times <= times[-1] - lengths.test - lengths.validate - 2 * gap).mean())
 
-def without_immature_labels(time_column: DraftColumn, outcome: Outcome, gap: int) -> Outcome | None:
-    """Clears the labels that ``label_delay`` omits: those within ``gap`` µs of the last row.
-
-    Returns None if that would leave too few rows for a split with gaps.
-    """
-    if not gap:
-        return outcome
-    timeline = Timeline()
-    timeline.add(time_column.times[plausible_time_mask(time_column.times)])
-    is_mature = pc.less_equal(time_column.values.cast("int64"), timeline.end() - int(gap))
-    labels = replace(outcome.column, values=pc.if_else(is_mature, outcome.column.values, None))
-    outcome = replace(outcome, column=labels)
     return (
-        outcome if labels.non_null_count and has_room_for_gap(time_column, outcome, gap) else None
+        training_fraction(labeled_times(time_column, outcome)) >= _MIN_TRAINING_FRACTION
+        and training_fraction(labeled_times(time_column, outcome, gap))
+        >= _MIN_TRAINING_FRACTION / 2
     )
 
 
-def labeled_times(time_column: DraftColumn, outcome: Outcome) -> Ints:
-    """Returns the sorted timestamps (µs) of the labeled rows."""
-    labeled_values = time_column.values.filter(outcome.column.values.is_valid()).drop_null()
-    times = np.asarray(labeled_values.cast("int64"))
-    return np.sort(times[plausible_time_mask(times)])
+def labeled_times(time_column: DraftColumn, outcome: Outcome, delay: int = 0) -> Ints:
+    """Returns the sorted timestamps (µs) of the labeled rows.
+
+    Omits the rows that ``label_delay`` omits: those within ``delay`` µs of the table's last row.
+    """
+    times = _loaded_times(time_column.values.filter(outcome.column.values.is_valid()))
+    if not delay:
+        return times
+    timeline = Timeline()
+    timeline.add(_loaded_times(time_column.values))
+    return np.extract(times <= timeline.end() - int(delay), times)
+
+
+def _loaded_times(values: pa.Array) -> Ints:
+    """Sorts times, without placeholders and the future ones that ``ingest`` rejects."""
+    times = drop_placeholder_times(np.sort(values.drop_null().cast("int64")))
+    is_loaded = times <= SystemClock().now() + FUTURE_TOLERANCE
+    return np.extract(is_loaded, times) if is_loaded.any() else times

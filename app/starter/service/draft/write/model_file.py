@@ -6,25 +6,21 @@ import json
 import re
 import textwrap
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, replace
-from datetime import UTC, datetime, timedelta
+from dataclasses import asdict
 
-from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.draft import Draft
 from tondo.app.starter.service.draft.events.stage import EventDraft
-from tondo.app.starter.service.draft.profile.periods import duration_parts
 from tondo.app.starter.service.draft.source_text import MAX_LINE_WIDTH, render_duration, to_literal
 from tondo.app.starter.service.draft.split.periods import (
-    find_split_boundaries,
-    without_immature_labels,
+    SplitLengths,
+    find_split_lengths,
+    labeled_times,
 )
 from tondo.app.starter.service.draft.split.random_keys import find_balanced_seed
 from tondo.app.starter.service.draft.tables import Table
-from tondo.app.starter.service.draft.target.outcomes import Outcome
 from tondo.app.starter.service.draft.write.learner import training_arguments
 from tondo.app.starter.service.draft.write.report import ASSUMPTIONS_HEADING
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _SMALL_TABLE_ROWS = 5_000
 
 _EVENT_PARAMETERS = {
@@ -39,7 +35,6 @@ _COUNT_PARAMETERS = {**_EVENT_PARAMETERS, "objective": "count:poisson"}
 """Busy entities vary more than quiet ones, and would dominate a squared error."""
 
 _IMPORTS = {
-    "datetime": ("datetime", "timedelta"),
     "tondo.features": ("col", "days", "hours", "milliseconds", "minutes", "seconds"),
     "tondo.training": (
         "CanvasModel",
@@ -48,7 +43,6 @@ _IMPORTS = {
         "RandomSplit",
         "RollingSplit",
         "Spine",
-        "TimeSplit",
     ),
 }
 
@@ -64,20 +58,16 @@ def render_column_model(draft: Draft, project: str, view_names: Sequence[str]) -
         f"label={label}",
     ]
     spine += ["horizon=HORIZON"] if features.horizon else []
-    constants, split_source = "", _render_random_split(table, split.by) if split.by else ""
-    if not split.by:
-        mature = without_immature_labels(table.columns[draft.time], outcome, split.gap)
+    if split.by:
+        split_source = _render_random_split(table, split.by)
+    else:
         if split.gap or features.reads_labels:
-            spine.append(f"label_delay={'GAP' if split.gap else 0}")
-        spine += [] if mature else ["complete_until=END + GAP"]
-        constants, gap = (
-            _render_split_constants(draft, mature or outcome),
-            " - GAP" if split.gap else "",
-        )
-        split_source = (
-            f"TimeSplit(train=(START, VALIDATE{gap}), validate=(VALIDATE, TEST{gap}), test=(TEST, "
-            "END))"
-        )
+            spine.append(f"label_delay={split.gap and render_duration(split.gap, '')}")
+        # A forecast's first rows have no last value to start from.
+        horizon = features.horizon if features.offset else None
+        warm_up = horizon.definition.min_lead + horizon.step if horizon else 0
+        times = labeled_times(table.columns[draft.time], outcome, split.gap)
+        split_source = _render_rolling_split(find_split_lengths(times, split.gap, warm_up))
     keys = ", ".join(map(_render_key, features.label_keys))
     arguments = {
         "spine": f"Spine({', '.join(spine)})",
@@ -88,7 +78,7 @@ def render_column_model(draft: Draft, project: str, view_names: Sequence[str]) -
     }
     definitions = "from definitions import HORIZON" if features.horizon else ""
     rules = keys and f"entities=[{keys}]"
-    return _render_model(draft, project, arguments, constants, rules, definitions)
+    return _render_model(draft, project, arguments, rules, definitions)
 
 
 def render_event_model(events: EventDraft, project: str, source: str) -> str:
@@ -104,11 +94,12 @@ def render_event_model(events: EventDraft, project: str, source: str) -> str:
     if options.step:
         rows = f"every={period(options.step)}, active_within={period(options.active_within)}"
     rows += ", where=is_counted" if label.filters_rows else ""
-    train, held_out = render_duration(sample.train, ""), render_duration(sample.held_out, "")
     parameters = _COUNT_PARAMETERS if options.kind == "count" else _EVENT_PARAMETERS
     arguments = {
         "spine": f"Spine({source}, {rows}, label={label.name})",
-        "split": f"RollingSplit(train={train}, validate={held_out}, test={held_out})",
+        "split": _render_rolling_split(
+            SplitLengths(sample.train, sample.held_out, sample.held_out)
+        ),
         "answer": '"value"' if options.answer == "value" else "",
         "parameters": json.dumps(parameters),
         "rounds": "1000",
@@ -125,7 +116,6 @@ def _render_model(
     draft: Draft,
     project: str,
     arguments: Mapping[str, str],
-    constants: str = "",
     rules: str = "",
     definitions: str = "",
 ) -> str:
@@ -152,7 +142,7 @@ def _render_model(
         f"CanvasModel(\n{''.join(_format_argument(n, text) for n, text in body.items() if text)})"
     )
     # Users' text, such as a column named days, is in quotes.
-    calls = set(re.findall(r"(\w+)[(.]", re.sub(r'"(?:[^"\\]|\\.)*"', "", constants + model)))
+    calls = set(re.findall(r"(\w+)[(.]", re.sub(r'"(?:[^"\\]|\\.)*"', "", model)))
     imports = [
         f"from {module} import {', '.join(used)}"
         if (used := [n for n in names if n in calls])
@@ -162,10 +152,8 @@ def _render_model(
     docstring = textwrap.fill(to_literal(draft.description)[1:-1], MAX_LINE_WIDTH)
     parts = [
         f'"""{docstring}"""',
-        imports[0],
         definitions,
-        "\n".join(filter(None, imports[1:])),
-        constants,
+        "\n".join(filter(None, imports)),
         "\n".join([*comment, model]),
     ]
     return "\n\n".join(filter(None, parts)) + "\n"
@@ -173,6 +161,11 @@ def _render_model(
 
 def _render_key(names: Sequence[str]) -> str:
     return f"({', '.join(map(to_literal, names))})" if names[1:] else to_literal(names[0])
+
+
+def _render_rolling_split(lengths: SplitLengths) -> str:
+    periods = (f"{name}={render_duration(each, '')}" for name, each in asdict(lengths).items())
+    return f"RollingSplit({', '.join(periods)})"
 
 
 def _render_random_split(table: Table, by: Sequence[str]) -> str:
@@ -189,33 +182,3 @@ def _format_argument(name: str, value: str) -> str:
     opening, bracket, items = value[:-1].partition("(" if value.endswith(")") else "{")
     lines = "".join(f"        {item},\n" for item in re.split(r', (?=\w+=|"\w+":)', items))
     return f"    {name}={opening}{bracket}\n{lines}    {value[-1]},\n"
-
-
-def _render_split_constants(draft: Draft, outcome: Outcome) -> str:
-    """Generates the code that defines the split's boundary and gap constants."""
-    periods = find_split_boundaries(draft.main.columns[draft.time], outcome, draft.split.gap)
-    if draft.features.offset and (horizon := draft.features.horizon):
-        # Earlier rows have no last value to start from.
-        age = horizon.definition.min_lead + horizon.step
-        is_short = 2 * age < periods.validate - periods.start
-        periods = replace(periods, start=periods.start + age * is_short)
-    try:
-        bounds = {
-            n: _EPOCH + timedelta(microseconds=timestamp)
-            for n, timestamp in asdict(periods).items()
-        }
-    except OverflowError:
-        raise BadInput(
-            f"cannot split table {draft.main.name} by time: column {draft.time} has "
-            "placeholders such as 0001-01-01 or 9999-12-31",
-            "Clear those cells, or choose another column with --time.",
-        ) from None
-    lines = ["# Rows from END on are not used. To retrain on new rows, change to a RollingSplit."]
-    lines += [
-        f'{name.upper()} = datetime.fromisoformat("{timestamp.isoformat()}")'
-        for name, timestamp in bounds.items()
-    ]
-    if draft.split.gap:
-        count, unit = duration_parts(draft.split.gap)
-        lines.append(f"GAP = timedelta({unit}={count})  # how long it takes to know a label")
-    return "\n".join(lines)
