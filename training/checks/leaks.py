@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import numpy as np
+from numpy.typing import NDArray
 
 if TYPE_CHECKING:  # tondo init uses this module, and needs no model package
     from tondo.training.package.arrays import Floats, Matrix
@@ -44,8 +45,8 @@ def describe_leak(
     return ""
 
 
-def explained_variance(values: Matrix | Floats, outcome: Floats) -> float:
-    """Returns the fraction of the outcome's variance that the binned values explain."""
+def quantile_bins(values: Matrix | Floats) -> NDArray[np.int64]:
+    """Returns each value's bin. Bins have about equal sizes, and NaN has its own."""
     bin_count = max(2, min(_MAX_BINS, len(values) // _MIN_ROWS_PER_BIN))
     valid_values = values[~np.isnan(values)]
     edges = (
@@ -55,7 +56,12 @@ def explained_variance(values: Matrix | Floats, outcome: Floats) -> float:
     )
     tied_edges = edges[1:][edges[1:] == edges[:-1]]  # a frequent value gets its own bin
     edges = np.unique([*edges, *np.nextafter(tied_edges, -np.inf)])
-    bucket = np.where(np.isnan(values), len(edges) + 1, np.searchsorted(edges, values, side="left"))
+    return np.where(np.isnan(values), len(edges) + 1, np.searchsorted(edges, values, side="left"))
+
+
+def explained_variance(values: Matrix | Floats, outcome: Floats) -> float:
+    """Returns the fraction of the outcome's variance that the binned values explain."""
+    bucket = quantile_bins(values)
     count = np.bincount(bucket)
     total_squares = ((outcome - outcome.mean(axis=0)) ** 2).sum()
     if not total_squares:

@@ -21,12 +21,12 @@ from tondo.app.starter.service.draft.profile.measures import (
     matching_rows,
     take_rows,
 )
-from tondo.app.starter.service.draft.screen.lifetime_totals import LifetimeTotalDetector
+from tondo.app.starter.service.draft.screen.giveaway import gives_away, prediction_errors
+from tondo.app.starter.service.draft.screen.lifetime_totals import LifetimeTotals
 from tondo.app.starter.service.draft.screen.screening import Screening
 from tondo.app.starter.service.draft.steps.running import JoinKeys
 from tondo.app.starter.service.draft.tables import DraftColumn, Ints, Table
 from tondo.app.starter.service.draft.target.main_table import MainTable
-from tondo.training.checks.leaks import explained_variance
 
 _MAX_NUMBERS, _MAX_CATEGORIES = 6, 4
 
@@ -54,14 +54,12 @@ class EventColumns:
 
 
 _MIN_ENTITIES = 30
-_MIN_EXCESS = 0.3
-"""How much better an attribute must explain the time of the last event than that of the first."""
 
 
 def select_event_columns(
     label: EventLabel, rows: MainTable, latest_events: Ints, paths: JoinPaths, screening: Screening
-) -> tuple[EventColumns, LifetimeTotalDetector]:
-    """Returns the columns without likely leaks, and the detector of lifetime totals it used.
+) -> tuple[EventColumns, LifetimeTotals]:
+    """Returns the columns without likely leaks, and the lifetime totals that it tested.
 
     ``latest_events`` has the index of the latest event for each of the training ``rows``.
     """
@@ -76,9 +74,7 @@ def select_event_columns(
     ]
     # An attribute equals its own mean, so it must not be compared with itself.
     events = replace(table, columns={n: c for n, c in table.columns.items() if n not in attributes})
-    totals = LifetimeTotalDetector(
-        rows, replace(paths, tables={**paths.tables, table.name: events})
-    )
+    totals = LifetimeTotals(rows, replace(paths, tables={**paths.tables, table.name: events}))
     screen_final_states(
         label, JoinKeys(label.key, label.key), table, table.select(attributes), screening
     )
@@ -138,12 +134,12 @@ def screen_final_states(
         return
     keys = [take_rows(key, last_rows) for key in events.select(join.columns)]
     matches = matching_rows(keys, table.select(join.other_columns))
+    ranks = [
+        np.sort(each).searchsorted(each) * 1.0 for each in (times[first_rows], times[last_rows])
+    ]
     for column in columns:
         values = take_rows(column, matches).floats
-        first, last = (
-            explained_variance(values, times[each, None] - start)
-            for each in (first_rows, last_rows)
-        )
-        if last - first > _MIN_EXCESS:
+        first, last = (prediction_errors(values, each) / (each.var() or 1) for each in ranks)
+        if gives_away(last, first):
             reason = f"it reveals when the last event in {events.name} happens"
             screening.is_leak(column, reason)

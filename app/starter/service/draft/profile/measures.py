@@ -126,3 +126,11 @@ def category_values(column: DraftColumn) -> list[str]:
     ):
         return []
     return sorted(column.values.unique().drop_null().to_pylist())
+
+
+def as_numbers(column: DraftColumn) -> list[Floats]:
+    """Returns a column's values, or an indicator for each of a few strings."""
+    if column.dtype != "str":
+        return [column.floats]
+    codes = range(len(category_values(column)))
+    return [np.where(column.codes < 0, np.nan, column.codes == code) for code in codes]

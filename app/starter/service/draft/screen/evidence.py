@@ -7,10 +7,11 @@ from functools import cached_property
 
 import numpy as np
 
-from tondo.app.starter.service.draft.profile.measures import group_agreement, is_numeric, take_rows
+from tondo.app.starter.service.draft.profile.measures import is_numeric, take_rows
+from tondo.app.starter.service.draft.screen.giveaway import gain, prediction_errors
 from tondo.app.starter.service.draft.tables import DraftColumn, Floats, Ints, Mask
 from tondo.app.starter.service.draft.target.outcomes import Outcome
-from tondo.training.checks.leaks import LEAK_THRESHOLD, explained_variance
+from tondo.training.checks.leaks import LEAK_THRESHOLD, quantile_bins
 
 _SAMPLE_SIZE = 20_000
 _RANK_DISCOUNT = 0.03
@@ -41,26 +42,30 @@ class LeakageSample:
         """The outcomes of the sampled rows, with a column for each class."""
         return replace(self.outcome, column=take_rows(self.outcome.column, self.rows)).numbers()
 
-    def variance_explained_by(self, values: Floats) -> float:
-        """Returns the fraction of the outcome's variance that ``values`` explain."""
-        return explained_variance(values, self.outcomes)
+    def score(self, values: Floats, *, is_text: bool = False) -> float:
+        """Returns the gain of predicting the outcome from ``values`` rather than by its mean.
+
+        Bins get no slope: with one, a few large rows would make an honest size look perfect.
+        """
+        bins = np.nan_to_num(values + 1).astype(np.int64) if is_text else quantile_bins(values)
+        if is_text and 3 * len(np.unique(bins)) > len(bins):
+            bins = np.sign(bins)
+        elif self.outcome.answer == "probability":  # a threshold rarely falls between two bins
+            bins = 2 * bins + (values > _best_threshold(values, self.outcomes[:, 0]))
+        flat = np.zeros(len(bins))
+        return max(
+            gain(prediction_errors(flat, target, bins), reference) - discount
+            for target, reference, discount in self._targets
+        )
 
     @cached_property
-    def _ranks(self) -> Floats:
-        return np.searchsorted(np.sort(self.outcomes[:, 0]), self.outcomes).astype(np.float64)
-
-    def score(self, column: DraftColumn) -> float:
-        """Returns the fraction of the outcome's variance that a column of any type explains."""
-        if column.dtype == "str":
-            is_repeated = 3 * column.distinct_count <= len(self.rows)
-            codes = column.codes + 1 if is_repeated else np.sign(column.codes + 1)
-            return group_agreement(codes, self.outcomes)
-        score = self.variance_explained_by(column.floats)
-        if self.outcome.answer == "probability":  # a threshold rarely falls between two bins
-            return max(score, _best_threshold_score(column.floats, self.outcomes[:, 0]))
+    def _targets(self) -> list[tuple[Floats, Floats, float]]:
+        """The outcomes, the errors of their mean, and what to subtract from a gain."""
+        targets = [(self.outcomes, 0.0)]
         if self.outcome.answer == "value":  # bins cannot follow a long tail
-            return max(score, explained_variance(column.floats, self._ranks) - _RANK_DISCOUNT)
-        return score
+            ranks = np.searchsorted(np.sort(self.outcomes[:, 0]), self.outcomes).astype(np.float64)
+            targets.append((ranks, _RANK_DISCOUNT))
+        return [(each, np.full(len(each), each.var(axis=0).sum()), less) for each, less in targets]
 
     def leak_reason(self, column: DraftColumn, score: float, limit: float = LEAK_THRESHOLD) -> str:
         """Returns the reason why a column with this ``score`` may leak the outcome, or ""."""
@@ -88,12 +93,13 @@ class LeakageSample:
         return False
 
 
-def _best_threshold_score(values: Floats, labels: Floats) -> float:
-    """Returns the variance of ``labels`` that the best single threshold on ``values`` explains."""
+def _best_threshold(values: Floats, labels: Floats) -> float:
+    """Returns the value above which the labels differ most from the others."""
     order = np.argsort(values)
     cuts = np.flatnonzero(np.diff(values[order]) > 0) + 1
     sums = np.cumsum(labels[order] - labels.mean())[cuts - 1]
-    return float((sums**2 / (cuts * (len(labels) - cuts))).max(initial=0) / (labels.var() or 1))
+    scores = sums**2 / (cuts * (len(labels) - cuts))
+    return float(values[order[cuts[scores.argmax()] - 1]]) if len(cuts) else np.inf
 
 
 def has_same_nulls(column: DraftColumn, outcome: DraftColumn) -> bool:

@@ -1,4 +1,4 @@
-"""Finds columns that together determine the outcome, as price and quantity determine a total."""
+"""Searches for columns that give the outcome away together, as price and quantity do a total."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import numpy as np
 
 from tondo.app.starter.service.draft.profile.measures import correlation, is_numeric
 from tondo.app.starter.service.draft.screen.evidence import LeakageSample
+from tondo.app.starter.service.draft.screen.giveaway import gives_away
 from tondo.app.starter.service.draft.tables import DraftColumn, Floats
 
 Columns = Mapping[str, Floats]
@@ -19,10 +20,8 @@ _ROWS_PER_TERM = 4
 _SHORTLIST_SIZE = 10
 _MIN_FIT_FRACTION = 0.9
 """The fraction of rows that a formula must fit; the others may be typos or special cases."""
-_ROUNDING_TOLERANCE = 0.015
-"""The error attributable to rounding, as a fraction of the outcome's spread."""
-_MAX_VIOLATION_FRACTION = 0.01
-"""The maximum fraction of a class's rows that may violate a rule."""
+_FORMULA_GAIN, _RULE_GAIN = 1 - 0.018**2, 0.99
+"""A formula may be off by rounding, and a rule in 1% of the rarer class's rows."""
 _MAX_CLASSES, _SAMPLE_SIZE = 6, 3_000
 
 
@@ -174,7 +173,7 @@ def _is_linear_fit(design: Floats, target: Floats) -> bool:
         np.median(np.abs(target - np.median(target)))
         or np.abs(target[rows] - np.median(target)).mean()
     )
-    return bool(errors[rows].mean() < _ROUNDING_TOLERANCE * spread)
+    return gives_away(errors[rows] ** 2, np.full(rows.sum(), spread**2), _FORMULA_GAIN)
 
 
 def _is_threshold_rule(design: Floats, target: Floats) -> bool:
@@ -183,8 +182,8 @@ def _is_threshold_rule(design: Floats, target: Floats) -> bool:
     A rule leaves rows close to both sides of the decision boundary. Naturally separable classes,
     such as species, have a wide margin and are not reported.
     """
-    minority_count = min(target.sum(), len(target) - target.sum())
-    if minority_count < 10 * design.shape[1]:  # few rows can be separated by chance
+    majority_errors = np.abs(target - target.mean().round())
+    if majority_errors.sum() < 10 * design.shape[1]:  # few rows can be separated by chance
         return False
     weights = np.zeros(design.shape[1])
     for _ in range(20):
@@ -193,10 +192,10 @@ def _is_threshold_rule(design: Floats, target: Floats) -> bool:
         step = _inverse(hessian) @ (design.T @ (target - probability))
         weights += step
         score = design @ weights
-        error_count = ((score > 0) != (target > 0)).sum()
-        if not error_count or np.abs(step).max() < 1e-3:
+        errors = np.abs(target - (score > 0))
+        if not errors.any() or np.abs(step).max() < 1e-3:
             break
-    if error_count > _MAX_VIOLATION_FRACTION * minority_count:
+    if not gives_away(errors, majority_errors, _RULE_GAIN):
         return False
     # In a gap between two clusters, fewer rows are near the threshold than a little farther out.
     distance = np.abs(score) / score.std()

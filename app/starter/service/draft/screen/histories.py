@@ -15,7 +15,7 @@ from tondo.app.starter.service.draft.profile.event_times import (
     latest_flag_columns,
 )
 from tondo.app.starter.service.draft.profile.ids import value_columns
-from tondo.app.starter.service.draft.profile.measures import category_values, correlation, take_rows
+from tondo.app.starter.service.draft.profile.measures import as_numbers, correlation, take_rows
 from tondo.app.starter.service.draft.screen.results import History
 from tondo.app.starter.service.draft.screen.sampled_join import SampledJoin
 from tondo.app.starter.service.draft.steps.running import JoinKeys
@@ -41,15 +41,15 @@ def screen_events(join: SampledJoin, time: str, joins: Sequence[JoinKeys]) -> Hi
         join.leak_threshold(is_earlier=bool(join.main.time)),
         evidence.outcome.column.name,
     )
-    if (score := evidence.variance_explained_by(events.count())) > limit:
+    if (score := evidence.score(events.count())) > limit:
         screening.reject_table(table.name, f"its row count per key explains {score:.0%} of {label}")
     flags, scores = latest_flag_columns(table, join.keys.other_columns, time), {}
     for column in value_columns(table):
         is_date_part = is_calendar_part(column.name) or column.name in table.time_parts
-        if (is_date_part and not column.is_kept) or not (arrays := _as_numbers(column)):
+        if (is_date_part and not column.is_kept) or not (arrays := as_numbers(column)):
             continue
         features = [*map(events.mean, arrays), take_rows(column, events.latest()).floats]
-        score = max(map(evidence.variance_explained_by, features))
+        score = max(map(evidence.score, features))
         reason = f"it alone explains {score:.0%} of {label}" if score > limit else ""
         if column.name in flags:
             reason = "it marks the newest row, which reveals that no later row exists"
@@ -62,15 +62,6 @@ def screen_events(join: SampledJoin, time: str, joins: Sequence[JoinKeys]) -> Hi
             column, f"only the {_MAX_COLUMNS} most informative columns are aggregated"
         )
     return History(join.keys, table, time, values)
-
-
-def _as_numbers(column: DraftColumn) -> list[Floats]:
-    """Returns a column's values, or an indicator for each of a few strings."""
-    if column.dtype != "str":
-        return [column.floats]
-    return [
-        (column.codes == code).astype(np.float64) for code in range(len(category_values(column)))
-    ]
 
 
 def screen_open_rows(join: SampledJoin, time: str) -> None:
@@ -91,7 +82,7 @@ def screen_open_rows(join: SampledJoin, time: str) -> None:
             indicator_columns(table, np.isnan(end.floats)),
         )
         for column in value_columns(table) if open_rows.counts.any() else ():
-            arrays = [np.isnan(column.floats).astype(np.float64), *_as_numbers(column)]
+            arrays = [np.isnan(column.floats).astype(np.float64), *as_numbers(column)]
             if column.name in flags:
                 join.screening.is_leak(
                     column, f"it reveals whether {end.name} is set, which can happen later"

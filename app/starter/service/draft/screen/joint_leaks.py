@@ -64,7 +64,7 @@ def _choose_suspects(columns: Sequence[DraftColumn], evidence: LeakageSample) ->
 
     The data cannot show which of them are written after the outcome.
     """
-    scores = [evidence.variance_explained_by(column.floats) for column in columns]
+    scores = [evidence.score(column.floats) for column in columns]
     chance_level = 2 * min(32, len(evidence.rows) / 20) / len(evidence.rows) + 0.01
     return [
         c

@@ -20,7 +20,7 @@ from tondo.app.starter.service.draft.screen.histories import (
     screen_events,
     screen_open_rows,
 )
-from tondo.app.starter.service.draft.screen.lifetime_totals import LifetimeTotalDetector
+from tondo.app.starter.service.draft.screen.lifetime_totals import LifetimeTotals
 from tondo.app.starter.service.draft.screen.lookups import (
     is_primary_key,
     screen_single_rows,
@@ -42,7 +42,7 @@ def screen_linked_tables(
     main: MainTable,
     paths: JoinPaths,
     times: TimeChoice,
-    totals: LifetimeTotalDetector,
+    totals: LifetimeTotals,
     screening: Screening,
 ) -> tuple[list[Lookup], list[History], dict[str, str]]:
     """Returns what can be read from the linked tables, and why some cannot be used at all.
@@ -94,7 +94,7 @@ def _without_marked_rows(join: SampledJoin) -> Table:
 
 
 def _screen_join(
-    join: SampledJoin, paths: JoinPaths, times: TimeChoice, totals: LifetimeTotalDetector
+    join: SampledJoin, paths: JoinPaths, times: TimeChoice, totals: LifetimeTotals
 ) -> Lookup | History:
     table, keys, main = join.table, join.keys.other_columns, join.main
     time, joins = linked_event_time(table), paths.joins[table.name]

@@ -22,7 +22,6 @@ from tondo.app.starter.service.draft.profile.event_times import (
 from tondo.app.starter.service.draft.profile.ids import is_category, is_identifier, value_columns
 from tondo.app.starter.service.draft.profile.key_names import is_primary_key_name
 from tondo.app.starter.service.draft.profile.measures import (
-    correlation,
     count_groups,
     is_numeric,
     is_unique,
@@ -31,7 +30,8 @@ from tondo.app.starter.service.draft.profile.measures import (
     take_rows,
 )
 from tondo.app.starter.service.draft.profile.periods import MEAN_MONTH
-from tondo.app.starter.service.draft.screen.lifetime_totals import LifetimeTotalDetector
+from tondo.app.starter.service.draft.screen.giveaway import gives_away, prediction_errors
+from tondo.app.starter.service.draft.screen.lifetime_totals import LifetimeTotals
 from tondo.app.starter.service.draft.screen.results import Lookup
 from tondo.app.starter.service.draft.screen.sampled_join import (
     NEAR_PERFECT_FIT,
@@ -50,7 +50,7 @@ _MAX_FACTORS = 12
 
 
 def screen_single_rows(
-    join: SampledJoin, time: str, totals: LifetimeTotalDetector, joins: Sequence[JoinKeys]
+    join: SampledJoin, time: str, totals: LifetimeTotals, joins: Sequence[JoinKeys]
 ) -> Lookup:
     """Screens a table with one row per key: entity attributes, or an event like a delivery."""
     table, rows, screening = join.table, join.rows, join.screening
@@ -126,9 +126,7 @@ def _late_reasons(join: SampledJoin, late_times: Sequence[DraftColumn]) -> dict[
     return reasons
 
 
-def screen_versions(
-    join: SampledJoin, period: ValidityPeriod, totals: LifetimeTotalDetector
-) -> Lookup:
+def screen_versions(join: SampledJoin, period: ValidityPeriod, totals: LifetimeTotals) -> Lookup:
     """Screens a table with successive versions of each entity."""
     table = join.table
     rows = join.prior_events(table.columns[period.start]).latest()
@@ -147,9 +145,7 @@ def screen_versions(
     return replace(lookup, end=period.end) if has_expired_rows else lookup
 
 
-def screen_summary(
-    join: SampledJoin, time: str, totals: LifetimeTotalDetector, name: str
-) -> Lookup:
+def screen_summary(join: SampledJoin, time: str, totals: LifetimeTotals, name: str) -> Lookup:
     """Screens the totals of each key's rows. With ``time``, later rows do not count."""
     table, main, keys = join.table, join.main, join.keys
     if not table.is_complete:
@@ -177,17 +173,15 @@ def _screen_label_factors(join: SampledJoin) -> None:
     """Excludes two columns whose summed product is the label, such as price and quantity."""
     evidence = join.screening.evidence
     main_codes, codes = shared_codes(join.sampled_keys, join.table.select(join.keys.other_columns))
+    label = evidence.outcomes[:, 0]
+    spread = (label - label.mean()) ** 2
     factors = [*filter(is_numeric, value_columns(join.table))][:_MAX_FACTORS]
     for a, b in itertools.combinations(factors if evidence.outcome.answer == "value" else (), 2):
         sums = np.bincount(
             codes + 1, np.nan_to_num(a.floats * b.floats), count_groups(main_codes) + 1
         )
-        if (
-            correlation(
-                np.where(main_codes < 0, np.nan, sums[main_codes + 1]), evidence.outcomes[:, 0]
-            )
-            > NEAR_PERFECT_FIT
-        ):
+        errors = prediction_errors(sums[main_codes + 1], label, np.sign(main_codes + 1))
+        if gives_away(np.where(main_codes < 0, np.nan, errors), spread, NEAR_PERFECT_FIT):
             reason = f"the sum of {a.name} times {b.name} determines {evidence.outcome.column.name}"
             for factor in (a, b):
                 join.screening.is_leak(factor, reason)
@@ -198,7 +192,7 @@ def _lookup(
     time: str,
     rows: Ints,
     reasons: Mapping[str, str],
-    totals: LifetimeTotalDetector,
+    totals: LifetimeTotals,
     *,
     is_summary: bool = False,
 ) -> Lookup:

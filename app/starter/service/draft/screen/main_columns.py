@@ -21,7 +21,7 @@ from tondo.app.starter.service.draft.profile.measures import (
     take_rows,
 )
 from tondo.app.starter.service.draft.screen.evidence import has_same_nulls
-from tondo.app.starter.service.draft.screen.lifetime_totals import LifetimeTotalDetector
+from tondo.app.starter.service.draft.screen.lifetime_totals import LifetimeTotals
 from tondo.app.starter.service.draft.screen.running_values import RunningValues
 from tondo.app.starter.service.draft.screen.screening import Screening
 from tondo.app.starter.service.draft.tables import DraftColumn, Table
@@ -51,7 +51,7 @@ def without_leaks(
     main: MainTable,
     columns: Sequence[DraftColumn],
     link_keys: Sequence[tuple[str, ...]],
-    totals: LifetimeTotalDetector,
+    totals: LifetimeTotals,
     screening: Screening,
 ) -> list[DraftColumn]:
     """Returns the columns that do not leak the label on their own."""

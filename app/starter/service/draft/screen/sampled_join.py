@@ -105,7 +105,7 @@ class SampledJoin:
             self.table.columns[self.keys.other_columns[0]].origin[0],
         )
         label = self.main.outcome.column.name
-        if (score := evidence.variance_explained_by(has_match.astype(np.float64))) > LEAK_THRESHOLD:
+        if (score := evidence.score(has_match.astype(np.float64))) > LEAK_THRESHOLD:
             self.screening.reject_table(name, f"having a row in it explains {score:.0%} of {label}")
         elif evidence.implies_outcome(has_match):
             self.screening.reject_table(name, f"it only has rows for one value of {label}")

@@ -58,7 +58,7 @@ class Screening:
 
     def reveals_label(self, sample: DraftColumn, limit: float = LEAK_THRESHOLD) -> bool:
         """Excludes a column whose values in the sampled rows predict the label almost perfectly."""
-        score = self.evidence.score(sample)
+        score = self.evidence.score(sample.floats, is_text=sample.dtype == "str")
         self.scores[self.name(sample)] = max(score, self.scores.get(self.name(sample), 0))
         return self.is_leak(sample, self.evidence.leak_reason(sample, score, limit))
 

@@ -12,7 +12,7 @@ from tondo.app.starter.service.draft.options.column_names import option_name
 from tondo.app.starter.service.draft.prepare.event_time import TimeChoice
 from tondo.app.starter.service.draft.screen.evidence import LeakageSample
 from tondo.app.starter.service.draft.screen.joint_leaks import screen_joint_leaks
-from tondo.app.starter.service.draft.screen.lifetime_totals import LifetimeTotalDetector
+from tondo.app.starter.service.draft.screen.lifetime_totals import LifetimeTotals
 from tondo.app.starter.service.draft.screen.linked_tables import screen_linked_tables
 from tondo.app.starter.service.draft.screen.main_columns import informative_columns, without_leaks
 from tondo.app.starter.service.draft.screen.results import History, Lookup, Screened
@@ -30,7 +30,7 @@ def screen_tables(
 ) -> Screened:
     """Returns what is known when the label column is predicted."""
     screening = Screening(LeakageSample(main.outcome), options)
-    totals = LifetimeTotalDetector(main, paths)
+    totals = LifetimeTotals(main, paths)
     columns = informative_columns(main, screening)
     if not main.series:  # a forecast reads only earlier rows
         link_keys = [join.columns for joins in paths.joins.values() for join in joins]
