@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.errors import BadInput
+from tondo.app.starter.service.rollback import undone_on_error
 from tondo.app.starter.service.templates import create_project, project_name
 from tondo.app.times import parse_duration
 
@@ -34,7 +35,8 @@ def init_project(
     if not data:
         if options:
             raise BadInput("no training data specified", "Pass your files with --data.")
-        create_project(folder, template, now)
+        with undone_on_error(folder):
+            create_project(folder, template, now)
         return None
     from tondo.app.starter.service.draft.project import draft_project
     from tondo.features.reading.format import Format

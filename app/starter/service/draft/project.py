@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -26,8 +26,10 @@ from tondo.app.starter.service.draft.read.unread_input import (
 from tondo.app.starter.service.draft.resolve.stage import resolve_options
 from tondo.app.starter.service.draft.write.report import DraftReport, build_report
 from tondo.app.starter.service.draft.write.stage import column_files, event_files, write_project
+from tondo.app.starter.service.rollback import undone_on_error
 from tondo.features.durations import duration
-from tondo.features.findings.finding import run_checks
+from tondo.features.findings.finding import Finding, run_checks
+from tondo.features.findings.reporting import FindingError
 
 
 def draft_project(
@@ -68,6 +70,18 @@ def draft_project(
         *unread_file_findings(paths, [file for table in tables for file in table.files]),
         *unused_option_findings(arguments.format, tables),
     ]
+    _stop_on_proofs(findings)
     report = build_report(draft, options, findings, rows, commands)
-    write_project(folder, name, draft, code, report, tables, prepared.distinct)
+    with undone_on_error(folder):
+        write_project(folder, name, draft, code, report, tables, prepared.distinct)
     return report
+
+
+def _stop_on_proofs(findings: Iterable[Finding]) -> None:
+    """Refuses data that the project could not load. There is no project yet to acknowledge it."""
+    if proofs := [each for each in dict.fromkeys(findings) if each.severity == "error"]:
+        more = f" (and {len(proofs) - 1:,} more problems)" if proofs[1:] else ""
+        first = proofs[0]
+        raise FindingError(
+            f"nothing was written, because of {first.code}\n{first.message}{more}", first.hint
+        )

@@ -84,11 +84,12 @@ def test_a_file_without_header_is_named(tmp_path: Path, orders: pd.DataFrame, fo
         output(tmp_path)
 
 
-def test_half_converted_dates_get_a_warning(tmp_path: Path, orders: pd.DataFrame) -> None:
+def test_half_converted_dates_are_refused(tmp_path: Path, orders: pd.DataFrame) -> None:
     """Days up to 12 became months."""
     rows = [
         [f"{at:%d/%m/%Y}" if at.day > 12 else at.replace(month=at.day, day=at.month), amount, y]
         for at, amount, y in zip(orders.ordered_at, orders.amount, orders.y, strict=True)
     ]
     write_workbook(tmp_path / "orders.xlsx", {"orders": [["date", "amount", "y"], *rows]})
-    assert "day and month of date may be swapped" in output(tmp_path)
+    with pytest.raises(BadInput, match="day and month of date may be swapped"):
+        output(tmp_path)

@@ -10,6 +10,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from tests.support.app.starter.saved_files import bookings, draft, loaded, write
+from tondo.app.errors import BadInput
 from tondo.features.reading.files import data_file
 from tondo.features.reading.format import Format
 from tondo.features.reading.preview import preview
@@ -74,9 +75,9 @@ def test_init_does_not_take_credit_for_a_unit(tmp_path: Path) -> None:
 
 
 def test_init_names_a_total_in_parquet(tmp_path: Path) -> None:
-    """The row is loaded, so the user has to know."""
+    """The project could not load it."""
     rows = bookings()
     total = {"booking_id": "All", "price": sum(row["price"] for row in rows)}
     pq.write_table(pa.Table.from_pylist([*rows, total]), tmp_path / "bookings.parquet")
-    output = draft(tmp_path / "project", tmp_path / "bookings.parquet")
-    assert "row 241 is a total of other rows ('All')" in output
+    with pytest.raises(BadInput, match=r"row 241 is a total of other rows \('All'\)"):
+        draft(tmp_path / "project", tmp_path / "bookings.parquet")

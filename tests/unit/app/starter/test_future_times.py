@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.project import draft_project
 from tondo.features.reading.format import Format
 
@@ -23,9 +24,13 @@ def test_event_times_in_the_future_are_named(tmp_path: Path, future: int, warnin
         lines.append(f"{2140 if n < future else 2020}-{day},2150-{day},{age},{returned}")
     path = tmp_path / "visits.csv"
     path.write_text("\n".join(lines) + "\n")
-    said = draft_project(
-        tmp_path / "p", "p", [path], "returned", format=Format(), time="visited_at"
-    )
+    try:
+        said = draft_project(
+            tmp_path / "p", "p", [path], "returned", format=Format(), time="visited_at"
+        )
+    except BadInput as refusal:
+        said = [f"{refusal.what} {refusal.hint}"]
+    assert (tmp_path / "p").exists() == (future < 200)
     found = [line for line in said if "in the future" in line]
     assert len(found) == bool(warning)
     assert all("visits.visited_at" in line and warning in line for line in found)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import subprocess
 import sys
 from datetime import UTC, datetime
@@ -74,3 +75,22 @@ def test_a_project_with_a_mistake_starts_nothing(tondo: Tondo, tmp_path: Path) -
         ran = tondo("deploy", project)
         assert (ran.code, told in ran.err, "tondo up" in ran.err) == (1, True, False), ran.err
     assert {row["running"] for row in tondo("status", "-o", "json").data} == {"down"}
+
+
+@pytest.mark.parametrize("earlier", [[], [".git"]])
+def test_a_failed_write_leaves_no_half_project(tondo, tmp_path, monkeypatch, earlier):
+    """So that the same command works once the disk has room."""
+    (tmp_path / "t.csv").write_text("x,y\n" + "".join(f"{n % 9},{n % 2}\n" for n in range(99)))
+    folder = tmp_path / "p"
+    for name in earlier:
+        (folder / name).mkdir(parents=True)
+    command = ("init", folder, "--data", tmp_path / "t.csv", "--predict", "y")
+
+    def fail(*_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    with monkeypatch.context() as patch:
+        patch.setattr("shutil.copyfile", fail)
+        assert tondo(*command).code
+    assert [path.name for path in folder.glob("*")] == earlier
+    assert tondo(*command).code == 0

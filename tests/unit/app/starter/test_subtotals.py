@@ -1,7 +1,8 @@
-"""Subtotals that look like data get a remark when a file is read."""
+"""Subtotals that look like data stop ``init``, as they would stop a load."""
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from pathlib import Path
 
 import numpy as np
@@ -9,6 +10,7 @@ import pandas as pd
 import pytest
 
 from tests.support.app.starter.structure import days, draft, random
+from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.project import draft_project
 from tondo.features.reading.format import Format
 
@@ -20,7 +22,7 @@ Random = np.random.Generator
 @pytest.mark.parametrize("kind", ["csv", "parquet"])
 @pytest.mark.parametrize("order", ["date", "store", "y"])
 @pytest.mark.parametrize(("label", "how"), [("Total", "sum"), ("All", "sum"), ("Total", "max")])
-def test_subtotals_are_reported_in_any_order(
+def test_subtotals_are_refused_in_any_order(
     tmp_path: Path, random: Random, kind: str, order: str, label: str, how: str
 ) -> None:
     """A store that is only named Total is not."""
@@ -30,5 +32,7 @@ def test_subtotals_are_reported_in_any_order(
     totals = rows.groupby(["date", "item"], as_index=False).agg({"y": how}).assign(store=label)
     path = tmp_path / f"sales.{kind}"
     getattr(pd.concat([rows, totals]).sort_values(order), f"to_{kind}")(path, index=False)
-    said = "\n".join(draft_project(tmp_path / "p", "p", [path], "y", format=Format()))
-    assert (f"is a total of other rows ('{label}'), and 79 more" in said) == (how == "sum")
+    refusal = pytest.raises(BadInput, match=rf"total of other rows \('{label}'\), and 79 more")
+    with refusal if how == "sum" else nullcontext():
+        draft_project(tmp_path / "p", "p", [path], "y", format=Format())
+    assert (tmp_path / "p").exists() == (how != "sum")

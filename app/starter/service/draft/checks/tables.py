@@ -113,8 +113,11 @@ def _odd_times(draft: Draft) -> Iterator[Finding]:
                 f"{subject} is in the future in {count:,} of {table.rows:,} rows, which ingest "
                 "will reject"
             )
-            hint = "If the dates were shifted, such as for privacy, move them into the past."
-            yield Finding("rejected-rows", message, hint if count == len(times) else "", subject)
+            finding = Finding("rejected-rows", message, subject=subject)
+            if count == len(times):
+                hint = "If the dates were shifted, such as for privacy, move them into the past."
+                finding = Finding(finding.code, message, hint, subject, "error")
+            yield finding
         elif table.name in events and (count := len(times) - len(drop_placeholder_times(times))):
             message = (
                 f"{subject} is many years before all other times in {count:,} of {table.rows:,} "
@@ -171,18 +174,17 @@ def _incomplete_rows(draft: Draft) -> Iterator[Finding]:
             )
 
 
-def _calendar_zone(draft: Draft) -> Iterator[Finding]:
-    views = draft.features.views
+def _time_zones(draft: Draft) -> Iterator[Finding]:
+    hint = "For local time, add your time zone, as in --times Europe/Berlin."
+    tables = [table for table, _ in draft.sources().values()]
+    if names := [table.name for table in tables if table.format.times and not table.local_zone]:
+        message = f"In {' and '.join(names)}, times without an offset are read as UTC"
+        yield Finding("inferred", message, hint, ", ".join(names))
+    views, zone = draft.features.views, draft.main.local_zone
     features = [*draft.features.request, *(each for view in views for each in view.features)]
     if any(text.endswith(_CALENDAR_CALLS) for _, text in features):
-        zone = draft.main.local_zone
-        hint = "For local time, add your time zone, as in --times Europe/Berlin."
-        yield Finding(
-            "inferred",
-            f"Calendar features use {zone or 'UTC'}"
-            + ", and times without an offset are read as UTC" * (not zone),
-            "" if zone else hint,
-        )
+        message = f"Calendar features use {zone or 'UTC'}"
+        yield Finding("inferred", message, "" if zone or names else hint)
 
 
 TABLE_CHECKS = (
@@ -192,5 +194,5 @@ TABLE_CHECKS = (
     _odd_times,
     _short_histories,
     _incomplete_rows,
-    _calendar_zone,
+    _time_zones,
 )

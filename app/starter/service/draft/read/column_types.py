@@ -39,7 +39,7 @@ from tondo.features.reading.cells import replace_values
 from tondo.features.reading.column import ColumnContext
 from tondo.features.reading.format import SERIAL_DATES, Format
 from tondo.features.reading.names import is_named_like_an_id
-from tondo.features.reading.type_inference import TypeInference, to_logical_type
+from tondo.features.reading.type_inference import TypeInference, infer_logical_type, to_logical_type
 
 _MIN_EPOCH_SECONDS = 3_000
 """Numbers below this are years, months or days, and not seconds since 1970."""
@@ -168,7 +168,7 @@ def _infer_type(
 
 
 def _infer_from_typed(raw_column: RawColumn, values: pa.Array) -> InferredType:
-    dtype, reason = to_logical_type(values.type)
+    dtype, reason = infer_logical_type(values)
     if dtype and dtype.startswith("map"):
         return InferredType(None, "init does not support maps. Give each key its own column.")
     if pa.types.is_list(values.type) and pa.types.is_struct(values.type.value_type):
@@ -177,10 +177,6 @@ def _infer_from_typed(raw_column: RawColumn, values: pa.Array) -> InferredType:
         )
     if pa.types.is_duration(values.type):
         return InferredType(None, "it contains durations. Store them as numbers, such as seconds.")
-    if pa.types.is_uint64(values.type) and pc.max(values).as_py() >= 2**63:
-        return InferredType(
-            None, "it contains integers of 2^63 or more. Store them as text or floats."
-        )
     if pa.types.is_float64(values.type) and are_integers(values):
         # pandas stores whole numbers as floats as soon as one is missing.
         has_missing = values.null_count or values.is_nan().true_count

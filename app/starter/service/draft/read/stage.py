@@ -138,7 +138,11 @@ def _read_table(
             *key_spelling_remarks([rows.select(keys)], group.name),
             *unread_part_findings(files, format),
             # The findings above already show what read_as= does, with the values.
-            *(remark for remark in remarks.messages() if "read_as=" not in remark),
+            *(
+                remark
+                for remark in remarks.messages()
+                if "read_as=" not in remark or remark.severity == "error"
+            ),
         ),
         files=[file.path for file in files],
         unread_times=inference.unread_times,

@@ -151,7 +151,7 @@ def _summarize(draft: Draft, options: InitOptions, rows: str) -> dict[str, str]:
     names = {option_name(column.origin, options.main): None for column in columns}
     if features.horizon:
         planned = [column.name for column in features.inputs if column.is_kept]
-        advice = "only their past; --keep any that are known ahead"
+        advice = f"only their past; --keep those of {options.main} that are known ahead"
         if planned:
             advice = f"requests send {_list_names(planned)}; of any others, only their past"
     inputs = _list_names(sorted(names, key=lambda name: -draft.scores.get(name, 0)))
