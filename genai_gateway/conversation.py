@@ -2,13 +2,13 @@
 
 Client-facing APIs and provider adapters both convert to and from these types. ``extra`` contains
 fields specific to the request's ``schema``. Providers with that schema forward these fields
-unchanged; other providers reject them.
+unchanged; for the others, ``providers/fields.toml`` decides.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field, fields
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, fields, replace
 from typing import Any, Literal
 
 Json = dict[str, Any]
@@ -41,6 +41,7 @@ TOKEN_IDS = "token numbers"
 """The type of an input that the client has already tokenized."""
 
 Role = Literal["system", "developer", "user", "assistant", "tool"]
+MediaKind = Literal["image", "audio", "document"]
 StopReason = Literal["stop", "length", "tools", "filter", "stop_sequence", "pause", "other"]
 
 
@@ -56,7 +57,7 @@ class Text:
 class Media:
     """An image, audio clip or document, referenced by URL or inlined as base64 ``data``."""
 
-    kind: Literal["image", "audio", "document"]
+    kind: MediaKind
     url: str = ""
     media_type: str = ""
     data: str = ""
@@ -184,6 +185,20 @@ class ChatRequest:
         """Yields all message parts, including those nested in tool results."""
         for message in self.messages:
             yield from flatten_parts(message.parts)
+
+    def with_messages(self, messages: tuple[Message, ...]) -> ChatRequest:
+        """Returns the request with these messages. If they differ, the raw body is discarded."""
+        if messages == self.messages:
+            return self
+        return replace(self, messages=messages, document=EMPTY_MAPPING)
+
+    def map_parts(self, convert: Callable[[Part], Iterable[Part]]) -> ChatRequest:
+        """Returns the request with each part of a message replaced by ``convert(part)``."""
+        messages = []
+        for message in self.messages:
+            parts = tuple(each for part in message.parts for each in convert(part))
+            messages.append(message if parts == message.parts else replace(message, parts=parts))
+        return self.with_messages(tuple(messages))
 
 
 def flatten_parts(parts: tuple[Part, ...]) -> Iterator[Part]:

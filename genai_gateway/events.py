@@ -16,6 +16,7 @@ from tondo.genai_gateway.conversation import (
     Answer,
     Choice,
     Extra,
+    Media,
     Part,
     Reasoning,
     Refusal,
@@ -62,6 +63,14 @@ class RefusalDelta:
     """A chunk of the model's refusal message."""
 
     text: str
+    choice: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class MediaGenerated:
+    """A whole image or document, or a piece of audio, that the model has generated."""
+
+    media: Media
     choice: int = 0
 
 
@@ -136,6 +145,7 @@ Event = (
     | TextDelta
     | ReasoningDelta
     | RefusalDelta
+    | MediaGenerated
     | ToolStarted
     | ToolDelta
     | UnknownEvent
@@ -152,6 +162,7 @@ CONTENT_EVENT_TYPES = (
     TextDelta,
     ReasoningDelta,
     RefusalDelta,
+    MediaGenerated,
     ToolStarted,
     ToolDelta,
     UnknownEvent,
@@ -161,6 +172,8 @@ CONTENT_EVENT_TYPES = (
 @dataclass(slots=True)
 class _ChoiceBuilder:
     text: list[str] = field(default_factory=list)
+    # The media, each with the text that precedes it.
+    illustrated: list[Text | Media] = field(default_factory=list)
     reasoning: list[str] = field(default_factory=list)
     signed: list[Reasoning] = field(default_factory=list)
     refusal: list[str] = field(default_factory=list)
@@ -180,6 +193,7 @@ class _ChoiceBuilder:
         yield from self.signed
         if self.reasoning:
             yield Reasoning("".join(self.reasoning))
+        yield from (p for p in self.illustrated if isinstance(p, Media) or p.text)
         if self.text:
             yield Text("".join(self.text))
         if self.refusal:
@@ -224,7 +238,13 @@ class StreamAccumulator:
         return self._choices[index]
 
     def _add_choice_event(
-        self, event: ReasoningDelta | RefusalDelta | ToolStarted | ToolDelta | ChoiceFinished
+        self,
+        event: ReasoningDelta
+        | RefusalDelta
+        | MediaGenerated
+        | ToolStarted
+        | ToolDelta
+        | ChoiceFinished,
     ) -> None:
         choice = self._get_choice_builder(event.choice)
         if isinstance(event, ReasoningDelta):
@@ -234,6 +254,9 @@ class StreamAccumulator:
                 choice.reasoning = []
         elif isinstance(event, RefusalDelta):
             choice.refusal.append(event.text)
+        elif isinstance(event, MediaGenerated):
+            choice.illustrated += (Text("".join(choice.text)), event.media)
+            choice.text = []
         elif isinstance(event, ToolStarted):
             choice.tools[event.index] = (event, [])
         elif isinstance(event, ToolDelta):
@@ -270,6 +293,8 @@ def _part_to_events(part: Part, choice_index: int, tool_index: int) -> Iterator[
         yield ReasoningDelta(part.text, choice_index, part.signature)
     elif isinstance(part, Refusal):
         yield RefusalDelta(part.text, choice_index)
+    elif isinstance(part, Media):
+        yield MediaGenerated(part, choice_index)
     elif isinstance(part, ToolCall):
         yield ToolStarted(tool_index, part.id, part.name, choice_index, part.extra)
         yield ToolDelta(tool_index, part.arguments, choice_index)

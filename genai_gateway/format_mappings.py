@@ -2,9 +2,18 @@
 
 from __future__ import annotations
 
+import re
 from typing import Literal
 
-from tondo.genai_gateway.conversation import Json, Media, StopReason, ToolChoice
+from tondo.genai_gateway.conversation import (
+    EMPTY_MAPPING,
+    Extra,
+    Json,
+    Media,
+    MediaKind,
+    StopReason,
+    ToolChoice,
+)
 
 _FINISH_REASONS: dict[StopReason, str] = {
     "stop": "stop",
@@ -42,6 +51,9 @@ ANTHROPIC_STOP_REASONS: dict[str, StopReason] = {
 # The version that is sent upstream: the next one lacks some fields that the gateway supports.
 ANTHROPIC_VERSION = "2023-06-01"
 BETA_HEADER = "anthropic-beta"
+# Marks the images in Responses items that OpenAI did not generate, and would not find by their ID.
+GENERATED_IMAGE_PREFIX = "ig_tondo_"
+_IMAGE_LINK = re.compile(r"!\[generated image\]\((data:image/[\w.+-]+;base64,[A-Za-z0-9+/=]+)\)")
 
 
 def format_tool_choice(choice: ToolChoice | None) -> str | Json | None:
@@ -67,6 +79,34 @@ def split_data_url(url: str) -> tuple[str, str] | None:
     if not comma or not header.startswith("data:") or not header.endswith(";base64"):
         return None
     return header[len("data:") : -len(";base64")], data
+
+
+def parse_media(kind: MediaKind, url: str, extra: Extra = EMPTY_MAPPING) -> Media:
+    """Returns the media at a URL, with their content inline if it is a base64 ``data:`` URL."""
+    url_parts = split_data_url(url)
+    if url_parts is None:
+        return Media(kind, url=url, extra=extra or EMPTY_MAPPING)
+    return Media(kind, media_type=url_parts[0], data=url_parts[1], extra=extra or EMPTY_MAPPING)
+
+
+def media_link(media: Media) -> str:
+    """Returns generated media as Markdown, for an API whose responses have no field for them."""
+    return f"{'!' * (media.kind == 'image')}[generated {media.kind}]({data_url(media)})"
+
+
+def parse_image_link(text: str) -> Media | None:
+    """Returns the inline image that ``media_link`` wrote, or None for any other text."""
+    match = _IMAGE_LINK.fullmatch(text)
+    return parse_media("image", match[1]) if match else None
+
+
+def parse_generated_image(item: Json) -> Media | None:
+    """Returns the image in an item of the Responses API, or None if it has none."""
+    data = item.get("result")
+    if item.get("type") != "image_generation_call" or not data or not isinstance(data, str):
+        return None
+    subtype = str(item.get("output_format") or "png").replace("svg", "svg+xml")
+    return Media("image", media_type=f"image/{subtype}", data=data)
 
 
 def anthropic_stop_reason(

@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import Any
 
 from tondo.genai_gateway.conversation import ChatRequest, Json, Media
-from tondo.genai_gateway.format_mappings import split_data_url
+from tondo.genai_gateway.format_mappings import parse_image_link, split_data_url
 from tondo.genai_gateway.guardrails.schema_keywords import (
     ARGUMENT_FIELDS,
     DATA_FIELDS,
@@ -158,6 +158,8 @@ class _FieldRedactor:
         if name in REQUEST_IDENTIFIER_FIELDS and self._visitor.is_known_identifier(text):
             return text
         if name in MEDIA_FIELDS and self._is_media(text):
+            return text
+        if name == "text" and (image := parse_image_link(text)) and image.data in self._media:
             return text
         if name == "encrypted_content" and _CIPHERTEXT_PATTERN.fullmatch(text):
             return self._visitor.name(text, self._path)

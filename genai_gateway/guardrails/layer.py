@@ -19,6 +19,7 @@ from tondo.genai_gateway.events import (
     ChoiceFinished,
     CitationEvent,
     Event,
+    MediaGenerated,
     NativeEvent,
     ReasoningDelta,
     RefusalDelta,
@@ -41,7 +42,7 @@ from tondo.genai_gateway.guardrails.steps import (
     OutputVisitor,
     StreamFilter,
 )
-from tondo.genai_gateway.guardrails.visitor import visit_embedding, visit_response
+from tondo.genai_gateway.guardrails.visitor import visit_embedding, visit_media, visit_response
 from tondo.genai_gateway.money.tokens import part_text
 
 _ChannelKey = tuple[str, int, int]
@@ -193,8 +194,14 @@ class _EventFilter(StreamFilter):
             # Data that cannot be scanned is not sent, because it may contain a finding.
             self._report.unread["stream event"] += 1
             return
-        if isinstance(event, (ChoiceFinished, ToolStarted)):
+        if isinstance(event, (ChoiceFinished, ToolStarted, MediaGenerated)):
             self._end(event.choice, flush_tools=isinstance(event, ChoiceFinished))
+        if isinstance(event, MediaGenerated):
+            visitor = OutputVisitor(self._guard, self._vault, self._report)
+            try:
+                event = replace(event, media=visit_media(event.media, "answer", visitor))
+            except GatewayError as error:
+                self.failure = error
         if self.failure is None:
             self._emit(self._restore_stop_sequence(event))
 

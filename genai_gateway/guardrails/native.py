@@ -45,7 +45,9 @@ _CONTENT_EVENTS = (TextDelta, ReasoningDelta, RefusalDelta, ToolDelta, UnknownEv
 # Chat completion delta fields that contain streamed text.
 _CHAT_TEXT_FIELDS = ("content", "reasoning_content", "reasoning", "refusal")
 _PLAIN_CHOICE_FIELDS = frozenset({"delta", "finish_reason", "index", "logprobs"})
-_KNOWN_DELTA_FIELDS = frozenset({"role", "tool_calls", "function_call", *_CHAT_TEXT_FIELDS})
+_KNOWN_DELTA_FIELDS = frozenset(
+    {"images", "role", "tool_calls", "function_call", *_CHAT_TEXT_FIELDS}
+)
 # The text field of each delta type in Anthropic's Messages API.
 _BLOCK_TEXT_FIELDS = {
     "text_delta": "text",
@@ -159,8 +161,9 @@ class NativeFilter(StreamFilter):
             return {**self._filter_complete_fields(choice), "text": text}
         raw_delta = choice.pop("delta", None) or {}
         delta = self._unread({n: v for n, v in raw_delta.items() if n not in _KNOWN_DELTA_FIELDS})
-        if "role" in raw_delta:
-            delta |= self._filter_complete_fields({"role": raw_delta["role"]})
+        for name in ("role", "images"):
+            if name in raw_delta:
+                delta |= self._filter_complete_fields({name: raw_delta[name]})
         for name in _CHAT_TEXT_FIELDS:
             if name in raw_delta:
                 delta[name] = self._filter_content(raw_delta[name], (index, name))

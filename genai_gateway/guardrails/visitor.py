@@ -215,22 +215,27 @@ def _visit_part(part: Part, path: str, visitor: Visitor) -> Part:
         return replace(part, text=visitor.text(part.text, f"{path}.reasoning"))
     if isinstance(part, Refusal):
         return Refusal(visitor.text(part.text, f"{path}.refusal"))
-    return _visit_unscannable(part, path, visitor)
-
-
-def _visit_unscannable(part: Media | Opaque, path: str, visitor: Visitor) -> Part:
     if isinstance(part, Media):
-        data = part.data
-        visitor.unread(part.kind, path)
-        return replace(
-            part,
-            url=_visit_name_or_text(_URL_PATTERN.fullmatch, part.url, f"{path}.url", visitor),
-            media_type=_visit_name_or_text(
-                _MEDIA_TYPE_PATTERN.fullmatch, part.media_type, f"{path}.type", visitor
-            ),
-            data=data if not data or _BASE64_PATTERN.fullmatch(data) else visitor.text(data, path),
-            extra=_visit_extra(part.extra, path, visitor),
-        )
+        return visit_media(part, path, visitor)
+    return _visit_opaque(part, path, visitor)
+
+
+def visit_media(media: Media, path: str, visitor: Visitor) -> Media:
+    """Returns media with the visitor applied to every string but their base64 content."""
+    data = media.data
+    visitor.unread(media.kind, path)
+    return replace(
+        media,
+        url=_visit_name_or_text(_URL_PATTERN.fullmatch, media.url, f"{path}.url", visitor),
+        media_type=_visit_name_or_text(
+            _MEDIA_TYPE_PATTERN.fullmatch, media.media_type, f"{path}.type", visitor
+        ),
+        data=data if not data or _BASE64_PATTERN.fullmatch(data) else visitor.text(data, path),
+        extra=_visit_extra(media.extra, path, visitor),
+    )
+
+
+def _visit_opaque(part: Opaque, path: str, visitor: Visitor) -> Part:
     visitor.unread(str(part.data.get("type", "part")), path)
     transform = _bind_path(visitor, path)
     return replace(

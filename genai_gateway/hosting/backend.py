@@ -36,7 +36,6 @@ from tondo.genai_gateway.hosting.spec import (
     ServerFailure,
     ServerRequest,
 )
-from tondo.genai_gateway.providers.foreign import adapt_to_schema
 from tondo.genai_gateway.providers.openai import OpenAIAdapter
 from tondo.genai_gateway.upstreams.backend import Backend, PreparedChat, RemoteBackend
 
@@ -85,7 +84,6 @@ class HostedBackend(Backend):
 
     async def count(self, request: ChatRequest, model: str) -> int | None:
         upstream = _ReplicaUpstream(self._routes, self._relay, model)
-        request, _ = adapt_to_schema(request, self._adapter.schema, self._adapter.name)
         call = replace(self._adapter.chat(request, model), path=COUNT_PATH)
         body, _ = await RemoteBackend(self._adapter, upstream, "", self._clock).fetch_json(call)
         return int(body["input_tokens"])

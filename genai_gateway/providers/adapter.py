@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+import sys
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol, TypeGuard
 from uuid import uuid4
@@ -10,49 +11,27 @@ from uuid import uuid4
 import orjson
 
 from tondo.genai_gateway.conversation import (
+    EMPTY_MAPPING,
     Answer,
     ChatRequest,
     EmbeddingAnswer,
     EmbeddingRequest,
     Extra,
     Json,
+    Media,
     Message,
     Opaque,
     Part,
     RerankAnswer,
     RerankRequest,
+    Text,
     ToolCall,
+    ToolResult,
 )
 from tondo.genai_gateway.errors import CannotTranslate
 from tondo.genai_gateway.events import Event
 from tondo.genai_gateway.sse import EventParser
 
-# Fields that only affect cost or bookkeeping. A schema without an equivalent drops them, and the
-# response header ``x-tondo-ignored`` lists them. All other unsupported fields are rejected.
-IGNORABLE_FIELDS = frozenset(
-    {
-        "annotations",
-        "anthropic-beta",
-        "cache_control",
-        "client_metadata",
-        "context_management",
-        "defer_loading",
-        "extra_content",
-        "include",
-        "metadata",
-        "prompt_cache_key",
-        "prompt_cache_retention",
-        "reasoning",
-        "reasoning_content",
-        "safety_identifier",
-        "service_tier",
-        "store",
-        "thinking",
-        "truncation",
-        "user",
-        "verbosity",
-    }
-)
 _SIGNATURE_FIELD = "extra_content"
 
 
@@ -64,6 +43,7 @@ class Call:
         ignored: The optional request fields that were dropped.
         schema: The response schema, if it differs from the adapter's.
         instead: The fallback request for servers that do not support ``path``.
+        client_names: The client's name for each tool that has another name in ``body``.
     """
 
     path: str
@@ -72,6 +52,15 @@ class Call:
     ignored: tuple[str, ...] = ()
     schema: str = ""
     instead: Call | None = None
+    client_names: Mapping[str, str] = EMPTY_MAPPING
+
+
+@dataclass(frozen=True, slots=True)
+class BatchLimit:
+    """The most inputs, and the most tokens, that one call for embeddings may have."""
+
+    inputs: int = sys.maxsize
+    tokens: int = sys.maxsize
 
 
 class StreamReader(Protocol):
@@ -123,6 +112,10 @@ class Adapter(Protocol):
         raise CannotTranslate(
             f"the {self.name} schema does not support embeddings", "Use another model."
         )
+
+    def batch_limit(self, model: str) -> BatchLimit:
+        """Returns the provider's limits for one embedding request."""
+        return BatchLimit()
 
     def embedding(self, body: Json) -> EmbeddingAnswer:
         """Parses an embedding response."""
@@ -211,65 +204,26 @@ def split_system_messages(messages: tuple[Message, ...]) -> tuple[list[Message],
     return system_messages, other_messages
 
 
+def result_parts(result: ToolResult) -> tuple[Part, ...]:
+    """Returns a tool's result for an API that can report a failure only in words."""
+    if not result.failed:
+        return result.parts
+    first, *rest = result.parts or (Text(""),)
+    if isinstance(first, Text):
+        return Text(f"Error: {first.text}"), *rest
+    return Text("Error:"), first, *rest
+
+
+def document_name(media: Media) -> str:
+    """Returns a document's file name or title, or an empty string if it has neither."""
+    return str(media.extra.get("filename") or media.extra.get("title") or "")
+
+
+def top_p(request: ChatRequest) -> float | None:
+    """Returns ``top_p`` unless it changes nothing, since Claude rejects it beside a temperature."""
+    return None if request.top_p == 1 else request.top_p
+
+
 def without_none(fields: Json) -> Json:
     """Returns the fields whose value is not None."""
     return {name: value for name, value in fields.items() if value is not None}
-
-
-class FieldFilter:
-    """Drops unsupported fields that are safe to ignore (``IGNORABLE_FIELDS``) and rejects the rest.
-
-    With ``same_schema``, the request already uses the adapter's schema, so extra fields pass
-    through.
-    """
-
-    def __init__(self, name: str, same_schema: bool = False) -> None:
-        self._name = name
-        self.same_schema = same_schema
-        self._ignored_fields: dict[str, None] = {}
-
-    @property
-    def ignored_fields(self) -> tuple[str, ...]:
-        """The names of the optional fields that were dropped from the request."""
-        return tuple(self._ignored_fields)
-
-    def extra(self, extra: Extra) -> Extra:
-        """Returns the extra fields to forward. Raises CannotTranslate for unsupported fields."""
-        if self.same_schema or not extra:
-            return extra
-        for name in extra:
-            if name not in IGNORABLE_FIELDS:
-                raise self.unsupported_error(name)
-            self._ignored_fields[name] = None
-        return {}
-
-    def ignore(self, name: str, value: object) -> None:
-        """Records that the field ``name`` was dropped, if ``value`` is truthy."""
-        if value:
-            self._ignored_fields[name] = None
-
-    def reject(self, name: str, value: object) -> None:
-        """Raises CannotTranslate for the unsupported field ``name`` if ``value`` is truthy."""
-        if value:
-            raise self.unsupported_error(name)
-
-    def tool(self, tool: Opaque, schema: str = "") -> Json:
-        """Returns a schema-specific tool's data. Raises CannotTranslate if ``schema`` differs."""
-        if tool.schema != schema:
-            raise self.unsupported_error(f"the tool {tool.data.get('type')}")
-        return tool.data
-
-    def drop_or_reject_part(self, part: Opaque) -> None:
-        """Drops encrypted reasoning. Raises CannotTranslate for other provider-specific parts."""
-        if not is_encrypted_reasoning(part):
-            raise self.unsupported_error(str(part.data.get("type")))
-        self.ignore("reasoning", part)
-
-    def unsupported_error(self, name: str) -> CannotTranslate:
-        """Returns the error for a field that the provider's schema does not support."""
-        return CannotTranslate(
-            f"{name} is not supported by this model's API schema ({self._name})",
-            "Remove it from the request, or use a model whose provider has the same API as your "
-            "client.",
-            name,
-        )

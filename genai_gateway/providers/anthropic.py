@@ -50,16 +50,20 @@ from tondo.genai_gateway.format_mappings import (
 from tondo.genai_gateway.providers.adapter import (
     Adapter,
     Call,
-    FieldFilter,
     StreamReader,
+    document_name,
     is_signed_by_google,
     parse_tool_arguments,
     passthrough_body,
     split_system_messages,
     strip_signature,
+    top_p,
     without_none,
 )
 from tondo.genai_gateway.providers.failures import failure_from_body
+from tondo.genai_gateway.providers.fields import FieldFilter
+from tondo.genai_gateway.providers.foreign import ProviderRules, adapt_request
+from tondo.genai_gateway.providers.identifiers import IdentifierRule
 from tondo.genai_gateway.usage_fields import parse_anthropic_usage
 
 _ROLES = {
@@ -76,6 +80,12 @@ _EFFORT_OVERRIDES = {"none": None, "minimal": "low"}
 _DEFAULT_MAX_TOKENS = 4096
 _VERTEX_VERSION = "vertex-2023-10-16"
 _BETA_HEADER_PATTERN = re.compile(r"[A-Za-z0-9_.:, -]+")
+_RULES = ProviderRules(
+    IdentifierRule("[A-Za-z0-9_-]+"),
+    media=(("tool", "image"), ("tool", "document")),
+    needs_words=True,
+)
+_MEDIA_TYPES = ("application/pdf", "image/gif", "image/jpeg", "image/png", "image/webp")
 _KNOWN_BLOCK_TYPES = ("text", "tool_use", "thinking")
 
 
@@ -89,7 +99,8 @@ class AnthropicAdapter(Adapter):
         return {"anthropic-version": ANTHROPIC_VERSION, **({"x-api-key": secret} if secret else {})}
 
     def chat(self, request: ChatRequest, model: str) -> Call:
-        field_filter = FieldFilter(self.name, request.schema == ANTHROPIC)
+        field_filter = FieldFilter(request.schema, ANTHROPIC, self.name)
+        request, client_names = adapt_request(request, field_filter, _RULES)
         body = passthrough_body(request, ANTHROPIC, _is_from_other_provider)
         if body is None:
             body = _build_body(request, field_filter)
@@ -99,12 +110,11 @@ class AnthropicAdapter(Adapter):
         body["max_tokens"] = _DEFAULT_MAX_TOKENS if max_tokens is None else max_tokens
         if request.stream:
             body["stream"] = True
-        return Call("/v1/messages", body, _beta_headers(request), field_filter.ignored_fields)
+        headers, ignored = _beta_headers(request), field_filter.ignored_fields
+        return Call("/v1/messages", body, headers, ignored, client_names=client_names)
 
     def count(self, request: ChatRequest, model: str) -> Call:
-        body = _build_body(request, FieldFilter(self.name, request.schema == ANTHROPIC)) | {
-            "model": model
-        }
+        body = AnthropicAdapter.chat(self, request, model).body
         names = ("model", "messages", "system", "tools", "tool_choice", "thinking")
         count_body = {name: body[name] for name in names if name in body}
         return Call("/v1/messages/count_tokens", count_body, _beta_headers(request))
@@ -151,10 +161,7 @@ class VertexClaudeAdapter(AnthropicAdapter):
 
 
 def _build_body(request: ChatRequest, field_filter: FieldFilter) -> Json:
-    field_filter.reject("n", request.choices > 1)
     field_filter.reject("a temperature above 1", (request.temperature or 0) > 1)
-    field_filter.ignore("seed", request.seed is not None)
-    field_filter.ignore("metadata", bool(request.metadata))
     system_messages, messages = split_system_messages(request.messages)
     extra = dict(field_filter.extra(request.extra))
     extra.pop(BETA_HEADER, None)
@@ -163,12 +170,13 @@ def _build_body(request: ChatRequest, field_filter: FieldFilter) -> Json:
     settings: Json = {
         "system": _encode_system(system_messages, field_filter),
         "temperature": request.temperature,
-        "top_p": request.top_p,
+        "top_p": top_p(request),
         "top_k": request.top_k,
         "stop_sequences": list(request.stop) or None,
         "tools": [_encode_tool(tool, field_filter) for tool in request.tools] or None,
         "tool_choice": _encode_tool_choice(request),
-        "thinking": None if budget is None else {"type": "enabled", "budget_tokens": budget},
+        "thinking": extra.get("thinking")
+        or (budget and {"type": "enabled", "budget_tokens": budget}),
         "output_config": _output_config(request, extra.pop("output_config", {}), field_filter)
         or None,
         "metadata": {**extra.pop("metadata", {}), **user_metadata} or None,
@@ -202,10 +210,8 @@ def _beta_headers(request: ChatRequest) -> dict[str, str]:
 
 
 def _encode_system(messages: list[Message], field_filter: FieldFilter) -> str | list[Json] | None:
-    for message in messages:
-        field_filter.extra(message.extra)
     parts = tuple(part for message in messages for part in message.parts)
-    return _encode_content(parts, field_filter) if parts else None
+    return _encode_content(parts, field_filter) or None
 
 
 def _encode_messages(messages: list[Message], field_filter: FieldFilter) -> list[Json]:
@@ -238,7 +244,7 @@ def _encode_block(part: Part, field_filter: FieldFilter) -> Json | None:
         keep_citations = field_filter.same_schema and not has_translated_citations(part.extra)
         extra = field_filter.extra(part.extra if keep_citations else strip_citations(part.extra))
         # The API rejects empty blocks of text.
-        return {**extra, "type": "text", "text": part.text} if part.text else None
+        return {**extra, "type": "text", "text": part.text} if part.text.strip() else None
     if isinstance(part, Refusal):
         return {"type": "text", "text": part.text}
     if isinstance(part, ToolCall):
@@ -262,10 +268,7 @@ def _reasoning_or_opaque_block(part: Reasoning | Opaque, field_filter: FieldFilt
         field_filter.ignore("reasoning", not part.signature)
         thinking_block = {"type": "thinking", "thinking": part.text, "signature": part.signature}
         return thinking_block if part.signature else None
-    if part.schema == ANTHROPIC:
-        return part.data
-    field_filter.drop_or_reject_part(part)
-    return None
+    return field_filter.native(part)
 
 
 def _encode_tool_result(result: ToolResult, field_filter: FieldFilter) -> Json:
@@ -274,8 +277,8 @@ def _encode_tool_result(result: ToolResult, field_filter: FieldFilter) -> Json:
         "type": "tool_result",
         "tool_use_id": result.call_id,
     }
-    if result.parts:
-        block["content"] = _encode_content(result.parts, field_filter)
+    if content := _encode_content(result.parts, field_filter):
+        block["content"] = content
     if result.failed:
         block["is_error"] = True
     return block
@@ -284,11 +287,11 @@ def _encode_tool_result(result: ToolResult, field_filter: FieldFilter) -> Json:
 def _encode_media(media: Media, field_filter: FieldFilter) -> Json:
     if media.kind == "audio":
         raise field_filter.unsupported_error("input_audio")
-    extra = dict(media.extra)
+    extra = dict(field_filter.extra(media.extra))
     if not field_filter.same_schema:
-        field_filter.ignore("detail", extra.pop("detail", None))
-        field_filter.ignore("filename", extra.pop("filename", None))
-        extra = dict(field_filter.extra(extra))
+        field_filter.reject(media.media_type, media.data and media.media_type not in _MEDIA_TYPES)
+        if media.kind == "document" and document_name(media):
+            extra["title"] = document_name(media)
     source: Json = {"type": "url", "url": media.url}
     if media.data:
         source = {"type": "base64", "media_type": media.media_type, "data": media.data}
@@ -297,7 +300,7 @@ def _encode_media(media: Media, field_filter: FieldFilter) -> Json:
 
 def _encode_tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
     if isinstance(tool, Opaque):
-        return field_filter.tool(tool, ANTHROPIC)
+        return field_filter.native(tool)
     data: Json = {**field_filter.extra(tool.extra), "name": tool.name}
     if tool.description:
         data["description"] = tool.description

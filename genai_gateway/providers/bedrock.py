@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from base64 import b64decode, b64encode
 from collections.abc import Iterator
+from dataclasses import replace
 from itertools import groupby
 from typing import Any
 from urllib.parse import quote
@@ -12,7 +13,6 @@ from urllib.parse import quote
 import orjson
 from botocore.eventstream import EventStreamBuffer, ParserError
 
-from tondo.genai_gateway.citations import strip_citations
 from tondo.genai_gateway.conversation import (
     ANTHROPIC,
     CONVERSE,
@@ -21,6 +21,7 @@ from tondo.genai_gateway.conversation import (
     Choice,
     Json,
     Media,
+    MediaKind,
     Message,
     Opaque,
     Part,
@@ -36,6 +37,7 @@ from tondo.genai_gateway.errors import UpstreamFailed
 from tondo.genai_gateway.events import (
     ChoiceFinished,
     Event,
+    MediaGenerated,
     ReasoningDelta,
     StreamStarted,
     TextDelta,
@@ -44,26 +46,46 @@ from tondo.genai_gateway.events import (
     UnknownEvent,
     UsageReported,
 )
-from tondo.genai_gateway.format_mappings import BETA_HEADER
+from tondo.genai_gateway.format_mappings import (
+    BETA_HEADER,
+)
 from tondo.genai_gateway.providers.adapter import (
     Adapter,
     Call,
-    FieldFilter,
     StreamReader,
+    document_name,
     parse_tool_arguments,
+    result_parts,
     split_system_messages,
-    strip_signature,
+    top_p,
     without_none,
 )
 from tondo.genai_gateway.providers.anthropic import AnthropicAdapter
 from tondo.genai_gateway.providers.failures import failure_from_body
+from tondo.genai_gateway.providers.fields import FieldFilter
+from tondo.genai_gateway.providers.foreign import ProviderRules, adapt_request
+from tondo.genai_gateway.providers.identifiers import IdentifierRule
 from tondo.genai_gateway.sse import EventParser
 from tondo.genai_gateway.usage_fields import parse_converse_usage
 
 _TOOL_CHOICE_MODES = {"auto": "auto", "any": "any", "one": "tool"}
-_FORMAT_BY_SUBTYPE = {"markdown": "md", "plain": "txt"}
-# Characters that Bedrock rejects in document names.
-_INVALID_NAME_CHARS = re.compile(r"[^A-Za-z0-9\s()\[\]-]+")
+_RULES = ProviderRules(
+    IdentifierRule("[A-Za-z0-9_-]+"), media=(("tool", "image"), ("tool", "document"))
+)
+_OFFICE = "application/vnd.openxmlformats-officedocument"
+_DOCUMENT_FORMATS = {
+    "application/pdf": "pdf",
+    "application/msword": "doc",
+    "application/vnd.ms-excel": "xls",
+    f"{_OFFICE}.wordprocessingml.document": "docx",
+    f"{_OFFICE}.spreadsheetml.sheet": "xlsx",
+}
+_DOCUMENT_TYPES = {name: media_type for media_type, name in _DOCUMENT_FORMATS.items()}
+_IMAGE_FORMATS = ("gif", "jpeg", "png", "webp")
+_MEDIA_KINDS: tuple[MediaKind, ...] = ("image", "audio", "document")
+# What Bedrock rejects in document names, including consecutive spaces.
+_INVALID_NAME_CHARS = re.compile(r"[^A-Za-z0-9()\[\]-]+")
+_MAX_NAME_LENGTH = 190
 _STOP_REASONS: dict[str, StopReason] = {
     "end_turn": "stop",
     "tool_use": "tools",
@@ -131,33 +153,26 @@ class ConverseAdapter(Adapter):
         return {"authorization": f"Bearer {secret}"} if secret else {}
 
     def chat(self, request: ChatRequest, model: str) -> Call:
-        field_filter = FieldFilter(self.name)
-        field_filter.extra(request.extra)
-        field_filter.reject("n", request.choices > 1)
-        field_filter.reject("top_k", request.top_k is not None)
-        field_filter.reject(
-            "parallel_tool_calls", request.parallel_tools is False and request.tools
-        )
-        field_filter.ignore("seed", request.seed is not None)
-        field_filter.ignore("thinking", request.thinking_budget)
-        field_filter.ignore("user", request.user)
-        field_filter.ignore("metadata", bool(request.metadata))
+        field_filter = FieldFilter(request.schema, CONVERSE, self.name)
+        request, client_names = adapt_request(request, field_filter, _RULES)
         settings: Json = {
             "maxTokens": request.max_tokens,
             "temperature": request.temperature,
-            "topP": request.top_p,
+            "topP": top_p(request),
             "stopSequences": list(request.stop) or None,
         }
         body = _encode_conversation(request, field_filter)
         body["inferenceConfig"] = without_none(settings) or None
         body["outputConfig"] = _output_config(request, field_filter) or None
         verb = "converse-stream" if request.stream else "converse"
-        return Call(
-            f"/{quote(model, '')}/{verb}", without_none(body), ignored=field_filter.ignored_fields
-        )
+        path, ignored = f"/{quote(model, '')}/{verb}", field_filter.ignored_fields
+        return Call(path, without_none(body), ignored=ignored, client_names=client_names)
 
     def count(self, request: ChatRequest, model: str) -> Call:
-        payload = _encode_conversation(request, FieldFilter(self.name))
+        field_filter = FieldFilter(request.schema, CONVERSE, self.name)
+        payload = _encode_conversation(
+            adapt_request(request, field_filter, _RULES)[0], field_filter
+        )
         return Call(f"/{quote(model, '')}/count-tokens", {"input": {"converse": payload}})
 
     def answer(self, body: Json, request: ChatRequest) -> Answer:
@@ -172,12 +187,16 @@ class ConverseAdapter(Adapter):
 
 def _encode_conversation(request: ChatRequest, field_filter: FieldFilter) -> Json:
     """Builds the system prompt, tools and messages, merging consecutive same-role messages."""
+    if not request.tools or (request.tool_choice and request.tool_choice.mode == "none"):
+        # Converse cannot forbid calls, and rejects earlier ones unless it is given tools.
+        request = replace(request.map_parts(_narrate_tool_use), tools=())
     system_messages, turns = split_system_messages(request.messages)
     field_filter.ignore("system role", any(m.role in ("system", "developer") for m in turns))
     messages: list[Json] = []
     for is_assistant, group in groupby(turns, lambda message: message.role == "assistant"):
         role = "assistant" if is_assistant else "user"
         messages.append({"role": role, "content": _encode_content(list(group), field_filter)})
+    _complete_documents(messages)
     tools, system = (
         _tool_config(request, field_filter) or None,
         _encode_content(system_messages, field_filter) or None,
@@ -185,21 +204,40 @@ def _encode_conversation(request: ChatRequest, field_filter: FieldFilter) -> Jso
     return without_none({"messages": messages, "toolConfig": tools, "system": system})
 
 
-def _encode_content(messages: list[Message], field_filter: FieldFilter) -> list[Json]:
+def _narrate_tool_use(part: Part) -> tuple[Part, ...]:
+    if isinstance(part, ToolCall):
+        return (Text(f"[tool call {part.id}: {part.name} {part.arguments}]"),)
+    if isinstance(part, ToolResult):
+        return Text(f"[result of tool call {part.call_id}:]"), *result_parts(part)
+    return (part,)
+
+
+def _complete_documents(messages: list[Json]) -> None:
+    """Gives each document a unique name, and its message the text that Bedrock requires."""
+    names: set[str] = set()
     for message in messages:
-        field_filter.extra(message.extra)
+        blocks = message["content"]
+        results = [b for each in blocks for b in each.get("toolResult", {}).get("content", ())]
+        documents = [block["document"] for block in (*results, *blocks) if "document" in block]
+        for document in documents:
+            if document["name"] in names:
+                document["name"] += f" [{len(names) + 1}]"
+            names.add(document["name"])
+        if documents and not any("text" in block for block in blocks):
+            blocks.append({"text": "[see the document]"})
+
+
+def _encode_content(messages: list[Message], field_filter: FieldFilter) -> list[Json]:
     blocks = (_encode_block(part, field_filter) for message in messages for part in message.parts)
     return [block for block in blocks if block is not None]
 
 
 def _encode_block(part: Part, field_filter: FieldFilter) -> Json | None:
     if isinstance(part, Text):
-        field_filter.extra(strip_citations(part.extra))
-        return {"text": part.text} if part.text else None
+        return {"text": part.text} if part.text.strip() else None
     if isinstance(part, Refusal):
         return {"text": part.text}
     if isinstance(part, ToolCall):
-        field_filter.extra(strip_signature(part.extra))
         return {
             "toolUse": {
                 "toolUseId": part.id,
@@ -219,16 +257,12 @@ def _reasoning_or_opaque_block(part: Reasoning | Opaque, field_filter: FieldFilt
         field_filter.ignore("reasoning", not part.signature)
         reasoning = {"text": part.text, "signature": part.signature}
         return {"reasoningContent": {"reasoningText": reasoning}} if part.signature else None
-    if part.schema == CONVERSE:
-        return part.data
     if part.schema == ANTHROPIC and part.data.get("type") == "redacted_thinking":
         return {"reasoningContent": {"redactedContent": part.data["data"]}}
-    field_filter.drop_or_reject_part(part)
-    return None
+    return field_filter.native(part)
 
 
 def _encode_tool_result(result: ToolResult, field_filter: FieldFilter) -> Json:
-    field_filter.extra(result.extra)
     content = [
         block for part in result.parts if (block := _encode_block(part, field_filter)) is not None
     ]
@@ -239,17 +273,15 @@ def _encode_tool_result(result: ToolResult, field_filter: FieldFilter) -> Json:
 def _encode_media(media: Media, field_filter: FieldFilter) -> Json:
     if not media.data:
         raise field_filter.unsupported_error(f"{media.kind} by URL")
-    extra = dict(media.extra)
-    name = str(extra.pop("filename", None) or extra.pop("title", None) or "document")
-    field_filter.ignore("detail", extra.pop("detail", None))
-    field_filter.extra(extra)
-    subtype = media.media_type.rpartition("/")[2]
-    block: Json = {
-        "format": _FORMAT_BY_SUBTYPE.get(subtype, subtype),
-        "source": {"bytes": media.data},
-    }
+    media_format = _DOCUMENT_FORMATS.get(media.media_type, "")
+    if media.kind != "document":
+        media_format = media.media_type.rpartition("/")[2]
+    is_known = media_format in _IMAGE_FORMATS if media.kind == "image" else media_format
+    field_filter.reject(media.media_type, not is_known)
+    block: Json = {"format": media_format, "source": {"bytes": media.data}}
     if media.kind == "document":
-        block["name"] = _INVALID_NAME_CHARS.sub(" ", name).strip() or "document"
+        name = _INVALID_NAME_CHARS.sub(" ", document_name(media))[:_MAX_NAME_LENGTH]
+        block["name"] = name.strip() or "document"
     return {media.kind: block}
 
 
@@ -259,7 +291,6 @@ def _tool_config(request: ChatRequest, field_filter: FieldFilter) -> Json:
     config: Json = {"tools": [_encode_tool(tool, field_filter) for tool in request.tools]}
     choice = request.tool_choice
     if choice is not None:
-        field_filter.reject("tool_choice none", choice.mode == "none")
         name = {"name": choice.name} if choice.mode == "one" else {}
         config["toolChoice"] = {_TOOL_CHOICE_MODES[choice.mode]: name}
     return config
@@ -267,14 +298,13 @@ def _tool_config(request: ChatRequest, field_filter: FieldFilter) -> Json:
 
 def _encode_tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
     if isinstance(tool, Opaque):
-        return field_filter.tool(tool)
-    field_filter.extra(tool.extra)
+        return field_filter.native(tool)
     schema = dict(tool.parameters) or {"type": "object"}
     data: Json = {"name": tool.name, "inputSchema": {"json": schema}}
     if tool.description:
         data["description"] = tool.description
-    if tool.strict is not None:
-        data["strict"] = tool.strict
+    if tool.strict:  # models without the option also reject false
+        data["strict"] = True
     return {"toolSpec": data}
 
 
@@ -301,7 +331,16 @@ def _read_block(block: Json) -> Part:
         return Reasoning(reasoning["text"], reasoning.get("signature") or "")
     if "citationsContent" in block:
         return Text("".join(each["text"] for each in block["citationsContent"]["content"]))
+    for kind in _MEDIA_KINDS:
+        if kind in block and "source" in block[kind]:
+            return _read_media(kind, block[kind].get("format", ""), block[kind]["source"])
     return Opaque(CONVERSE, block)
+
+
+def _read_media(kind: MediaKind, media_format: str, source: Json) -> Media:
+    media_type = f"{'text' if kind == 'document' else kind}/{media_format}"
+    url = source.get("s3Location", {}).get("uri", "")
+    return Media(kind, url, _DOCUMENT_TYPES.get(media_format, media_type), source.get("bytes", ""))
 
 
 class ConverseReader(StreamReader):
@@ -310,6 +349,7 @@ class ConverseReader(StreamReader):
     def __init__(self) -> None:
         self._tools: dict[int, int] = {}
         self._without_input: set[int] = set()
+        self._images: dict[int, tuple[str, bytearray]] = {}
 
     def feed(self, event: bytes, data: bytes) -> Iterator[Event]:
         body = orjson.loads(data)
@@ -320,6 +360,10 @@ class ConverseReader(StreamReader):
         elif event == b"contentBlockStop" and body["contentBlockIndex"] in self._without_input:
             # The arguments of a tool without parameters are empty, which is not valid JSON.
             yield ToolDelta(self._tools[body["contentBlockIndex"]], "{}")
+        elif event == b"contentBlockStop" and body["contentBlockIndex"] in self._images:
+            image_format, image = self._images.pop(body["contentBlockIndex"])
+            source = {"bytes": b64encode(image).decode()}
+            yield MediaGenerated(_read_media("image", image_format, source))
         elif event == b"messageStart":
             yield StreamStarted("", "", 0)
         elif event == b"messageStop":
@@ -332,6 +376,8 @@ class ConverseReader(StreamReader):
             raise failure_from_body(body)
 
     def _on_block_start(self, index: int, start: Json) -> Iterator[Event]:
+        if "image" in start:
+            self._images[index] = start["image"]["format"], bytearray()
         call = start.get("toolUse")
         if call is None or "type" in call:
             yield UnknownEvent(CONVERSE, start)
@@ -348,6 +394,8 @@ class ConverseReader(StreamReader):
             if delta["toolUse"]["input"]:
                 self._without_input.discard(index)
                 yield ToolDelta(self._tools[index], delta["toolUse"]["input"])
+        elif "image" in delta and index in self._images:
+            self._images[index][1].extend(b64decode(delta["image"]["source"]["bytes"]))
         elif "text" in reasoning or "signature" in reasoning:
             yield ReasoningDelta(reasoning.get("text", ""), 0, reasoning.get("signature", ""))
         else:
@@ -366,7 +414,8 @@ class BedrockClaudeAdapter(AnthropicAdapter):
     def chat(self, request: ChatRequest, model: str) -> Call:
         call = super().chat(request, model)
         verb = "invoke-with-response-stream" if request.stream else "invoke"
-        return Call(f"/{quote(model, '')}/{verb}", _build_invoke_body(call), ignored=call.ignored)
+        path = f"/{quote(model, '')}/{verb}"
+        return replace(call, path=path, body=_build_invoke_body(call), headers={})
 
     def count(self, request: ChatRequest, model: str) -> Call:
         # Bedrock only counts tokens for a complete request, including max_tokens.

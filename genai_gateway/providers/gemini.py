@@ -8,10 +8,10 @@ from urllib.parse import quote
 
 import orjson
 
-from tondo.genai_gateway.citations import strip_citations
 from tondo.genai_gateway.conversation import (
     EMPTY_MAPPING,
     GEMINI,
+    OPENAI_EMBEDDINGS,
     Answer,
     ChatRequest,
     Choice,
@@ -20,6 +20,7 @@ from tondo.genai_gateway.conversation import (
     Extra,
     Json,
     Media,
+    MediaKind,
     Message,
     Opaque,
     Part,
@@ -36,6 +37,7 @@ from tondo.genai_gateway.errors import CannotTranslate, UnreadableAnswer
 from tondo.genai_gateway.events import (
     ChoiceFinished,
     Event,
+    MediaGenerated,
     ReasoningDelta,
     StreamStarted,
     TextDelta,
@@ -45,8 +47,8 @@ from tondo.genai_gateway.events import (
 )
 from tondo.genai_gateway.providers.adapter import (
     Adapter,
+    BatchLimit,
     Call,
-    FieldFilter,
     StreamReader,
     call_id,
     parse_tool_arguments,
@@ -54,7 +56,10 @@ from tondo.genai_gateway.providers.adapter import (
     without_none,
 )
 from tondo.genai_gateway.providers.failures import failure_from_body
-from tondo.genai_gateway.reading import read_token_count
+from tondo.genai_gateway.providers.fields import FieldFilter
+from tondo.genai_gateway.providers.foreign import ProviderRules, adapt_request
+from tondo.genai_gateway.providers.identifiers import IdentifierRule
+from tondo.genai_gateway.reading import FieldReader, read_token_count
 from tondo.genai_gateway.usage_fields import extract_usage
 
 # Gemini 3 and later reject tool calls that lack a thought signature. This is Google's documented
@@ -62,7 +67,15 @@ from tondo.genai_gateway.usage_fields import extract_usage
 _PLACEHOLDER_SIGNATURE = "skip_thought_signature_validator"
 # The reasoning token budget for each effort level, matching Google's OpenAI-compatible API.
 _THINKING_BUDGETS = {"none": 0, "minimal": 1_024, "low": 1_024, "medium": 8_192, "high": 24_576}
+_PRO_THINKING_RANGE = 128, 32_768
+# Older models take no media in a function's response, so those follow it.
+_RULES = ProviderRules(
+    IdentifierRule(),
+    IdentifierRule("[A-Za-z_][A-Za-z0-9_.:-]*"),
+    media=(("assistant", "image"), ("assistant", "audio"), ("assistant", "document")),
+)
 _TOOL_CHOICE_MODES = {"auto": "AUTO", "any": "ANY", "none": "NONE", "one": "ANY"}
+_MEDIA_KINDS: dict[str, MediaKind] = {"image": "image", "audio": "audio"}
 _STOP_REASONS: dict[object, StopReason] = {
     None: "stop",
     "STOP": "stop",
@@ -75,6 +88,8 @@ _STOP_REASONS: dict[object, StopReason] = {
     "IMAGE_SAFETY": "filter",
     "IMAGE_PROHIBITED_CONTENT": "filter",
     "IMAGE_RECITATION": "filter",
+    "LANGUAGE": "filter",
+    "MODEL_ARMOR": "filter",
 }
 
 
@@ -89,25 +104,23 @@ class GeminiAdapter(Adapter):
         return {"x-goog-api-key": secret} if secret else {}
 
     def chat(self, request: ChatRequest, model: str) -> Call:
-        field_filter = FieldFilter(self.name)
-        field_filter.extra(request.extra)
-        field_filter.ignore("user", request.user)
-        field_filter.ignore("metadata", bool(request.metadata))
-        field_filter.reject("parallel_tool_calls", request.parallel_tools is False)
+        field_filter = FieldFilter(request.schema, GEMINI, self.name)
+        request, client_names = adapt_request(request, field_filter, _RULES)
         system_messages, messages = split_system_messages(request.messages)
         system_parts = tuple(part for message in system_messages for part in message.parts)
         # Gemini has no mid-conversation system messages, so they are sent as user messages.
         field_filter.ignore("system role", any(m.role in ("system", "developer") for m in messages))
         writer = _ContentWriter(field_filter)
         body: Json = {"contents": writer.contents(messages)}
-        if system_parts:
-            body["systemInstruction"] = {"parts": writer.parts(system_parts)}
+        if instruction := writer.parts(system_parts):
+            body["systemInstruction"] = {"parts": instruction}
         body |= _encode_tools(request, field_filter)
-        settings = _generation_config(request)
+        settings = _generation_config(request, model) | _media_config(request, field_filter)
         if settings:
             body["generationConfig"] = settings
         verb = "streamGenerateContent?alt=sse" if request.stream else "generateContent"
-        return Call(f"{self.folder}/{model}:{verb}", body, ignored=field_filter.ignored_fields)
+        path, ignored = f"{self.folder}/{model}:{verb}", field_filter.ignored_fields
+        return Call(path, body, ignored=ignored, client_names=client_names)
 
     def answer(self, body: Json, request: ChatRequest) -> Answer:
         if body.get("error"):
@@ -134,10 +147,13 @@ class GeminiAdapter(Adapter):
         ]
         return Call(f"{self.folder}/{model}:batchEmbedContents", {"requests": calls})
 
+    def batch_limit(self, model: str) -> BatchLimit:
+        return BatchLimit(inputs=100)
+
     def embedding_inputs(self, request: EmbeddingRequest) -> list[str]:
         """Returns the strings to embed. Raises CannotTranslate for token IDs or unknown fields."""
-        field_filter = FieldFilter(self.name)
-        field_filter.extra(request.extra)
+        field_filter = FieldFilter(OPENAI_EMBEDDINGS, GEMINI, self.name)
+        field_filter.check("request", request.extra)
         inputs = [text for text in request.inputs if isinstance(text, str)]
         field_filter.reject("token numbers", len(inputs) < len(request.inputs))
         return inputs
@@ -150,7 +166,6 @@ class GeminiAdapter(Adapter):
 class _ContentWriter:
     """Converts messages to Gemini's ``contents`` format.
 
-    Clients may reuse tool call IDs, so each result is matched to the most recent call with its ID.
     ``_calls_by_id`` maps each ID to the call's position and function name.
     """
 
@@ -162,12 +177,12 @@ class _ContentWriter:
         """Converts messages to turns, merging consecutive messages with the same role."""
         contents: list[Json] = []
         for is_model, group in groupby(messages, lambda message: message.role == "assistant"):
-            turns = list(group)
-            for message in turns:
-                self._field_filter.extra(message.extra)
-            parts = tuple(part for message in turns for part in message.parts)
-            role = "model" if is_model else "user"
-            contents.append({"role": role, "parts": self.parts(self._sort_tool_results(parts))})
+            parts = tuple(part for message in group for part in message.parts)
+            encoded_parts = self.parts(self._sort_tool_results(parts))
+            if is_model:  # models that edit images check the signatures of their own
+                signature = {"thoughtSignature": _PLACEHOLDER_SIGNATURE}
+                encoded_parts = [p | signature if "inlineData" in p else p for p in encoded_parts]
+            contents.append({"role": "model" if is_model else "user", "parts": encoded_parts})
         return contents
 
     def parts(self, parts: tuple[Part, ...]) -> list[Json]:
@@ -188,8 +203,7 @@ class _ContentWriter:
 
     def _encode_part(self, part: Part) -> Json | None:
         if isinstance(part, Text):
-            self._field_filter.extra(strip_citations(part.extra))
-            return {"text": part.text}
+            return {"text": part.text} if part.text else None
         if isinstance(part, Refusal):
             return {"text": part.text}
         if isinstance(part, Reasoning):
@@ -206,8 +220,7 @@ class _ContentWriter:
             return self._encode_tool_result(part)
         if isinstance(part, Media):
             return self._encode_media(part)
-        self._field_filter.drop_or_reject_part(part)
-        return None
+        return self._field_filter.native(part)
 
     def _encode_tool_result(self, result: ToolResult) -> Json:
         _, name = self._calls_by_id.get(result.call_id, (0, ""))
@@ -218,18 +231,15 @@ class _ContentWriter:
             )
         if any(not isinstance(part, Text) for part in result.parts):
             raise self._field_filter.unsupported_error("a non-text tool result")
-        text = "".join(part.text for part in result.parts if isinstance(part, Text))
+        text = "\n".join(part.text for part in result.parts if isinstance(part, Text))
         response = {"error": text} if result.failed else {"result": text}
         return {"functionResponse": {"id": result.call_id, "name": name, "response": response}}
 
     def _encode_media(self, media: Media) -> Json:
-        if not media.data:
-            raise self._field_filter.unsupported_error(f"{media.kind} by URL")
-        extra = dict(media.extra)
-        for name in ("detail", "filename"):
-            self._field_filter.ignore(name, extra.pop(name, None))
-        self._field_filter.extra(extra)
-        return {"inlineData": {"mimeType": media.media_type, "data": media.data}}
+        if media.data:
+            return {"inlineData": {"mimeType": media.media_type, "data": media.data}}
+        # The type is required. Gemini tells the formats of images apart by their content.
+        return {"fileData": {"mimeType": media.media_type or "image/jpeg", "fileUri": media.url}}
 
 
 def thought_signature(call: ToolCall) -> str:
@@ -257,16 +267,24 @@ def _encode_tools(request: ChatRequest, field_filter: FieldFilter) -> Json:
 
 def _function_declaration(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
     if isinstance(tool, Opaque):
-        return field_filter.tool(tool)
-    field_filter.extra(tool.extra)
+        return field_filter.native(tool)
     data: Json = {"name": tool.name, "description": tool.description}
     return {**data, "parametersJsonSchema": dict(tool.parameters)} if tool.parameters else data
 
 
-def _generation_config(request: ChatRequest) -> Json:
-    output, budget = request.output, request.thinking_budget
+def _thinking_budget(request: ChatRequest, model: str) -> int | None:
+    """Returns the reasoning budget, within the range that the model accepts."""
+    budget, most = request.thinking_budget, _THINKING_BUDGETS["high"]
     if budget is None and request.effort is not None:
-        budget = _THINKING_BUDGETS.get(request.effort, _THINKING_BUDGETS["high"])
+        budget = _THINKING_BUDGETS.get(request.effort, most)
+    if budget is None:
+        return None
+    least, most = _PRO_THINKING_RANGE if "-pro" in model else (0, most)
+    return max(least, min(budget, most))
+
+
+def _generation_config(request: ChatRequest, model: str) -> Json:
+    output, budget = request.output, _thinking_budget(request, model)
     settings: Json = {
         "maxOutputTokens": request.max_tokens,
         "temperature": request.temperature,
@@ -282,6 +300,28 @@ def _generation_config(request: ChatRequest) -> Json:
     return without_none(settings)
 
 
+def _media_config(request: ChatRequest, field_filter: FieldFilter) -> Json:
+    """Converts the settings with which a chat completion asks for images or speech."""
+    fields = FieldReader(dict(request.extra))
+    modalities = [str(name).upper() for name in fields.items("modalities", [])]
+    if "AUDIO" not in modalities:
+        return {"responseModalities": modalities} if modalities else {}
+    audio = fields.inner("audio")
+    field_filter.reject("an audio format other than pcm16", audio.text("format") != "pcm16")
+    voice = {"prebuiltVoiceConfig": {"voiceName": audio.text("voice")}}
+    return {"responseModalities": ["AUDIO"], "speechConfig": {"voiceConfig": voice}}
+
+
+def _read_media(part: Json) -> Media | None:
+    """Returns a part's generated media. Drafts that belong to the model's thoughts are omitted."""
+    blob = part.get("inlineData") or part.get("fileData")
+    if not blob or part.get("thought"):
+        return None
+    media_type = blob["mimeType"]
+    kind = _MEDIA_KINDS.get(media_type.partition("/")[0], "document")
+    return Media(kind, blob.get("fileUri", ""), media_type, blob.get("data", ""))
+
+
 def _parse_choice(data: Json) -> Choice:
     parts: list[Part] = []
     for part in (data.get("content") or {}).get("parts") or ():
@@ -292,6 +332,8 @@ def _parse_choice(data: Json) -> Choice:
             parts.append(ToolCall(tool_call_id, call["name"], arguments, extra))
         elif part.get("text"):
             parts.append(Reasoning(part["text"]) if part.get("thought") else Text(part["text"]))
+        elif media := _read_media(part):
+            parts.append(media)
     reason = data.get("finishReason")
     stop_reason = parse_stop_reason(reason, any(isinstance(part, ToolCall) for part in parts))
     return Choice(tuple(parts), stop_reason, reason=str(reason or ""))
@@ -353,6 +395,8 @@ class GeminiReader(StreamReader):
                     if is_thought
                     else TextDelta(text, choice_index)
                 )
+            elif media := _read_media(part):
+                yield MediaGenerated(media, choice_index)
         reason = candidate.get("finishReason")
         if reason and choice_index not in self._finished:
             self._finished.add(choice_index)
@@ -384,6 +428,9 @@ class VertexGeminiAdapter(GeminiAdapter):
         if request.dimensions is not None:
             body["parameters"] = {"outputDimensionality": request.dimensions}
         return Call(f"/{quote(model)}:predict", body)
+
+    def batch_limit(self, model: str) -> BatchLimit:
+        return BatchLimit(inputs=1 if "gemini" in model else 250, tokens=20_000)
 
     def embedding(self, body: Json) -> EmbeddingAnswer:
         rows = [row["embeddings"] for row in body["predictions"]]

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from mimetypes import guess_extension
 from typing import Any
 from urllib.parse import quote, urlsplit
 
 import orjson
 
-from tondo.genai_gateway.citations import parse_citations, strip_citations
+from tondo.genai_gateway.citations import parse_citations
 from tondo.genai_gateway.conversation import (
     EMPTY_MAPPING,
     OPENAI_CHAT,
@@ -41,6 +43,7 @@ from tondo.genai_gateway.events import (
     ChoiceFinished,
     CitationEvent,
     Event,
+    MediaGenerated,
     ReasoningDelta,
     RefusalDelta,
     StreamStarted,
@@ -50,21 +53,31 @@ from tondo.genai_gateway.events import (
     UnknownEvent,
     UsageReported,
 )
-from tondo.genai_gateway.format_mappings import OPENAI_STOP_REASONS, data_url, format_tool_choice
+from tondo.genai_gateway.format_mappings import (
+    OPENAI_STOP_REASONS,
+    data_url,
+    format_tool_choice,
+    parse_media,
+)
 from tondo.genai_gateway.providers.adapter import (
     Adapter,
+    BatchLimit,
     Call,
-    FieldFilter,
     StreamReader,
     call_id,
+    document_name,
     is_encrypted_reasoning,
     is_signed_by_google,
     passthrough_body,
+    result_parts,
     strip_signature,
     token_ids_error,
     without_none,
 )
 from tondo.genai_gateway.providers.failures import failure_from_body
+from tondo.genai_gateway.providers.fields import FieldFilter
+from tondo.genai_gateway.providers.foreign import ProviderRules, adapt_request
+from tondo.genai_gateway.providers.identifiers import IdentifierRule
 from tondo.genai_gateway.usage_fields import extract_usage, parse_openai_usage
 
 # The domains of OpenAI and of Azure, which serves the same models.
@@ -76,13 +89,20 @@ _OPENAI_DOMAINS = (
 _REASONING_FIELD = "reasoning_content"
 # Clients know these models' vocabulary, wherever the models are hosted.
 _EMBEDDING_MODEL_PREFIX = "text-embedding-"
+# OpenAI's reasoning models reject ``max_tokens``, wherever they are hosted.
+_REASONING_MODEL = re.compile(r"(?:^|[./])(?:o\d|gpt-[5-9])")
+_OPENAI_MODEL = re.compile(r"(?:^|[./])(?:o\d|gpt-\d)")
+_RULES = ProviderRules(IdentifierRule(longest=40))
+# The tokenizer of Mistral's models checks IDs, also in vLLM.
+_MISTRAL_MODEL = re.compile(r"(?i)(?:code|dev|magi|mini|mi|vox)stral|[mp]ixtral")
+_MISTRAL_RULES = ProviderRules(IdentifierRule("[A-Za-z0-9]{9}", 9))
 
 
 PathBuilder = Callable[[str, str], str]
 """A function that maps an operation and a model name to a path relative to the base URL."""
 _CALL_FIELDS = {"index", "id", "type", "function"}
 _DELTA_FIELDS = {"role", "content", "refusal", "tool_calls", "reasoning_content", "reasoning"}
-_DELTA_FIELDS |= {"annotations"}
+_DELTA_FIELDS |= {"annotations", "images"}
 _MAX_TEXT_LENGTH = 2**31
 _EMPTY_VALUES: tuple[object, ...] = (None, "", [], {})
 
@@ -125,7 +145,8 @@ class OpenAIAdapter(Adapter):
         accepts_top_k: bool = False,
     ) -> None:
         # Reasoning from earlier turns is sent only to servers other than OpenAI and Azure.
-        self._is_openai_host = (urlsplit(base_url).hostname or "").endswith(_OPENAI_DOMAINS)
+        self._host = urlsplit(base_url).hostname or ""
+        self._is_openai_host = self._host.endswith(_OPENAI_DOMAINS)
         self._limit_field = limit_field or (
             "max_completion_tokens" if self._is_openai_host else "max_tokens"
         )
@@ -159,18 +180,26 @@ class OpenAIAdapter(Adapter):
 
     def _build_chat_call(self, request: ChatRequest, model: str) -> Call:
         path = self._address("/chat/completions", model)
+        source = OPENAI_CHAT if request.schema == OPENAI_COMPLETIONS else request.schema
+        field_filter = FieldFilter(source, OPENAI_CHAT, self.name)
+        rules = _MISTRAL_RULES if _MISTRAL_MODEL.search(model) else _RULES
+        top_k = request.top_k
+        if top_k is not None and self._accepts_top_k:  # the table refuses it
+            request = replace(request, top_k=None)
+        client_names: dict[str, str] = {}
+        # Other servers may accept more than OpenAI does, such as IDs that contain a signature.
+        is_lenient = (
+            rules is _RULES and not self._is_openai_host and not _OPENAI_MODEL.search(model)
+        )
+        if not (is_lenient and field_filter.same_schema):
+            request, client_names = adapt_request(request, field_filter, rules)
         document = passthrough_body(request, OPENAI_CHAT, self._is_from_other_provider)
         if document is not None:
             return Call(path, self._patch_request(document, request, model))
-        same_schema = request.schema in (OPENAI_CHAT, OPENAI_COMPLETIONS)
-        field_filter = FieldFilter(self.name, same_schema)
         messages = map(
             _strip_signatures if self._is_openai_host else _move_reasoning_to_field,
             request.messages,
         )
-        if not same_schema:
-            field_filter.reject("top_k", request.top_k is not None and not self._accepts_top_k)
-            field_filter.ignore("thinking", request.thinking_budget)
         body: Json = {
             **field_filter.extra(request.extra),
             "model": model,
@@ -178,10 +207,16 @@ class OpenAIAdapter(Adapter):
                 data for message in messages for data in _to_openai_messages(message, field_filter)
             ],
             **self._encode_settings(request, field_filter),
+            **without_none({self._default_limit_field(model): request.max_tokens, "top_k": top_k}),
         }
         if request.stream:
             body |= {"stream": True, "stream_options": {"include_usage": True}}
-        return Call(path, body, ignored=field_filter.ignored_fields)
+        return Call(path, body, ignored=field_filter.ignored_fields, client_names=client_names)
+
+    def _default_limit_field(self, model: str) -> str:
+        if self._use_client_limit_field and _REASONING_MODEL.search(model):
+            return "max_completion_tokens"
+        return self._limit_field
 
     def _is_from_other_provider(self, part: Part) -> bool:
         """Returns whether a part was signed or encrypted by another provider.
@@ -196,7 +231,7 @@ class OpenAIAdapter(Adapter):
 
     def _patch_request(self, document: Json, request: ChatRequest, model: str) -> Json:
         """Sets the upstream model name and output token limit in the client's request body."""
-        field = self._limit_field
+        field = self._default_limit_field(model)
         for name in ("max_tokens", "max_completion_tokens"):
             if document.pop(name, None) is not None and self._use_client_limit_field:
                 field = name
@@ -245,6 +280,11 @@ class OpenAIAdapter(Adapter):
         body = {**request.extra, "model": model, "input": list(request.inputs)}
         return Call(self._address("/embeddings", model), body | without_none(settings))
 
+    def batch_limit(self, model: str) -> BatchLimit:
+        if self._host.endswith(".googleapis.com") or "gemini-embedding" in model:
+            return BatchLimit(inputs=100)
+        return BatchLimit(inputs=2_048, tokens=300_000)
+
     def embedding(self, body: Json) -> EmbeddingAnswer:
         rows = sorted(body["data"], key=lambda row: row["index"])
         vectors = tuple(row["embedding"] for row in rows)
@@ -267,17 +307,15 @@ class OpenAIAdapter(Adapter):
 
     def _encode_settings(self, request: ChatRequest, field_filter: FieldFilter) -> Json:
         settings: Json = {
-            self._limit_field: request.max_tokens,
             "temperature": request.temperature,
             "top_p": request.top_p,
-            "top_k": request.top_k,
             "seed": request.seed,
             "stop": list(request.stop) or None,
             "n": request.choices if request.choices > 1 else None,
             "reasoning_effort": request.effort,
             "response_format": _encode_response_format(request.output),
             "user": request.user or None,
-            "metadata": dict(request.metadata) or None,
+            "metadata": dict(field_filter.extra(request.metadata)) or None,
             "tools": [_encode_tool(tool, field_filter) for tool in request.tools] or None,
             "tool_choice": _encode_tool_choice(request.tool_choice),
             "parallel_tool_calls": request.parallel_tools,
@@ -329,10 +367,7 @@ def _to_openai_messages(message: Message, field_filter: FieldFilter) -> list[Jso
 
 
 def _encode_tool_result(result: ToolResult, field_filter: FieldFilter) -> Json:
-    field_filter.extra(result.extra)
-    content = _encode_content(result.parts, field_filter)
-    if result.failed and isinstance(content, str):
-        content = f"Error: {content}"
+    content = _encode_content(result_parts(result), field_filter)
     return {"role": "tool", "tool_call_id": result.call_id, "content": content}
 
 
@@ -350,6 +385,8 @@ def _encode_message(role: str, parts: tuple[Part, ...], field_filter: FieldFilte
         for p in parts
         if not (isinstance(p, (ToolCall, Refusal, Reasoning)) or is_encrypted_reasoning(p))
     ]
+    images = [_encode_media(p, field_filter) for p in other_parts if isinstance(p, Media)]
+    other_parts = [p for p in other_parts if not isinstance(p, Media)]
     custom_calls = [
         p.data for p in other_parts if isinstance(p, Opaque) and p.data.get("type") == "custom"
     ]
@@ -362,6 +399,8 @@ def _encode_message(role: str, parts: tuple[Part, ...], field_filter: FieldFilte
     }
     if refusal:
         message["refusal"] = refusal
+    if images:
+        message["images"] = images
     if calls or custom_calls:
         message["tool_calls"] = [
             *(_encode_tool_call(c, field_filter) for c in calls),
@@ -395,8 +434,7 @@ def _encode_content(parts: tuple[Part, ...], field_filter: FieldFilter) -> str |
 
 def _encode_part(part: Part, field_filter: FieldFilter) -> Json:
     if isinstance(part, Text):
-        extra = part.extra if field_filter.same_schema else strip_citations(part.extra)
-        return {**field_filter.extra(extra), "type": "text", "text": part.text}
+        return {**field_filter.extra(part.extra), "type": "text", "text": part.text}
     if isinstance(part, Refusal):
         return {"type": "refusal", "refusal": part.text}
     if isinstance(part, Media):
@@ -408,9 +446,8 @@ def _encode_part(part: Part, field_filter: FieldFilter) -> Json:
 
 
 def _encode_media(media: Media, field_filter: FieldFilter) -> Json:
-    other_fields = dict(media.extra)
-    detail, name = other_fields.pop("detail", None), other_fields.pop("filename", None)
-    extra = dict(field_filter.extra(other_fields))
+    extra, detail = dict(field_filter.extra(media.extra)), media.extra.get("detail")
+    extra.pop("detail", None), extra.pop("filename", None)
     if media.kind == "image":
         options = {"detail": detail} if detail else {}
         image = {**extra.pop("image_url", {}), **options, "url": data_url(media)}
@@ -420,14 +457,20 @@ def _encode_media(media: Media, field_filter: FieldFilter) -> Json:
         audio = {"data": media.data, "format": audio_format}
         return {**extra, "type": "input_audio", "input_audio": audio}
     if media.kind == "document" and media.data:
-        file = {"filename": str(name or "document.pdf"), "file_data": data_url(media)}
-        return {**extra, "type": "file", "file": file}
+        return {**extra, "type": "file", "file": encode_file(media)}
     raise field_filter.unsupported_error(f"a {media.kind} by URL")
+
+
+def encode_file(media: Media) -> Json:
+    """Converts an inline document to the fields that both of OpenAI's APIs use."""
+    extension = guess_extension(media.media_type) or ""
+    name = media.extra.get("filename") or (document_name(media) or "document") + extension
+    return {"filename": name, "file_data": data_url(media)}
 
 
 def _encode_tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
     if isinstance(tool, Opaque):
-        return field_filter.tool(tool, OPENAI_CHAT)
+        return field_filter.native(tool)
     function: Json = {**field_filter.extra(tool.extra), "name": tool.name}
     if tool.description:
         function["description"] = tool.description
@@ -490,10 +533,17 @@ def _parse_parts(message: Json) -> Iterator[Part]:
         yield Text(content, {"annotations": annotations})
     else:
         yield from _read_content(content)
+    yield from _read_images(message)
     if message.get("refusal"):
         yield Refusal(message["refusal"])
     for call in _tool_calls(message):
         yield _read_tool_call(call)
+
+
+def _read_images(message: Json) -> Iterator[Media]:
+    """Parses the field in which OpenRouter and LiteLLM return generated images."""
+    for image in message.get("images") or ():
+        yield parse_media("image", image["image_url"]["url"])
 
 
 def _read_content(content: Any) -> Iterator[Part]:
@@ -577,6 +627,8 @@ class OpenAIReader(StreamReader):
             yield ReasoningDelta(reasoning, choice_index)
         if delta.get("refusal"):
             yield RefusalDelta(delta["refusal"], choice_index)
+        for image in _read_images(delta):
+            yield MediaGenerated(image, choice_index)
         for call in delta.get("tool_calls") or ():
             yield from self._parse_tool_delta(call, choice_index)
         citations = (

@@ -8,13 +8,14 @@ from itertools import count
 
 import orjson
 
-from tondo.genai_gateway.citations import parse_citations, strip_citations
+from tondo.genai_gateway.citations import parse_citations
 from tondo.genai_gateway.conversation import (
     EMPTY_MAPPING,
     OPENAI_RESPONSES,
     Answer,
     ChatRequest,
     Choice,
+    Extra,
     Json,
     Media,
     Message,
@@ -33,6 +34,7 @@ from tondo.genai_gateway.events import (
     ChoiceFinished,
     CitationEvent,
     Event,
+    MediaGenerated,
     ReasoningDelta,
     RefusalDelta,
     StreamStarted,
@@ -42,21 +44,31 @@ from tondo.genai_gateway.events import (
     UnknownEvent,
     UsageReported,
 )
-from tondo.genai_gateway.format_mappings import data_url, format_tool_choice
+from tondo.genai_gateway.format_mappings import (
+    GENERATED_IMAGE_PREFIX,
+    data_url,
+    format_tool_choice,
+    parse_generated_image,
+)
 from tondo.genai_gateway.providers.adapter import (
     Call,
-    FieldFilter,
     StreamReader,
     is_encrypted_reasoning,
+    result_parts,
     strip_signature,
     without_none,
 )
 from tondo.genai_gateway.providers.failures import failure_from_body
-from tondo.genai_gateway.providers.openai import OpenAIAdapter
+from tondo.genai_gateway.providers.fields import FieldFilter
+from tondo.genai_gateway.providers.foreign import ProviderRules, adapt_request
+from tondo.genai_gateway.providers.identifiers import CallIds, IdentifierRule
+from tondo.genai_gateway.providers.openai import OpenAIAdapter, encode_file
 from tondo.genai_gateway.usage_fields import extract_usage
 
 # Items that are complete without their ids.
 _SELF_CONTAINED_TYPES = frozenset({"message", "function_call", "function_call_output"})
+_RULES = ProviderRules(IdentifierRule(), media=(("tool", "image"), ("tool", "document")))
+_IMAGE_LABEL = {"type": "input_text", "text": "[attached:]"}
 _STOP_REASONS: dict[str, StopReason] = {"content_filter": "filter", "max_output_tokens": "length"}
 
 
@@ -69,12 +81,8 @@ class ResponsesAdapter(OpenAIAdapter):
     def chat(self, request: ChatRequest, model: str) -> Call:
         if request.schema == OPENAI_RESPONSES and request.document:
             return _passthrough_call(request, model)
-        field_filter = FieldFilter(self.name, request.schema == OPENAI_RESPONSES)
-        field_filter.reject("top_k", request.top_k is not None)
-        field_filter.reject("stop", request.stop)
-        field_filter.reject("n", request.choices > 1)
-        field_filter.ignore("seed", request.seed is not None)
-        field_filter.ignore("thinking", request.thinking_budget)
+        field_filter = FieldFilter(request.schema, OPENAI_RESPONSES, self.name)
+        request, client_names = adapt_request(request, field_filter, _RULES)
         extra = dict(field_filter.extra(request.extra))
         text_config, reasoning = extra.pop("text", {}), extra.pop("reasoning", {})
         if request.output is not None:
@@ -96,7 +104,8 @@ class ResponsesAdapter(OpenAIAdapter):
         }
         items = [item for m in request.messages for item in _encode_items(m, field_filter)]
         body = {"store": False, **extra, "model": model, "input": items, **without_none(settings)}
-        return Call("/responses", body, ignored=field_filter.ignored_fields)
+        ignored = field_filter.ignored_fields
+        return Call("/responses", body, ignored=ignored, client_names=client_names)
 
     def answer(self, body: Json, request: ChatRequest) -> Answer:
         if body.get("error") or body.get("status") == "failed":
@@ -130,10 +139,33 @@ def _passthrough_call(request: ChatRequest, model: str) -> Call:
     document["input"] = (
         supported_items if document["store"] else list(_drop_references(supported_items))
     )
-    document["input"] = [strip_signature(item) for item in document["input"]]
+    document["input"] = list(_adapt_items(document["input"]))
     return Call(
         "/responses", document, ignored=("reasoning",) if len(supported_items) < len(items) else ()
     )
+
+
+def _adapt_items(items: list[Json]) -> Iterator[Extra]:
+    """Adapts the tool calls and images that other providers have added to a conversation."""
+    ids, images, is_turn_over = CallIds(_RULES.call_ids), list[Json](), False
+    for item in items:
+        kind, image = str(item.get("type")), parse_generated_image(item)
+        is_result = kind.endswith("_output")
+        if images and not is_result and (is_turn_over or item.get("role") == "user"):
+            yield {"role": "user", "content": [_IMAGE_LABEL, *images]}
+            images = []
+        is_turn_over = is_result
+        if image and str(item.get("id")).startswith(GENERATED_IMAGE_PREFIX):
+            # Only a user can send it, after the results of this turn's tools.
+            images.append({"type": "input_image", "image_url": data_url(image)})
+            yield {"role": "assistant", "content": "[image, attached below]"}
+        elif kind.removesuffix("_output") in ("function_call", "custom_tool_call"):
+            fit = ids.result if is_result else ids.call
+            yield strip_signature({**item, "call_id": fit(item["call_id"])})
+        else:
+            yield item
+    if images:
+        yield {"role": "user", "content": [_IMAGE_LABEL, *images]}
 
 
 def _has_foreign_signature(item: Json) -> bool:
@@ -177,10 +209,9 @@ def _encode_item(part: Part, field_filter: FieldFilter) -> Json | None:
         call = {"call_id": part.id, "name": part.name, "arguments": part.arguments}
         return {**field_filter.extra(strip_signature(part.extra)), "type": "function_call", **call}
     if isinstance(part, ToolResult):
-        if any(not isinstance(child, Text) for child in part.parts):
-            raise field_filter.unsupported_error("a non-text tool result")
-        text = "".join(child.text for child in part.parts if isinstance(child, Text))
-        output = f"Error: {text}" if part.failed else text
+        blocks = [_encode_content(child, "tool", field_filter) for child in result_parts(part)]
+        is_text = all(block["type"] == "input_text" for block in blocks)
+        output = "\n".join(block["text"] for block in blocks) if is_text else blocks
         result = {"type": "function_call_output", "call_id": part.call_id, "output": output}
         return {**field_filter.extra(part.extra), **result}
     if isinstance(part, Reasoning) or (
@@ -198,11 +229,10 @@ def _encode_item(part: Part, field_filter: FieldFilter) -> Json | None:
 def _encode_content(part: Part, role: str, field_filter: FieldFilter) -> Json:
     if isinstance(part, Text):
         kind = "output_text" if role == "assistant" else "input_text"
-        extra = part.extra if field_filter.same_schema else strip_citations(part.extra)
-        return {**field_filter.extra(extra), "type": kind, "text": part.text}
+        return {**field_filter.extra(part.extra), "type": kind, "text": part.text}
     if isinstance(part, Refusal):
         return {"type": "refusal", "refusal": part.text}
-    if isinstance(part, Media) and part.kind != "audio" and (part.kind == "image" or part.data):
+    if isinstance(part, Media) and part.kind != "audio":
         return _encode_media(part, field_filter)
     if isinstance(part, Opaque) and part.schema == OPENAI_RESPONSES:
         return part.data
@@ -211,19 +241,17 @@ def _encode_content(part: Part, role: str, field_filter: FieldFilter) -> Json:
 
 
 def _encode_media(media: Media, field_filter: FieldFilter) -> Json:
-    other_fields = dict(media.extra)
-    detail, name = other_fields.pop("detail", None), other_fields.pop("filename", None)
-    extra = field_filter.extra(other_fields)
+    extra, detail = field_filter.extra(media.extra), media.extra.get("detail")
     if media.kind == "image":
         options = {"detail": detail} if detail else {}
         return {**extra, "type": "input_image", "image_url": data_url(media), **options}
-    file = {"filename": str(name or "document.pdf"), "file_data": data_url(media)}
+    file = encode_file(media) if media.data else {"file_url": media.url}
     return {**extra, "type": "input_file", **file}
 
 
 def _encode_tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
     if isinstance(tool, Opaque):
-        return field_filter.tool(tool, OPENAI_RESPONSES)
+        return field_filter.native(tool)
     data: Json = {**field_filter.extra(tool.extra), "type": "function", "name": tool.name}
     if tool.description:
         data["description"] = tool.description
@@ -237,6 +265,8 @@ def _encode_text_format(output: OutputFormat) -> Json:
     json_schema: Json = {"type": "json_schema", "name": output.name, "schema": dict(output.schema)}
     if output.strict is not None:
         json_schema["strict"] = output.strict
+    if output.description:
+        json_schema["description"] = output.description
     return json_schema
 
 
@@ -258,7 +288,7 @@ def _read_item(item: Json) -> Iterator[Part]:
         if text:
             yield Reasoning(text)
     else:
-        yield Opaque(OPENAI_RESPONSES, item)
+        yield parse_generated_image(item) or Opaque(OPENAI_RESPONSES, item)
 
 
 def response_stop_reason(response: Json) -> tuple[StopReason, str]:
@@ -303,7 +333,9 @@ class ResponsesReader(StreamReader):
         if kind == "response.output_item.added":
             yield from self._on_item_added(body)
         elif kind == "response.output_item.done":
-            if not _is_streamed(body["item"]):
+            if image := parse_generated_image(body["item"]):
+                yield MediaGenerated(image)
+            elif not _is_streamed(body["item"]):
                 yield UnknownEvent(OPENAI_RESPONSES, body["item"])
         elif kind == "response.content_part.added":
             self._part_offset = self._length

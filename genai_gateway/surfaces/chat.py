@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from base64 import b64decode, b64encode
+from collections import Counter
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, TypeGuard
 
 import orjson
 
@@ -35,6 +37,7 @@ from tondo.genai_gateway.events import (
     ChoiceFinished,
     CitationEvent,
     Event,
+    MediaGenerated,
     ReasoningDelta,
     RefusalDelta,
     StreamStarted,
@@ -44,7 +47,14 @@ from tondo.genai_gateway.events import (
     UnknownEvent,
     UsageReported,
 )
-from tondo.genai_gateway.format_mappings import TOOL_MODES, openai_finish_reason, split_data_url
+from tondo.genai_gateway.format_mappings import (
+    TOOL_MODES,
+    data_url,
+    media_link,
+    openai_finish_reason,
+    parse_media,
+    split_data_url,
+)
 from tondo.genai_gateway.reading import FieldReader
 from tondo.genai_gateway.sse import encode_data_event
 from tondo.genai_gateway.surfaces.surface import StreamWriter, Surface, read_content
@@ -120,6 +130,9 @@ def _parse_message(fields: FieldReader) -> Message:
         parts: tuple[Part, ...] = (ToolResult(call_id, _parse_content(fields)),)
     elif role == "assistant":
         parts = (*_read_thinking_blocks(fields), *_parse_content(fields), *_parse_refusal(fields))
+        parts += tuple(
+            _parse_image(image.inner("image_url"), {}) for image in fields.each("images", [])
+        )
         parts += tuple(map(_parse_tool_call, fields.each("tool_calls", [])))
     elif role in ("system", "developer", "user"):
         parts = _parse_content(fields)
@@ -189,10 +202,7 @@ def _parse_image(fields: FieldReader, part_extra: Json) -> Media:
     extra = {
         name: value for name, value in details.items() if value is not None
     } | part_extra or EMPTY_MAPPING
-    url_parts = split_data_url(url)
-    if url_parts is None:
-        return Media("image", url=url, extra=extra)
-    return Media("image", media_type=url_parts[0], data=url_parts[1], extra=extra)
+    return parse_media("image", url, extra)
 
 
 def _read_thinking_blocks(fields: FieldReader) -> list[Part]:
@@ -315,6 +325,7 @@ def _format_choice(index: int, choice: Choice) -> Json:
 
 def _format_message(parts: tuple[Part, ...]) -> Json:
     """Formats response parts as an assistant message."""
+    parts = tuple(Text(media_link(p)) if _is_document(p) else p for p in parts)
     text = "".join(part.text for part in parts if isinstance(part, Text))
     calls = list(_format_tool_calls(parts))
     refusal = "".join(part.text for part in parts if isinstance(part, Refusal))
@@ -337,6 +348,24 @@ def _format_message(parts: tuple[Part, ...]) -> Json:
     annotations = [citation.to_chat_annotation() for citation in _collect_citations(parts)]
     if annotations:
         data["annotations"] = annotations
+    return data | _format_media([part for part in parts if isinstance(part, Media)])
+
+
+def _is_document(part: Part) -> TypeGuard[Media]:
+    return isinstance(part, Media) and part.kind == "document"
+
+
+def _format_media(media: list[Media], first_index: int = 0) -> Json:
+    """Formats generated audio as OpenAI does, and images as OpenRouter and LiteLLM do."""
+    data: Json = {}
+    if images := [each for each in media if each.kind == "image"]:
+        data["images"] = [
+            {"index": index, "type": "image_url", "image_url": {"url": data_url(image)}}
+            for index, image in enumerate(images, first_index)
+        ]
+    if pieces := [b64decode(each.data) for each in media if each.kind == "audio"]:
+        audio = b64encode(b"".join(pieces)).decode()
+        data["audio"] = {"id": "", "data": audio, "expires_at": 0, "transcript": ""}
     return data
 
 
@@ -380,6 +409,7 @@ class ChatWriter(StreamWriter):
         self._usage: Usage | None = None
         self._started_choices: set[int] = set()
         self._thoughts: dict[int, list[str]] = {}
+        self._image_counts = Counter[int]()
 
     def event(self, event: Event) -> bytes:
         if isinstance(event, TextDelta) and event.choice in self._started_choices:
@@ -397,6 +427,8 @@ class ChatWriter(StreamWriter):
             return b""
         if isinstance(event, UnknownEvent) and event.schema != OPENAI_CHAT:
             return self._encode_redacted_chunk(event)
+        if isinstance(event, MediaGenerated):
+            return self._encode_media_chunk(event.media, event.choice)
         signed_chunk = b""
         if isinstance(event, ReasoningDelta):
             reasoning_chunks = self._thoughts.setdefault(event.choice, [])
@@ -415,6 +447,13 @@ class ChatWriter(StreamWriter):
             data = {**self._head, "choices": [], "usage": format_openai_usage(self._usage)}
             usage_chunk = encode_data_event(orjson.dumps(data))
         return usage_chunk + b"data: [DONE]\n\n"
+
+    def _encode_media_chunk(self, media: Media, choice: int) -> bytes:
+        if media.kind == "document":
+            return self._encode_chunk(TextDelta(media_link(media), choice))
+        delta = _format_media([media], self._image_counts[choice])
+        self._image_counts[choice] += media.kind == "image"
+        return self._encode_chunk(UnknownEvent(OPENAI_CHAT, delta, choice))
 
     def _encode_redacted_chunk(self, event: UnknownEvent) -> bytes:
         """Encodes Anthropic's encrypted reasoning, and drops other schema-specific events."""

@@ -13,6 +13,7 @@ from tondo.genai_gateway.conversation import (
     ChatRequest,
     Choice,
     Json,
+    Media,
     Message,
     Opaque,
     Part,
@@ -21,11 +22,15 @@ from tondo.genai_gateway.conversation import (
 from tondo.genai_gateway.events import (
     ChoiceFinished,
     Event,
+    MediaGenerated,
     StreamStarted,
     TextDelta,
     UsageReported,
 )
-from tondo.genai_gateway.format_mappings import openai_finish_reason
+from tondo.genai_gateway.format_mappings import (
+    media_link,
+    openai_finish_reason,
+)
 from tondo.genai_gateway.reading import FieldReader
 from tondo.genai_gateway.sse import encode_data_event
 from tondo.genai_gateway.surfaces.chat import MAX_CHOICES, ChatWriter, parse_stop_sequences
@@ -50,11 +55,14 @@ class CompletionsSurface(Surface):
         options = fields.inner("stream_options", {})
         prompts = _parse_prompts(fields)
         # Only a single string prompt can be translated to a chat request.
-        extra = (
+        extra: Json = (
             {}
             if len(prompts) == 1 and isinstance(prompts[0], Text)
             else {_UNSUPPORTED_PROMPT: True}
         )
+        stream_usage = bool(options.flag("include_usage"))
+        if options.unread_fields():
+            extra["stream_options"] = options.unread_fields()
         choice_count = fields.integer("n", least=1, most=MAX_CHOICES) or 1
         # Extra candidates would be generated and billed, but never returned.
         fields.integer("best_of", most=choice_count)
@@ -69,9 +77,9 @@ class CompletionsSurface(Surface):
             seed=fields.integer("seed"),
             choices=choice_count * len(prompts),
             stream=bool(fields.flag("stream")),
-            stream_usage=bool(options.flag("include_usage")),
+            stream_usage=stream_usage,
             user=fields.text("user", ""),
-            extra=_drop_disabled_settings(fields.unread_fields()) | options.unread_fields() | extra,
+            extra=_drop_disabled_settings(fields.unread_fields()) | extra,
             document=body,
         )
 
@@ -95,6 +103,8 @@ class CompletionsWriter(ChatWriter):
     """Writes a streamed completion, with the same final events as a chat stream."""
 
     def event(self, event: Event) -> bytes:
+        if isinstance(event, MediaGenerated):
+            event = TextDelta(media_link(event.media), event.choice)
         if isinstance(event, TextDelta):
             return self._encode_choice(_format_choice(event.choice, event.text, None))
         if isinstance(event, ChoiceFinished):
@@ -149,4 +159,5 @@ def _format_choice(index: int, text: str, finish_reason: str | None) -> Json:
 
 
 def _choice_text(choice: Choice) -> str:
-    return "".join(part.text for part in choice.parts if isinstance(part, Text))
+    parts = (Text(media_link(p)) if isinstance(p, Media) else p for p in choice.parts)
+    return "".join(part.text for part in parts if isinstance(part, Text))

@@ -33,6 +33,7 @@ from tondo.genai_gateway.events import (
     ChoiceFinished,
     CitationEvent,
     Event,
+    MediaGenerated,
     ReasoningDelta,
     RefusalDelta,
     StreamStarted,
@@ -41,7 +42,11 @@ from tondo.genai_gateway.events import (
     ToolStarted,
     UsageReported,
 )
-from tondo.genai_gateway.format_mappings import anthropic_stop_reason
+from tondo.genai_gateway.format_mappings import (
+    anthropic_stop_reason,
+    media_link,
+    parse_image_link,
+)
 from tondo.genai_gateway.problems import anthropic_error_body
 from tondo.genai_gateway.reading import FieldReader
 from tondo.genai_gateway.sse import encode_named_event
@@ -60,7 +65,7 @@ class MessagesSurface(Surface):
         """Parses a request. With ``count``, ``max_tokens`` is optional. Raises BadRequest."""
         fields = FieldReader(body)
         model = fields.text("model")
-        system_parts = _parse_blocks(fields, "system")
+        system_parts = parse_blocks(fields, "system")
         messages = tuple(map(_parse_message, fields.each("messages")))
         if not messages:
             raise BadRequest("messages must not be empty", "Send at least one message.", "messages")
@@ -132,10 +137,14 @@ def _parse_message(fields: FieldReader) -> Message:
     role = fields.text("role")
     if role not in ("user", "assistant", "system"):
         raise fields.invalid_value_error("role", "user, assistant or system", role)
-    return Message(role, _parse_blocks(fields, "content"), fields.unread_fields() or EMPTY_MAPPING)  # type: ignore[arg-type]
+    parts = parse_blocks(fields, "content")
+    if role == "assistant":
+        parts = tuple((isinstance(p, Text) and parse_image_link(p.text)) or p for p in parts)
+    return Message(role, parts, fields.unread_fields() or EMPTY_MAPPING)  # type: ignore[arg-type]
 
 
-def _parse_blocks(fields: FieldReader, name: str) -> tuple[Part, ...]:
+def parse_blocks(fields: FieldReader, name: str) -> tuple[Part, ...]:
+    """Parses a field that holds a string or a list of content blocks. Raises BadRequest."""
     return read_content(fields, name, _parse_block, "blocks")
 
 
@@ -150,7 +159,7 @@ def _parse_block(fields: FieldReader) -> Part:
         tool_use_id, name = fields.text("id"), fields.text("name")
         return ToolCall(tool_use_id, name, arguments, fields.unread_fields() or EMPTY_MAPPING)
     if kind == "tool_result":
-        call_id, parts = fields.text("tool_use_id"), _parse_blocks(fields, "content")
+        call_id, parts = fields.text("tool_use_id"), parse_blocks(fields, "content")
         return ToolResult(
             call_id, parts, bool(fields.flag("is_error")), fields.unread_fields() or EMPTY_MAPPING
         )
@@ -215,9 +224,10 @@ def _parse_output_config(fields: FieldReader) -> tuple[OutputFormat | None, str 
 
 def _parse_thinking(fields: FieldReader) -> tuple[int | None, Json]:
     data = fields.mapping("thinking", {})
-    if data.keys() == {"type", "budget_tokens"} and data["type"] == "enabled":
-        return FieldReader(data, "thinking").integer("budget_tokens", least=1), {}
-    return None, {"thinking": data} if data else {}
+    is_enabled = data.get("type") == "enabled"
+    budget = FieldReader(data, "thinking").integer("budget_tokens", least=1) if is_enabled else None
+    is_parsed = not data or (budget and data.keys() == {"type", "budget_tokens"})
+    return budget, {} if is_parsed else {"thinking": data}
 
 
 def _parse_stop_sequences(fields: FieldReader) -> tuple[str, ...]:
@@ -235,6 +245,8 @@ def _format_blocks(part: Part) -> Iterator[Json]:
         yield {"type": "text", "text": part.text, **({"citations": citations} if citations else {})}
     elif isinstance(part, Refusal):
         yield {"type": "text", "text": part.text}
+    elif isinstance(part, Media):
+        yield {"type": "text", "text": media_link(part)}
     elif isinstance(part, Reasoning):
         yield {"type": "thinking", "thinking": part.text, "signature": part.signature}
     elif isinstance(part, ToolCall):
@@ -302,6 +314,11 @@ class MessagesWriter(StreamWriter):
             return self._write_text("text", "text_delta", event.text)
         if isinstance(event, ReasoningDelta):
             return self._write_reasoning(event)
+        if isinstance(event, MediaGenerated):
+            # In a block of its own, the link is recognized when the client sends it back.
+            stop_event = self._close_text_block()
+            link = self._write_text("text", "text_delta", media_link(event.media))
+            return stop_event + link + self._close_text_block()
         if isinstance(event, ToolStarted):
             return self._start_tool(event)
         if isinstance(event, CitationEvent):

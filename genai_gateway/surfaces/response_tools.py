@@ -50,8 +50,12 @@ def read_tools(fields: FieldReader) -> Iterator[Tool | Opaque]:
         elif kind == "namespace":
             namespace = tool.text("name")
             for nested_tool in tool.each("tools"):
-                nested_tool.any("type")
-                function = read_tool(nested_tool, "parameters", {})
+                is_custom = nested_tool.any("type") == "custom"
+                function = (
+                    _custom_tool_to_function(nested_tool)
+                    if is_custom
+                    else read_tool(nested_tool, "parameters", {})
+                )
                 yield replace(function, name=_qualified_name(namespace, function.name))
         elif kind == "custom":
             yield _custom_tool_to_function(tool)
@@ -69,6 +73,7 @@ def read_function_call(fields: FieldReader) -> ToolCall:
 def read_custom_tool_call(fields: FieldReader) -> ToolCall:
     """Parses a custom tool call from an earlier turn. Raises BadRequest."""
     call_id, name, text = map(fields.text, ("call_id", "name", "input"))
+    name = _qualified_name(fields.text("namespace", ""), name)
     return ToolCall(call_id, name, orjson.dumps({_INPUT_FIELD: text}).decode())
 
 
@@ -87,8 +92,10 @@ class ClientTools:
         declaration = self._declarations_by_name.get(call.get("name", ""))
         if declaration is None:
             return call
+        if declaration.namespace:
+            call = {**call, "name": declaration.name, "namespace": declaration.namespace}
         if not declaration.takes_text:
-            return {**call, "name": declaration.name, "namespace": declaration.namespace}
+            return call
         other_fields = {name: value for name, value in call.items() if name != "arguments"}
         return {
             **other_fields,
@@ -108,8 +115,7 @@ def extract_tool_input(arguments: str) -> str:
 
 
 def _qualified_name(namespace: str, name: str) -> str:
-    """Joins a namespace and a name, truncated to the 64 characters that all providers allow."""
-    return f"{namespace.rstrip('_')}__{name}"[-64:] if namespace else name
+    return f"{namespace.rstrip('_')}__{name}" if namespace else name
 
 
 def _custom_tool_to_function(tool: FieldReader) -> Tool:
@@ -125,7 +131,9 @@ def _parse_declarations(document: Mapping[str, Any]) -> Iterator[tuple[str, _Too
     for tool in document.get("tools") or ():
         if tool["type"] == "namespace":
             for nested_tool in tool["tools"]:
-                declaration = _ToolDeclaration(nested_tool["name"], tool["name"])
+                declaration = _ToolDeclaration(
+                    nested_tool["name"], tool["name"], nested_tool.get("type") == "custom"
+                )
                 yield _qualified_name(tool["name"], nested_tool["name"]), declaration
         elif tool["type"] == "custom":
             yield tool["name"], _ToolDeclaration(tool["name"], takes_text=True)

@@ -41,6 +41,7 @@ from tondo.genai_gateway.events import (
     ChoiceFinished,
     CitationEvent,
     Event,
+    MediaGenerated,
     NativeEvent,
     ReasoningDelta,
     RefusalDelta,
@@ -50,7 +51,14 @@ from tondo.genai_gateway.events import (
     ToolStarted,
     UsageReported,
 )
-from tondo.genai_gateway.format_mappings import TOOL_MODES, format_tool_choice, split_data_url
+from tondo.genai_gateway.format_mappings import (
+    GENERATED_IMAGE_PREFIX,
+    TOOL_MODES,
+    format_tool_choice,
+    media_link,
+    parse_generated_image,
+    parse_media,
+)
 from tondo.genai_gateway.problems import openai_error_body
 from tondo.genai_gateway.reading import FieldReader
 from tondo.genai_gateway.sse import encode_named_event
@@ -70,6 +78,7 @@ _INCOMPLETE_REASONS: dict[StopReason, str] = {
     "pause": "max_output_tokens",
     "filter": "content_filter",
 }
+_IMAGE_TYPES = ("image/gif", "image/jpeg", "image/png", "image/webp")
 _DELTA_EVENT_TYPES = {
     "text": "response.output_text.delta",
     "refusal": "response.refusal.delta",
@@ -80,6 +89,7 @@ _LOCATION_FIELDS: dict[str, Json] = {
     "text": {"content_index": 0, "logprobs": []},
     "refusal": {"content_index": 0},
     "tool": {},
+    "image": {},
     "reasoning": {"summary_index": 0},
 }
 
@@ -187,7 +197,8 @@ def _parse_item(fields: FieldReader) -> Message:
         return Message("tool", (ToolResult(call_id, parts, extra=_extra_fields(fields)),))
     if kind == "reasoning":
         return Message("assistant", (_parse_reasoning(fields.data),))
-    return Message("assistant", (Opaque(OPENAI_RESPONSES, fields.data),))
+    part = parse_generated_image(fields.data) or Opaque(OPENAI_RESPONSES, fields.data)
+    return Message("assistant", (part,))
 
 
 def _parse_message(fields: FieldReader) -> Message:
@@ -221,18 +232,10 @@ def _parse_part(fields: FieldReader) -> Part:
         fields.done()
         return refusal
     if kind == "input_image" and isinstance(fields.data.get("image_url"), str):
-        return _parse_media("image", fields.text("image_url"), fields.unread_fields())
+        return parse_media("image", fields.text("image_url"), fields.unread_fields())
     if kind == "input_file" and isinstance(fields.data.get("file_data"), str):
-        return _parse_media("document", fields.text("file_data"), fields.unread_fields())
+        return parse_media("document", fields.text("file_data"), fields.unread_fields())
     return Opaque(OPENAI_RESPONSES, fields.data)
-
-
-def _parse_media(kind: Any, url: str, extra: Extra) -> Media:
-    extra = extra or EMPTY_MAPPING
-    url_parts = split_data_url(url)
-    if url_parts is None:
-        return Media(kind, url=url, extra=extra)
-    return Media(kind, media_type=url_parts[0], data=url_parts[1], extra=extra)
 
 
 def _parse_reasoning(data: Json) -> Part:
@@ -257,7 +260,11 @@ def _parse_tool_choice(value: Any) -> tuple[ToolChoice | None, Json]:
         return None, {}
     if isinstance(value, str) and value in TOOL_MODES:
         return ToolChoice(TOOL_MODES[value]), {}
-    if isinstance(value, dict) and value.keys() == {"type", "name"} and value["type"] == "function":
+    if (
+        isinstance(value, dict)
+        and value.keys() == {"type", "name"}
+        and value["type"] in ("function", "custom")
+    ):
         return ToolChoice("one", FieldReader(value, "tool_choice").text("name")), {}
     if isinstance(value, dict):
         return None, {"tool_choice": value}
@@ -328,7 +335,10 @@ def _final_fields(
 
 def _as_last_item(item: Json, stop_reason: StopReason) -> Json:
     """Marks the item that was being written if a limit or a filter ended the response."""
-    is_cut_off = stop_reason in _INCOMPLETE_REASONS and "status" in item
+    is_cut_off = stop_reason in _INCOMPLETE_REASONS and item["type"] not in (
+        "reasoning",
+        "image_generation_call",
+    )
     return {**item, "status": "incomplete"} if is_cut_off else item
 
 
@@ -337,7 +347,11 @@ def _output_items(choice: Choice, response_id: str) -> list[Json]:
     items: list[Json] = []
     for part in choice.parts:
         n = len(items)
-        if isinstance(part, (Text, Refusal)):
+        if isinstance(part, Media) and not _is_inline_image(part):
+            part = Text(media_link(part))
+        if isinstance(part, Media):
+            items.append(_image_item(f"{response_id}_{n}", part))
+        elif isinstance(part, (Text, Refusal)):
             content = _content_part(part)
             if items and items[-1]["type"] == "message":
                 items[-1]["content"].append(content)
@@ -385,6 +399,21 @@ def _call_item(
     }
 
 
+def _is_inline_image(media: Media) -> bool:
+    return bool(media.data) and media.media_type in _IMAGE_TYPES
+
+
+def _image_item(suffix: str, image: Media) -> Json:
+    """Builds an ``image_generation_call`` output item."""
+    return {
+        "id": GENERATED_IMAGE_PREFIX + suffix,
+        "type": "image_generation_call",
+        "status": "completed",
+        "output_format": image.media_type.removeprefix("image/"),
+        "result": image.data,
+    }
+
+
 def _reasoning_item(item_id: str, text: str, signature: str) -> Json:
     """Builds a ``reasoning`` output item, with any signature in ``encrypted_content``."""
     item: Json = {
@@ -426,7 +455,7 @@ def _format_tool(tool: Tool | Opaque) -> Json:
 
 @dataclass(slots=True)
 class _OutputItem:
-    """An output item that is being written; ``kind`` is text, refusal, tool or reasoning.
+    """An output item that is being written; ``kind`` is text, refusal, tool, reasoning or image.
 
     ``location`` holds the fields that identify this item in events.
     """
@@ -527,6 +556,8 @@ class ResponsesWriter(StreamWriter):
             call = self._calls[event.index] = self._create_item("tool")
             call.call_id, call.name, call.extra = event.id, event.name, event.extra
             yield self._item_added_event(call)
+        elif isinstance(event, MediaGenerated):
+            yield from self._write_media(event.media)
         elif isinstance(event, CitationEvent):
             yield from self._write_citations(event)
         elif isinstance(event, UsageReported):
@@ -549,6 +580,17 @@ class ResponsesWriter(StreamWriter):
             yield self._encode_part_event("added", self._text_item)
         if text:
             yield self._write_delta(self._text_item, text)
+
+    def _write_media(self, media: Media) -> Iterator[bytes]:
+        if not _is_inline_image(media):
+            yield from self._write_text("text", media_link(media))
+            return
+        yield from self._close_text_item()
+        index = self._create_item("image").index
+        item = self._completed_items[index] = _image_item(f"{self._head.get('id')}_{index}", media)
+        started = {**item, "status": "in_progress", "result": None}
+        yield self._event("response.output_item.added", {"output_index": index, "item": started})
+        yield self._event("response.output_item.done", {"output_index": index, "item": item})
 
     def _write_citations(self, event: CitationEvent) -> Iterator[bytes]:
         """Adds citations to the open text item, with offsets relative to that item."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from base64 import b64decode
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
@@ -19,6 +20,7 @@ from tondo.genai_gateway.conversation import (
     EmbeddingAnswer,
     EmbeddingRequest,
     Json,
+    Media,
     RerankAnswer,
     RerankRequest,
 )
@@ -30,6 +32,7 @@ from tondo.genai_gateway.errors import (
 )
 from tondo.genai_gateway.events import (
     Event,
+    MediaGenerated,
     NativeEvent,
     Stream,
     StreamStarted,
@@ -38,13 +41,14 @@ from tondo.genai_gateway.events import (
     UsageReported,
 )
 from tondo.genai_gateway.money.tokens import part_text
-from tondo.genai_gateway.providers.adapter import Adapter, Call, StreamReader
+from tondo.genai_gateway.providers.adapter import Adapter, BatchLimit, Call, StreamReader
 from tondo.genai_gateway.providers.failures import (
     extract_rate_limit_headers,
     failure_from_body,
     failure_from_status,
 )
-from tondo.genai_gateway.providers.foreign import adapt_to_schema
+from tondo.genai_gateway.providers.fields import dropped_output
+from tondo.genai_gateway.providers.identifiers import rename_calls, rename_tool
 from tondo.genai_gateway.upstreams.credentials import Authentication, Secret
 from tondo.genai_gateway.usage_fields import extract_usage
 
@@ -117,6 +121,10 @@ class Backend(Protocol):
         """Prepares a chat request for the provider. Raises CannotTranslate if unsupported."""
         ...
 
+    def batch_limit(self, model: str) -> BatchLimit:
+        """Returns the limits for one call of ``embed``."""
+        return BatchLimit()
+
     async def embed(self, request: EmbeddingRequest, model: str) -> EmbeddingAnswer:
         """Computes embeddings. Raises CannotTranslate or UpstreamFailed."""
         ...
@@ -159,12 +167,10 @@ class RemoteBackend(Backend):
         }
 
     def prepare_chat(self, request: ChatRequest, model: str) -> RemoteChat:
-        dropped_tools: tuple[str, ...] = ()
-        if request.schema != self._adapter.schema:
-            adapter = self._adapter
-            request, dropped_tools = adapt_to_schema(request, adapter.schema, adapter.name)
-        call = self._adapter.chat(request, model)
-        return RemoteChat(self, self._adapter, request, call, (*dropped_tools, *call.ignored))
+        return RemoteChat(self, self._adapter, request, self._adapter.chat(request, model))
+
+    def batch_limit(self, model: str) -> BatchLimit:
+        return self._adapter.batch_limit(model)
 
     async def embed(self, request: EmbeddingRequest, model: str) -> EmbeddingAnswer:
         call = self._adapter.embed(request, model)
@@ -275,30 +281,28 @@ class RemoteChat(PreparedChat):
     """A chat request to an HTTP provider."""
 
     def __init__(
-        self,
-        backend: RemoteBackend,
-        adapter: Adapter,
-        request: ChatRequest,
-        call: Call,
-        ignored_fields: tuple[str, ...],
+        self, backend: RemoteBackend, adapter: Adapter, request: ChatRequest, call: Call
     ) -> None:
         self._backend = backend
         self._adapter = adapter
         self._request = request
         self._call = call
-        self.ignored = ignored_fields
+        self.ignored = call.ignored
 
     async def answer(self) -> Answer:
         with self._backend.redact_errors():
             body, headers = await self._send(self._backend.fetch_json)
             self.limits = extract_rate_limit_headers(headers)
             try:
-                return _parse_or_raise(
+                answer = _parse_or_raise(
                     lambda: _validate_response(self._adapter.answer(body, self._request))
                 )
             except UnreadableAnswer as failure:
                 details = UpstreamDetails(usage=extract_usage(self._adapter.schema, body))
                 raise UnreadableAnswer(failure.what, details=details) from None
+        if self._request.schema != (self._call.schema or self._adapter.schema):
+            self.ignored += dropped_output(body, self._adapter.schema, self._request.schema)
+        return rename_calls(answer, self._call.client_names)
 
     async def events(self) -> Stream:
         with self._backend.redact_errors():
@@ -317,6 +321,8 @@ class RemoteChat(PreparedChat):
                                 # Clients stop reading at it, and would miss the error.
                                 raise UpstreamFailed(_TRUNCATED_MESSAGE)
                             parsed_events = _parse_events(reader, name, data)
+                            if names := self._call.client_names:
+                                parsed_events = [rename_tool(e, names) for e in parsed_events]
                             events += parsed_events
                             native_data = reader.amended or data
                             if omit_usage and any(
@@ -417,6 +423,8 @@ def _validate_event(event: Event) -> None:
     else:
         if isinstance(event, StreamStarted):
             _validate_timestamp(event.created_s)
+        elif isinstance(event, MediaGenerated):
+            _validate_media(event.media)
         text = event.arguments if isinstance(event, ToolDelta) else getattr(event, "text", "")
         choice = getattr(event, "choice", 0)
     if not isinstance(text, str) or not isinstance(choice, int):
@@ -434,7 +442,18 @@ def _validate_response(response: Answer) -> Answer:
     _validate_timestamp(response.created_s)
     if not all(isinstance(part_text(part), str) for c in response.choices for part in c.parts):
         raise TypeError("response text must be a string")
+    for part in (part for choice in response.choices for part in choice.parts):
+        if isinstance(part, Media):
+            _validate_media(part)
     return response
+
+
+def _validate_media(media: Media) -> None:
+    """Raises TypeError or ValueError unless generated media have a URL or base64 content."""
+    if not isinstance(media.url, str) or not isinstance(media.data, str):
+        raise TypeError("media must be strings")
+    if media.kind == "audio":  # its pieces are decoded to be joined
+        b64decode(media.data)
 
 
 def _parse_or_raise(read: Callable[[], _Parsed]) -> _Parsed:

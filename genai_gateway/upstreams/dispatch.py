@@ -39,6 +39,7 @@ from tondo.genai_gateway.exchange import Exchange, Reply
 from tondo.genai_gateway.money.tokens import estimate_input_tokens, part_text
 from tondo.genai_gateway.providers.failures import CONTEXT_LENGTH_EXCEEDED
 from tondo.genai_gateway.upstreams.backend import Backend, PreparedChat
+from tondo.genai_gateway.upstreams.batches import EmbeddingBatches
 from tondo.genai_gateway.upstreams.deadline import IdleTimeout, UpstreamDeadline
 from tondo.genai_gateway.upstreams.empty_responses import (
     EMPTY_RESPONSE_MESSAGE,
@@ -118,25 +119,27 @@ class Dispatcher:
 
     async def embed(self, exchange: Exchange, request: EmbeddingRequest) -> EmbeddingAnswer:
         """Computes embeddings, with failover. Raises UpstreamFailed or CannotTranslate."""
-        return await self._call_unary(
-            exchange, lambda backend, model: backend.embed(request, model)
-        )
+        batches = EmbeddingBatches(request)
+        try:
+            return await self._call_unary(exchange, batches.embed)
+        finally:
+            exchange.unpaid += batches.unused()
 
     async def rerank(self, exchange: Exchange, request: RerankRequest) -> RerankAnswer:
         """Reranks documents, with failover. Raises UpstreamFailed or CannotTranslate."""
         return await self._call_unary(
-            exchange, lambda backend, model: backend.rerank(request, model)
+            exchange, lambda backend, target: backend.rerank(request, target.model)
         )
 
     async def _call_unary(
-        self, exchange: Exchange, call_backend: Callable[[Backend, str], Awaitable[_T]]
+        self, exchange: Exchange, call_backend: Callable[[Backend, Target], Awaitable[_T]]
     ) -> _T:
         route = exchange.route
         deadline = UpstreamDeadline(route.timeouts.total())
 
         async def attempt(target: Target, timeout_s: float) -> tuple[Target, _T]:
             exchange.attempts += 1
-            call = call_backend(self._backends[target.provider], target.model)
+            call = call_backend(self._backends[target.provider], target)
             with _track_billable_failure(exchange, target):
                 return target, await deadline.wait_for(call, timeout_s, "for the full response")
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import takewhile
 
 from tondo.genai_gateway.conversation import (
     OPENAI_COMPLETIONS,
@@ -53,12 +54,18 @@ def _requires_content(request: ChatRequest) -> bool:
     """Checks whether an empty response to this request should be treated as an error.
 
     An empty response can be valid: the prompt may need no continuation, the output may start with a
-    stop sequence, and some models generate nothing after a tool result. With ``max_tokens=0``, the
-    provider only processes the prompt.
+    stop sequence, and some models generate nothing after a tool result. With ``max_tokens=0`` or
+    ``prewarm``, the provider only processes the prompt.
     """
     if request.schema == OPENAI_COMPLETIONS or request.stop or request.max_tokens == 0:
         return False
+    cache_options = request.extra.get("prompt_cache_options")
+    if isinstance(cache_options, dict) and cache_options.get("prewarm"):
+        return False
     if request.messages and request.messages[-1].role == "assistant":  # it may be complete
         return False
-    last_parts = request.messages[-1].parts if request.messages else ()
-    return not any(isinstance(part, ToolResult) for part in last_parts)
+    last_turn = takewhile(lambda message: message.role != "assistant", reversed(request.messages))
+    return not any(
+        message.role == "tool" or any(isinstance(part, ToolResult) for part in message.parts)
+        for message in last_turn
+    )

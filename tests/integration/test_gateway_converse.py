@@ -192,9 +192,7 @@ def test_every_setting_has_its_place() -> None:
     assert orjson.loads(sent["outputConfig"]["textFormat"]["structure"]["jsonSchema"]["schema"])
 
 
-@pytest.mark.parametrize(
-    ("field", "value"), [("n", 2), ("logprobs", True), ("tool_choice", "none"), ("invented", 1)]
-)
+@pytest.mark.parametrize(("field", "value"), [("n", 2), ("logprobs", True), ("invented", 1)])
 def test_what_converse_cannot_say_is_refused(field: str, value: Any) -> None:
     """By its name, before anything is sent."""
     tool = {"type": "function", "function": {"name": "weather"}}
@@ -202,6 +200,22 @@ def test_what_converse_cannot_say_is_refused(field: str, value: Any) -> None:
     got, received = converse(CHAT, {**turn, field: value})
     assert (got.status, received) == (400, [])
     assert field in got.json()["error"]["message"]
+
+
+@pytest.mark.parametrize("may_have_tools", [False, True])
+def test_earlier_calls_become_text_if_no_tool_may_be_called(may_have_tools: bool) -> None:
+    """Converse cannot forbid calls, and rejects them in a request without tools."""
+    call = {"id": "c", "type": "function", "function": {"name": "weather", "arguments": "{}"}}
+    messages = [
+        {"role": "user", "content": "Hi"},
+        {"role": "assistant", "tool_calls": [call]},
+        {"role": "tool", "tool_call_id": "c", "content": "sunny"},
+    ]
+    tools = [{"type": "function", "function": {"name": "weather"}}] * may_have_tools
+    body = {"model": "m", "messages": messages, "tools": tools, "tool_choice": "none"}
+    _, (received,) = converse(CHAT, body)
+    assert not any(name in received.body for name in (b"toolConfig", b"toolUse", b"toolResult"))
+    assert all(word in received.body for word in (b"weather", b"sunny"))
 
 
 @pytest.mark.parametrize("stream", [False, True])

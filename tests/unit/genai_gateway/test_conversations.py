@@ -206,6 +206,12 @@ CLIENTS: dict[str, tuple[str, Any]] = {
     "responses": ("input", next_response),
 }
 
+TOOLS: dict[str, Json] = {
+    "chat/completions": {"type": "function", "function": {"name": "f"}},
+    "messages": {"name": "f", "input_schema": {"type": "object"}},
+    "responses": {"type": "function", "name": "f"},
+}
+
 
 async def talk(app: App, path: str, models: Sequence[str]) -> list[Json]:
     """What a client gets of each model in turn, to which it returns all that was said before."""
@@ -214,7 +220,7 @@ async def talk(app: App, path: str, models: Sequence[str]) -> list[Json]:
     limit = "max_output_tokens" if path == "responses" else "max_tokens"
     said: list[Json] = []
     for model in models:
-        body = {"model": model, limit: 99, field: turns}
+        body = {"model": model, limit: 99, field: turns, "tools": [TOOLS[path]]}
         got = await ask(app, f"/llm/v1/{path}", body, headers=VERSION)
         assert got.status == 200, (model, got.body)
         said.append(got.json())

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.genai_gateway.gateway_exchange import exchange, exchanged_with_two, said
+from tests.support.genai_gateway.gateway_exchange import asking, exchange, exchanged_with_two, said
 from tests.support.genai_gateway.gateway_world import (
     chat,
     chat_chunks,
@@ -15,6 +15,7 @@ from tests.support.genai_gateway.gateway_world import (
     run,
     unnamed,
 )
+from tests.support.genai_gateway.sdk_answers import named
 from tondo.genai_gateway.conversation import Json
 
 EMPTY = {
@@ -58,7 +59,14 @@ def test_the_next_target_answers_instead(stream: bool) -> None:
 
 @empty
 @pytest.mark.parametrize(
-    "allowed", [{"stop": ["x"]}, {"messages": AFTER_A_TOOL}, {"max_tokens": 0}], ids=str
+    "allowed",
+    [
+        {"stop": ["x"]},
+        {"messages": AFTER_A_TOOL},
+        {"messages": [*AFTER_A_TOOL, {"role": "system", "content": "A reminder"}]},
+        {"max_tokens": 0},
+    ],
+    ids=str,
 )
 def test_a_model_may_have_nothing_to_say(answer: Any, schema: str, allowed: Json) -> None:
     """A stop word may come first, and after a tool's result everything may be said."""
@@ -88,6 +96,19 @@ def test_content_that_the_gateway_does_not_read_is_content(content: Json, stream
     assert (got.status, len(asked)) == (200, 1), got.body
     assert next(iter(content)).encode() in got.body
     assert b'"error"' not in got.body
+
+
+@pytest.mark.parametrize("stream", [False, True])
+def test_warming_the_prompt_cache_is_one_call(stream: bool) -> None:
+    """It generates nothing by design. Another API would generate, so it is refused there."""
+    answer: Any = said("openai-responses") | {"output": []}
+    if stream:
+        answer = [named({"type": "response.completed", "response": answer})]
+    body = asking("responses", stream=stream, prompt_cache_options={"prewarm": True})
+    (got,), asked = exchange(answer, "responses", body, schema="openai-responses")
+    assert (got.status, len(asked)) == (200, 1), got.body
+    (got,), asked = exchange(answer, "responses", body, schema="gemini")
+    assert (got.status, asked) == (400, [])
 
 
 @pytest.mark.parametrize("reason", ["length", "content_filter"])
