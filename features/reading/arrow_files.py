@@ -17,6 +17,7 @@ from tondo.features.reading.julian_dates import julian_date_warnings, rebase_fir
 from tondo.features.reading.names import flatten_schema, nested_column, top_level_columns
 from tondo.features.reading.nested_values import leaf_fields, map_leaves
 from tondo.features.reading.pandas_periods import periods_as_text, with_periods_as_strings
+from tondo.features.reading.parquet_sizes import check_expansion
 from tondo.features.reading.piece import BATCH_ROWS, FileBatch, FileReader, row_ranges
 from tondo.features.values.dtypes import SCALAR_TYPES, DType
 from tondo.features.values.frozen import FrozenMap
@@ -53,6 +54,8 @@ class ParquetRows(FileReader):
         """Yields the named columns in batches."""
         with _open_parquet(self.file) as parquet:
             top_level_names = top_level_columns(parquet.schema_arrow, names)
+            read_groups = range(parquet.num_row_groups) if groups is None else groups
+            check_expansion(self.file, parquet.metadata, set(top_level_names), read_groups)
             first_row = 1
             for batch in parquet.iter_batches(
                 BATCH_ROWS, row_groups=groups, columns=top_level_names

@@ -284,7 +284,7 @@ def _cast_json(column: ColumnContext, values: Sequence[Any], dtype: DType) -> pa
         return _cast_nested_json(column, values, dtype)
     value_types = {type(value) for value in values} - {type(None)}
     if value_types <= {str}:
-        return _convert(column, pa.array(values, pa.string()), dtype)
+        return _convert(column, _json_strings(column, values), dtype)
     if dtype == "str" and (ids := large_ids(values)) is not None:
         return as_dtype(ids, dtype)
     if dtype == "bool" and {bool, int} <= value_types:
@@ -312,6 +312,14 @@ def _cast_json(column: ColumnContext, values: Sequence[Any], dtype: DType) -> pa
         )
         hint = "If the value is an id, quote it and declare the column as str."
         raise column.value_error(row, values[row], "has too many digits to store", hint) from None
+
+
+def _json_strings(column: ColumnContext, values: Sequence[str | None]) -> pa.Array:
+    try:
+        return pa.array(values, pa.string())
+    except UnicodeEncodeError as error:  # JavaScript leaves half an emoji when it cuts a string
+        row = values.index(error.object)
+        raise column.row_error(row, "invalid Unicode", "Remove the lone surrogate.") from None
 
 
 def large_ids(values: Sequence[Any]) -> pa.Array | None:

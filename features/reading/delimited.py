@@ -15,21 +15,22 @@ import pyarrow.csv as csv
 
 from tondo.features.errors import BadInput
 from tondo.features.reading.encodings import (
-    detect_encoding,
     encoding_error,
     open_native_text_stream,
     open_text,
     read_sample,
+    text_encoding,
 )
 from tondo.features.reading.extra_rows import ExtraRow, classify_line
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
 from tondo.features.reading.layout import TextTableReader, detect_layout
+from tondo.features.reading.limits import MAX_ROW_BYTES, long_row_error
 from tondo.features.reading.piece import FileBatch
 from tondo.features.reading.quotes import check_quotes
 from tondo.features.values.dtypes import DType
 
-_BLOCK_BYTES = 32 << 20
+_BLOCK_BYTES = MAX_ROW_BYTES
 _NULL_MARKERS = ["", "\\N"]
 _PYTHON_BATCH_SIZE = 50_000
 _FIELD_COUNT_ERROR_PATTERN = re.compile(
@@ -51,7 +52,7 @@ class DelimitedRows(TextTableReader):
     @classmethod
     def open(cls, file: DataFile, format: Format, columns: Mapping[str, DType]) -> DelimitedRows:
         """Detects the layout. Raises BadInput for an empty file or an unexpected encoding."""
-        encoding = detect_encoding(file, format.encoding)
+        encoding = text_encoding(file, format.encoding)
         sample = read_sample(file, encoding)
         if not sample.strip():
             raise BadInput(f"{file.name} is empty", "Check that the file was written completely.")
@@ -150,7 +151,8 @@ class DelimitedRows(TextTableReader):
     ) -> Iterator[list[pa.Array]]:
         columns = [str(index) for index in range(len(self.names))]
         # Other columns only help to recognize totals, so their encoding does not matter.
-        types = [pa.string() if name in names else pa.binary() for name in self.names]
+        read_names = set(names)
+        types = [pa.string() if name in read_names else pa.binary() for name in self.names]
         options = csv.ConvertOptions(
             column_types=dict(zip(columns, types, strict=True)),
             null_values=_NULL_MARKERS,
@@ -174,7 +176,7 @@ class DelimitedRows(TextTableReader):
             with open_native_text_stream(self.file, self.encoding, line_filter) as text:
                 for batch in csv.open_csv(text, read_options, parse_options, options):
                     yield list(batch.columns)
-        except (pa.ArrowInvalid, OSError, UnicodeDecodeError) as error:
+        except (pa.ArrowInvalid, OSError, UnicodeError) as error:
             if "Empty CSV file" not in str(error):
                 raise self._translate_error(error) from None
 
@@ -218,7 +220,7 @@ class DelimitedRows(TextTableReader):
             try:
                 while rows := list(itertools.islice(valid_rows, _PYTHON_BATCH_SIZE)):
                     yield [pa.array([row[p] or None for row in rows], pa.string()) for p in indices]
-            except UnicodeDecodeError as error:
+            except UnicodeError as error:
                 raise self._translate_error(error) from None
 
     def _validate_field_count(self, row_number: int, cells: list[str]) -> list[str]:
@@ -228,8 +230,10 @@ class DelimitedRows(TextTableReader):
 
     def _translate_error(self, error: Exception) -> Exception:
         """Translates a parser error into BadInput if its cause is recognized."""
-        if isinstance(error, UnicodeDecodeError) or "invalid UTF8" in str(error):
+        if isinstance(error, UnicodeError) or "invalid UTF8" in str(error):
             return encoding_error(self.file, self.encoding)
+        if "straddling object" in str(error):
+            return long_row_error(self.file.name)
         if match := _FIELD_COUNT_ERROR_PATTERN.search(str(error)):
             row, fields = int(match["row"]) - self.layout.lines, int(match["fields"])
             return _field_count_error(self, row, fields)

@@ -24,6 +24,7 @@ import pyarrow.compute as pc
 
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
+from tondo.features.reading.limits import list_some
 from tondo.features.reading.numbers import CURRENCIES, PLACEHOLDERS, UNIT_NAMES
 from tondo.features.reading.subtotals import find_subtotal_rows
 
@@ -156,7 +157,7 @@ def find_extra_rows(
         if classifier.is_reordered_header(cells):
             raise BadInput(
                 f"row {first_row + row} repeats the header with a different column order: "
-                f"{', '.join(cells)}",
+                f"{list_some(cells)}",
                 "Split the file at this row. Columns in separate files are matched by name.",
             )
         if any(cells) and (verdict := classifier.classify(row, cells)):

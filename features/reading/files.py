@@ -18,6 +18,7 @@ from pyarrow.fs import LocalFileSystem
 
 from tondo.features.errors import BadInput, NotFound
 from tondo.features.findings import Finding
+from tondo.features.reading.limits import list_some, nesting_error
 from tondo.features.reading.spark_streams import UNCOMMITTED_REASON, commit_filter
 from tondo.features.reading.table_formats import (
     check_files_are_current,
@@ -180,7 +181,7 @@ def skipped_file_warnings(paths: Iterable[str | Path]) -> Iterator[Finding]:
                 name = entry.relative_to(folder).as_posix() + "/" * os.path.isdir(entry)
                 names_by_reason.setdefault(reason, []).append(name)
         yield from (
-            Finding("skipped-files", f"skipped {', '.join(names)}: {reason}", subject=folder.name)
+            Finding("skipped-files", f"skipped {list_some(names)}: {reason}", subject=folder.name)
             for reason, names in names_by_reason.items()
         )
         if checksum_count:
@@ -215,7 +216,7 @@ def parse_partition_values(path: Path) -> dict[str, str | None]:
 
 _FORMAT_NAMES = {"arrow": "Arrow", "csv": "CSV", "json": "JSON", "orc": "ORC", "parquet": "Parquet"}
 
-_READ_ERRORS = (pa.ArrowException, OSError, EOFError, UnicodeDecodeError, csv.Error)
+_READ_ERRORS = (pa.ArrowException, OSError, EOFError, UnicodeError, csv.Error)
 
 
 @contextmanager
@@ -223,10 +224,12 @@ def wrap_read_errors(file: DataFile) -> Iterator[None]:
     """Converts read errors to BadInput. Remote storage errors propagate unchanged."""
     try:
         yield
+    except RecursionError:
+        raise nesting_error(file.name) from None
     except _READ_ERRORS as error:
         if file.storage is not None and isinstance(error, OSError):
             raise
-        reason = str(error).partition("\n")[0]
+        reason = str(error).partition("\n")[0][:300]
         raise BadInput(
             f"{file.name} cannot be read as {_FORMAT_NAMES.get(file.kind, file.kind)}: {reason}",
             "Check that the file was written completely and has the right extension.",

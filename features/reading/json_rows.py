@@ -8,21 +8,30 @@ import json
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
 
 import orjson
 import pyarrow as pa
 
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
-from tondo.features.reading.encodings import detect_encoding, encoding_error, open_text
+from tondo.features.reading.encodings import encoding_error, open_text, text_encoding
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
 from tondo.features.reading.json_text import (
     DuplicateKeyCollector,
     find_duplicate_keys,
+    is_too_deep,
     may_have_duplicate_keys,
     parse_json,
+)
+from tondo.features.reading.limits import (
+    MAX_DEPTH,
+    MAX_ROW_BYTES,
+    MIB,
+    long_row_error,
+    nesting_error,
+    quote,
 )
 from tondo.features.reading.names import normalize_name
 from tondo.features.reading.piece import FileBatch, FileReader
@@ -34,12 +43,14 @@ _PIECE_ROWS = 50_000
 _BATCH_LINES = 1_000
 _MAX_LISTED_FIELDS = 5
 _CHARACTERS = 1 << 20
-_MAX_OBJECT_CHARS = 32 << 20
-"""The size limit for one object of an array, in characters."""
+_LONGEST_TOKEN = 32
+_PIECE_BYTES = 64 * MIB
 _ITEM_SEPARATOR = re.compile(r"[\s,]+")
 _ROW_LABEL_PATTERN = re.compile(r"-?\d+|\d{4}-\d\d-\d\d.*")
 _JSON_FORMAT_HINT = "Use one JSON object per line, or an array of objects."
-NumberedRows = Iterator[tuple[int, dict[str, Any]]]
+NumberedRows = Iterator[tuple[int, int, dict[str, Any]]]
+"""Yields each row's line number or position, its size in the file, and its values."""
+_Sized = TypeVar("_Sized", bound=tuple[int, int, Any])
 KeyCheck = Callable[[str, Sequence[str]], None]
 """A callback that receives a file position and the conflicting duplicate keys found there."""
 
@@ -60,11 +71,11 @@ class JsonRows(FileReader):
     @classmethod
     def open(cls, file: DataFile, format: Format, columns: Mapping[str, DType]) -> JsonRows:
         """Infers column names from the first rows. Raises BadInput if a row is not an object."""
-        encoding = detect_encoding(file, format.encoding)
+        encoding = text_encoding(file, format.encoding)
         single_object, duplicate_keys = _parse_single_object(file, encoding)
         document_rows = None if single_object is None else extract_rows(single_object, columns)
         rows = _iter_objects(file, encoding, document_rows, lambda position, keys: None)
-        sample = [row for _, row in itertools.islice(rows, _PIECE_ROWS)]
+        sample = [row for _, _, row in _take(rows, _PIECE_ROWS, _PIECE_BYTES)]
         top_level_names = [*dict.fromkeys(name for row in sample for name in row)]
         names = dict.fromkeys(name for row in sample for name in field_paths(row, columns))
         has_objects = any(
@@ -102,7 +113,7 @@ class JsonRows(FileReader):
             for key in keys:
                 if self.reads_every_key or key in used_keys:
                     raise BadInput(
-                        f"{self.file.name}{position}: duplicate JSON key {key!r}",
+                        f"{self.file.name}{position}: duplicate JSON key {quote(key)}",
                         "Remove or rename the duplicate key.",
                     )
 
@@ -110,8 +121,8 @@ class JsonRows(FileReader):
         rows = _iter_objects(self.file, self.encoding, self.document, reject_duplicates)
         seen_fields = {*self.top, *self.stored_names.values(), *names}
         seen_fields.update(name.partition(".")[0] for name in names)
-        while batch := list(itertools.islice(rows, _PIECE_ROWS)):
-            objects = [row for _, row in batch]
+        while batch := _take(rows, _PIECE_ROWS, _PIECE_BYTES):
+            objects = [row for _, _, row in batch]
             columns = {name: column_values(objects, name) for name in names}
             new_fields = sorted(set[str]().union(*objects) - seen_fields)
             seen_fields.update(new_fields)
@@ -119,15 +130,25 @@ class JsonRows(FileReader):
             yield FileBatch(columns, len(batch), batch[0][0], remarks=remarks)
 
     def _late_fields_warning(self, names: Sequence[str]) -> Finding:
-        listing = ", ".join(map(repr, names[:_MAX_LISTED_FIELDS])) + ", …" * (
+        listing = ", ".join(map(quote, names[:_MAX_LISTED_FIELDS])) + ", …" * (
             len(names) > _MAX_LISTED_FIELDS
         )
         return Finding(
             "skipped-columns",
-            f"{self.file.name}: skipped {listing} (not present in the first {_PIECE_ROWS:,} rows)",
+            f"{self.file.name}: skipped {listing} (not present in the first rows)",
             "To load a skipped field, add its exact name to schema=",
             subject=self.file.name,
         )
+
+
+def _take(rows: Iterator[_Sized], max_rows: int, max_bytes: int) -> list[_Sized]:
+    """Returns the next rows, until either limit is reached."""
+    batch = []
+    for row in itertools.islice(rows, max_rows):
+        batch.append(row)
+        if (max_bytes := max_bytes - row[1]) <= 0:
+            break
+    return batch
 
 
 def field_paths(
@@ -166,17 +187,15 @@ def _iter_objects(
     """Yields each JSON object with its line number or array position."""
     if document is not None:
         yield from (
-            (n, _require_object(file, f"object {n}", row)) for n, row in enumerate(document, 1)
+            (n, 0, _require_object(file, f"object {n}", row)) for n, row in enumerate(document, 1)
         )
         return
     try:
-        with open_text(file, encoding) as stream:
-            text = io.BufferedReader(stream, _CHARACTERS)
-            start = text.peek(64)[:64].removeprefix(b"\xef\xbb\xbf").lstrip()
-            yield from (_read_array if start.startswith(b"[") else _read_lines)(
-                file, text, check_keys
-            )
-    except UnicodeDecodeError:
+        with open_text(file, encoding) as text:
+            is_array = text.peek().removeprefix(b"\xef\xbb\xbf").lstrip().startswith(b"[")
+        with open_text(file, encoding, has_lines=not is_array) as text:
+            yield from (_read_array if is_array else _read_lines)(file, text, check_keys)
+    except UnicodeError:
         raise encoding_error(file, encoding) from None
 
 
@@ -186,13 +205,14 @@ def _parse_single_object(file: DataFile, encoding: str) -> tuple[dict[str, Any] 
     The object is None if the file has several objects or is too large.
     """
     try:
-        with open_text(file, encoding) as stream:
+        with open_text(file, encoding, has_lines=False) as stream:
             start = stream.read(_CHARACTERS).removeprefix(b"\xef\xbb\xbf").lstrip()
             line, _, rest = start.partition(b"\n")
             if not start.startswith(b"{") or (rest.strip() and line.rstrip().endswith(b"}")):
                 return None, []
-            text = start + stream.read(_MAX_OBJECT_CHARS)
+            text = start + stream.read(MAX_ROW_BYTES)
             document = parse_json(text)
+            _check_depth(file, document)
             duplicate_keys = (
                 find_duplicate_keys(text) if may_have_duplicate_keys(text, document) else []
             )
@@ -202,14 +222,19 @@ def _parse_single_object(file: DataFile, encoding: str) -> tuple[dict[str, Any] 
 
 
 def _read_lines(file: DataFile, lines: io.BufferedReader, check_keys: KeyCheck) -> NumberedRows:
-    non_blank_lines = ((n, line) for n, line in enumerate(lines, 1) if not line.isspace())
-    while batch := list(itertools.islice(non_blank_lines, _BATCH_LINES)):
-        if batch[0][0] == 1:
-            batch[0] = (1, batch[0][1].removeprefix(b"\xef\xbb\xbf"))
-        for (line_number, _), value in zip(
-            batch, _parse_lines(file, batch, check_keys), strict=True
-        ):
-            yield line_number, _require_object(file, f"line {line_number}", value)
+    numbered_lines = ((n, len(line), line) for n, line in enumerate(lines, 1) if not line.isspace())
+    while batch := _take(numbered_lines, _BATCH_LINES, MIB):
+        texts = [(n, line.removeprefix(b"\xef\xbb\xbf")) for n, _, line in batch]
+        values = _parse_lines(file, texts, check_keys)
+        for (line_number, size, line), value in zip(batch, values, strict=True):
+            if size > 2 * MAX_DEPTH and line.count(b"[") + line.count(b"{") > MAX_DEPTH:
+                _check_depth(file, value)
+            yield line_number, size, _require_object(file, f"line {line_number}", value)
+
+
+def _check_depth(file: DataFile, value: object) -> None:
+    if is_too_deep(value, MAX_DEPTH):
+        raise nesting_error(file.name)
 
 
 def _parse_lines(
@@ -228,10 +253,11 @@ def _parse_lines(
         pass
     for line_number, line in lines:
         try:
-            value = json.loads(line)  # takes NaN and Infinity, which Python and others write
-        except json.JSONDecodeError as error:
-            message = f"{file.name}, line {line_number}: invalid JSON ({error.msg})"
-            raise BadInput(message, _JSON_FORMAT_HINT) from None
+            value = json.loads(line.decode())  # takes NaN and Infinity, which Python writes
+        except UnicodeError:
+            raise
+        except ValueError as error:
+            raise _syntax_error(file, f"line {line_number}", error) from None
         if may_have_duplicate_keys(line, value):
             check_keys(f", line {line_number}", find_duplicate_keys(line))
         yield value
@@ -261,19 +287,31 @@ def _read_array(file: DataFile, stream: io.BufferedReader, check_keys: KeyCheck)
                 )
             return
         try:
-            value, offset = decoder.raw_decode(buffer, offset)
-        except json.JSONDecodeError as error:
-            chunk = text_stream.read(_CHARACTERS)
-            if not chunk or len(buffer) - offset > _MAX_OBJECT_CHARS:
-                message = f"{file.name}, object {object_number}: invalid JSON ({error.msg})"
-                raise BadInput(message, _JSON_FORMAT_HINT) from None
+            value, end = decoder.raw_decode(buffer, offset)
+        except ValueError as error:
+            pending = len(buffer) - offset
+            # Text that is only cut off fails in a string or at its very end.
+            is_cut_off = isinstance(error, json.JSONDecodeError) and (
+                error.msg.startswith("Unterminated") or error.pos > len(buffer) - _LONGEST_TOKEN
+            )
+            if is_cut_off and pending > MAX_ROW_BYTES:
+                raise long_row_error(file.name) from None
+            if not (is_cut_off and (chunk := text_stream.read(max(_CHARACTERS, pending // 4)))):
+                raise _syntax_error(file, f"object {object_number}", error) from None
             buffer, offset = buffer[offset:] + chunk, 0
             continue
         if duplicate_hook.keys:
             check_keys(f", object {object_number}", duplicate_hook.keys)
             duplicate_hook.keys.clear()
-        yield object_number, _require_object(file, f"object {object_number}", value)
-        object_number += 1
+        if buffer.count("[", offset, end) + buffer.count("{", offset, end) > MAX_DEPTH:
+            _check_depth(file, value)
+        yield object_number, end - offset, _require_object(file, f"object {object_number}", value)
+        offset, object_number = end, object_number + 1
+
+
+def _syntax_error(file: DataFile, location: str, error: ValueError) -> BadInput:
+    reason = error.msg if isinstance(error, json.JSONDecodeError) else "a number is too long"
+    return BadInput(f"{file.name}, {location}: invalid JSON ({reason})", _JSON_FORMAT_HINT)
 
 
 def _require_object(file: DataFile, location: str, value: Any) -> dict[str, Any]:

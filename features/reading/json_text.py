@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from itertools import chain
 from typing import Any
 
 import orjson
@@ -56,3 +57,14 @@ def find_duplicate_keys(text: bytes) -> list[str]:
     hook = DuplicateKeyCollector()
     json.loads(text, object_pairs_hook=hook)
     return hook.keys
+
+
+def is_too_deep(value: object, max_depth: int) -> bool:
+    """Checks whether lists and objects are nested more than ``max_depth`` levels deep."""
+    level: list[Any] = [value] if isinstance(value, dict | list) else []
+    for _ in range(max_depth):
+        children = (each.values() if type(each) is dict else each for each in level)
+        level = [each for each in chain.from_iterable(children) if type(each) in (dict, list)]
+        if not level:
+            break
+    return bool(level)

@@ -8,10 +8,10 @@ import itertools
 import operator
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import lru_cache, partial
+from functools import lru_cache
 
 import numpy as np
 import pyarrow as pa
@@ -140,6 +140,8 @@ def detect_layout(
         for separator, sample in rows.items()
         for index, score in enumerate(_score_headers(sample[:_MAX_HEADER_ROWS], declared_names))
     }
+    if not scores:
+        raise csv.Error("it has no header")
     separator, header_index = max(scores, key=scores.__getitem__)
     if not scores[separator, header_index][0]:
         header_index = _header_above(rows[separator], header_index)
@@ -152,7 +154,7 @@ def detect_layout(
         cell.startswith(" ") for row in (names, *cells) for cell in row[1:] if cell
     )
     header = tuple(name.strip() for name in names)
-    full_names = name_columns(header, columns, partial(_has_data, cells))
+    full_names = _name_columns(header, cells[:_MAX_HEADER_ROWS], columns)
     decimal_mark = decimal or detect_decimal(full_names, cells, columns, separator)
     return TextLayout(
         separator,
@@ -183,12 +185,19 @@ def _shape(cell: str) -> str:
     return re.sub(r"\d+", "0", cell.lstrip("-")) if re.match(r"-?\d", cell) else ""
 
 
-def _has_data(rows: Sequence[Sequence[str]], position: int) -> bool:
-    cells = [row[position].strip() for row in rows if position < len(row)]
-    # Notes beside a table are no column, and a sheet's table need not start in column A.
-    is_filled = sum(map(bool, cells)) > sum(map(any, rows)) / 2
-    is_first = not any(any(row[:position]) for row in rows)
-    return is_filled and holds_data(cells, may_number_rows=is_first)
+def _name_columns(
+    header: Sequence[str], rows: Sequence[Sequence[str]], declared: Collection[str]
+) -> tuple[str, ...]:
+    filled_rows = [row for row in rows if any(row)]
+    # A sheet's table need not start in column A.
+    start = min((row.index(next(filter(None, row))) for row in filled_rows), default=0)
+
+    def has_data(position: int) -> bool:
+        cells = [row[position].strip() for row in filled_rows if position < len(row)]
+        is_filled = sum(map(bool, cells)) > len(filled_rows) / 2  # unlike notes beside a table
+        return is_filled and holds_data(cells, may_number_rows=position == start)
+
+    return name_columns(header, declared, has_data)
 
 
 def detect_decimal(

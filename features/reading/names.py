@@ -12,6 +12,7 @@ import pyarrow.compute as pc
 
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
+from tondo.features.reading.limits import quote
 
 _PANDAS_INDEX_PATTERN = re.compile(r"__index_level_\d+__")
 _ID_NAME_PATTERN = re.compile(r"(^|_|:)(id|key|code|no|nr|num|number|uuid|sku)$|num$")
@@ -37,14 +38,12 @@ def match_columns(
             names_by_spelling.setdefault(spelling, []).append(name)
     names = {}
     for name in columns:
-        exact_match_count, similar_names = (
-            file_columns.count(name),
-            names_by_spelling.get(normalize_name(name), []),
-        )
+        similar_names = names_by_spelling.get(normalize_name(name), [])
+        exact_match_count = similar_names.count(name)
         if exact_match_count > 1:
             raise BadInput(f"{file_name} has two columns named {name!r}", "Rename one column.")
         if not exact_match_count and len(similar_names) > 1:
-            candidate_list = " and ".join(map(repr, similar_names))
+            candidate_list = " and ".join(map(quote, similar_names[:5]))
             message = f"{file_name} has ambiguous columns: {candidate_list} each match {name!r}"
             raise BadInput(message, "Rename one column.")
         if similar_names:
@@ -84,7 +83,8 @@ def header_warnings(headers: Mapping[str, str]) -> Iterator[Finding]:
 def flatten_schema(schema: pa.Schema) -> tuple[Sequence[str], Sequence[str], pa.Schema]:
     """Returns the top-level names, the flattened names, and a schema that covers both."""
     leaf_fields = [leaf for field in schema for leaf in _leaf_fields(field, field.name)]
-    nested_fields = [field for field in leaf_fields if field.name not in schema.names]
+    top_names = set(schema.names)
+    nested_fields = [field for field in leaf_fields if field.name not in top_names]
     return schema.names, [field.name for field in leaf_fields], pa.schema([*schema, *nested_fields])
 
 
@@ -98,12 +98,13 @@ def _leaf_fields(field: pa.Field, name: str) -> Iterator[pa.Field]:
 
 def top_level_columns(schema: pa.Schema, names: Sequence[str]) -> list[str]:
     """Returns the top-level columns that contain the given, possibly nested, columns."""
-    return [f.name for f in schema if any(n == f.name or n.startswith(f"{f.name}.") for n in names)]
+    parents = {name[: dot.start()] for name in names for dot in re.finditer(r"\.|\Z", name)}
+    return [name for name in schema.names if name in parents]
 
 
 def nested_column(batch: pa.RecordBatch | pa.Table, name: str) -> pa.Array:
     """Returns a column or a dotted struct field. Fields of null structs are null."""
-    if name in batch.schema.names:
+    if batch.schema.get_all_field_indices(name):
         return batch.column(name)
     top_level_name = next(parent for parent in batch.schema.names if name.startswith(f"{parent}."))
     return pc.struct_field(

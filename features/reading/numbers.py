@@ -13,6 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.reading.column import AMBIGUOUS_MARKER, ColumnContext
+from tondo.features.reading.limits import quote
 
 NULL_MARKERS = pa.array(["", "NA", "N/A", "n/a", "null", "NULL", "None", "\\N", "#N/A"])
 """Strings that are read as null in numeric, boolean and timestamp columns only."""
@@ -32,7 +33,8 @@ _CREDIT_OR_DEBIT = r"(?i:cr|dr)\b"
 NUMBER_WITH_UNIT = re.compile(
     rf"\s*[-+(\u2212]?\s*(?P<before>{CURRENCIES})?\s*[-\u2212]?"
     r"(?P<number>\d(?:[\d.,'\s]*\d)?)(?:-(?!\w))?"
-    rf"\s*(?P<after>{CURRENCIES}|%|{UNIT_NAMES}|(?<=\s)(?!{_CREDIT_OR_DEBIT})[^\W\d_]+)?\)?\s*"
+    rf"\s*(?P<after>{CURRENCIES}|%|{UNIT_NAMES}"
+    rf"|(?<=\s)(?!{_CREDIT_OR_DEBIT})[^\W\d_]{{1,30}})?\)?\s*"
 )
 """A number, which may have a currency before it or a unit after it."""
 _AMOUNT_PATTERN = r"\d[\d.,' ]*[.,]\d+"
@@ -257,7 +259,7 @@ def _check_values(column: ColumnContext, strings: pa.Array, is_valid: pa.Array, 
     ]
     if len(candidates) == 2 and column.decimal not in candidates:
         hint = "Specify the decimal separator with --decimal , or --decimal ."
-        raise column.ambiguity_error(bad_row, f"{text!r} is an ambiguous number", hint)
+        raise column.ambiguity_error(bad_row, f"{quote(text)} is an ambiguous number", hint)
     if candidates:
         reason = (
             f", as the decimal separator is {column.decimal!r}"

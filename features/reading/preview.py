@@ -28,6 +28,7 @@ _MIN_RULE_VALUES, _MAX_CATEGORIES = 200, 8
 """The minimum sample size for suggesting a rule, and the maximum size of an ``is_in`` list."""
 SAMPLE_ROWS = 10_000
 """The number of rows from which types are inferred."""
+_MAX_COLUMNS = 2_000
 _VALID_NAME_PATTERN = re.compile(r"[a-z]\w*(\.\w+)*")
 _SEPARATOR_NAMES = {"\t": "tabs", ",": "commas", ";": "semicolons", "|": "bars"}
 
@@ -67,6 +68,8 @@ def preview(
     declared_names = {
         header: n for n, header in match_columns(file.name, declared_types, names).items()
     }
+    column_count = len(names)
+    names = [name for n, name in enumerate(names) if n < _MAX_COLUMNS or name in declared_names]
     batch = next(read_file_batches(reader, names), None) if names else None
     columns = []
     for header in names:
@@ -90,6 +93,8 @@ def preview(
         PreviewColumn(name, None, [], reason) for name in declared_types if name in missing_columns
     ]
     remarks = [text.removeprefix(f"{file.name}: ") for text in batch.remarks] if batch else []
+    if len(names) < column_count:
+        remarks.append(f"showing {len(names):,} of {column_count:,} columns")
     return DataFilePreview(", ".join([*_describe_format(file, reader), *remarks]), columns)
 
 

@@ -26,7 +26,7 @@ def check_quotes(file: DataFile, encoding: str, layout: TextLayout) -> tuple[Fin
     """Returns warnings about suspicious quotes. Raises BadInput if a quote swallows rows."""
     scanner = _QuoteScanner(file.name, layout)
     with open_text(file, encoding) as stream:
-        text = io.TextIOWrapper(io.BufferedReader(stream), _RAW_ENCODING, newline="")
+        text = io.TextIOWrapper(stream, _RAW_ENCODING, newline="")
         scanner.scan(text.readline().removeprefix(codecs.BOM_UTF8.decode(_RAW_ENCODING)))
         while block := text.read(_BLOCK_BYTES):
             scanner.scan(block + text.readline())

@@ -18,6 +18,7 @@ from tondo.features.reading.files import DataFile, wrap_read_errors
 from tondo.features.reading.format import Format
 from tondo.features.reading.json_rows import JsonRows
 from tondo.features.reading.layout import TextTableReader
+from tondo.features.reading.limits import MAX_COLUMNS, quote
 from tondo.features.reading.names import duplicate_names, is_pandas_index, match_columns
 from tondo.features.reading.orc_files import OrcRows
 from tondo.features.reading.piece import FileBatch, FileReader
@@ -50,6 +51,11 @@ def open_file(file: DataFile, format: Format, columns: Mapping[str, DType]) -> F
     """
     with wrap_read_errors(file):
         reader: FileReader = _READERS_BY_KIND[file.kind].open(file, format, columns)
+    if len(reader.names) > MAX_COLUMNS:
+        raise BadInput(
+            f"{file.name} has {len(reader.names):,} columns, and the limit is {MAX_COLUMNS:,}",
+            "Store long vectors as lists, in one column.",
+        )
     return reader if reader.schema is None else _with_all_names(reader, reader.schema, columns)
 
 
@@ -336,7 +342,7 @@ def _map_column_names(reader: FileReader, required_types: Mapping[str, DType]) -
     names = [name for name in reader.top if name]
     for duplicate in duplicate_names(names):
         raise BadInput(
-            f"{reader.file.name} has two columns named {duplicate!r}", "Rename one column."
+            f"{reader.file.name} has two columns named {quote(duplicate)}", "Rename one column."
         )
     nested_names = [name for name in required_types if name in reader.names and name not in names]
     header_by_name = match_columns(reader.file.name, required_types, [*names, *nested_names])
@@ -408,7 +414,7 @@ def _infer_json_types(reader: FileReader, names: Mapping[str, str]) -> dict[str,
                 ) from None
             except (pa.ArrowInvalid, pa.ArrowTypeError) as error:
                 raise BadInput(
-                    f"{reader.file.name}, column {name!r} mixes types: {error}",
+                    f"{reader.file.name}, column {quote(name)} mixes types: {error!s:.200}",
                     "Use one type, or remove the column.",
                 ) from None
     return types

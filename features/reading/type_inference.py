@@ -216,4 +216,4 @@ def _to_array(column: ColumnContext, values: list[Any]) -> pa.Array:
             " contains integers that exceed 64 bits", "Store them as strings."
         ) from None
     except (pa.ArrowInvalid, pa.ArrowTypeError) as error:
-        raise column.column_error(f" mixes types: {error}", "Use one type.") from None
+        raise column.column_error(f" mixes types: {error!s:.200}", "Use one type.") from None

@@ -6,6 +6,7 @@ These are number formats, error values and uncalculated formulas.
 from __future__ import annotations
 
 import re
+import zlib
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -13,10 +14,8 @@ from pathlib import Path
 from xml.etree import ElementTree
 from zipfile import BadZipFile, ZipFile
 
-_MAIN_NS = "{http://schemas.openxmlformats.org/spreadsheetml/2006/main}"
-_RELATIONSHIP_ID_ATTR = "{http://schemas.openxmlformats.org/officeDocument/2006/relationships}id"
 _XML_SUFFIXES = (".xlsx", ".xlsm")
-_CORRUPTION_ERRORS = (BadZipFile, KeyError, ValueError, ElementTree.ParseError)
+CORRUPTION_ERRORS = (BadZipFile, LookupError, ValueError, ElementTree.ParseError, zlib.error)
 """Errors from parts that Excel itself would repair, and that calamine may not need."""
 _FORMULA_OR_ERROR = re.compile(rb"""[<:]f[ >/]|t=["']e["']""")
 _FORMAT_TOKEN_PATTERN = re.compile(r'"[^"]*"|\\.|\[[^\]]*\]|[_*].|[-0/ ()+:]')
@@ -40,7 +39,7 @@ def read_format_masks(path: Path, sheet: str) -> FormatMasks:
                 for row, column, style in _styled_numeric_cells(book, sheet) if masks else ():
                     if style in masks:
                         masks_by_cell[row][column] = masks[style]
-        except _CORRUPTION_ERRORS:
+        except CORRUPTION_ERRORS:
             return {}
     return masks_by_cell
 
@@ -74,47 +73,52 @@ def _masks_by_style(book: ZipFile) -> Mapping[int, FormatMask]:
     styles = ElementTree.fromstring(book.read("xl/styles.xml"))
     codes = {
         element.get("numFmtId"): _parse_mask(element.get("formatCode", ""))
-        for element in styles.iterfind(f"{_MAIN_NS}numFmts/{_MAIN_NS}numFmt")
+        for element in styles.iterfind("{*}numFmts/{*}numFmt")
     }
-    formats = enumerate(styles.iterfind(f"{_MAIN_NS}cellXfs/{_MAIN_NS}xf"))
+    formats = enumerate(styles.iterfind("{*}cellXfs/{*}xf"))
     masks = ((style_index, codes.get(element.get("numFmtId"))) for style_index, element in formats)
     return {style_index: mask for style_index, mask in masks if mask}
 
 
 def _styled_numeric_cells(book: ZipFile, sheet: str) -> Iterator[tuple[int, int, int]]:
     """Yields (row, column, style index) for each styled numeric cell."""
-    for cell in _iter_cells(book, sheet):
+    for row, column, cell in _iter_cells(book, sheet):
         if cell.get("t", "n") == "n" and cell.get("s"):
-            yield *_cell_position(cell), int(cell.get("s", ""))
+            yield row, column, int(cell.get("s", ""))
 
 
-def _iter_cells(book: ZipFile, sheet: str) -> Iterator[ElementTree.Element]:
+def _iter_cells(book: ZipFile, sheet: str) -> Iterator[tuple[int, int, ElementTree.Element]]:
+    """Yields each cell with its zero-based row and column, which a file need not spell out."""
+    row = -1
     with book.open(_sheet_path(book, sheet)) as sheet_file:
         for _, element in ElementTree.iterparse(sheet_file):
-            if element.tag == f"{_MAIN_NS}c":
-                yield element
-            elif element.tag == f"{_MAIN_NS}row":
+            if element.tag.endswith("}row"):
+                row, column = int(element.get("r", row + 2)) - 1, -1
+                for cell in element:
+                    column = _column_index(name) if (name := cell.get("r")) else column + 1
+                    yield row, column, cell
                 element.clear()
 
 
-def _cell_position(cell: ElementTree.Element) -> tuple[int, int]:
-    """Returns a cell's zero-based row and column."""
-    name = cell.get("r", "")
-    letters = name.rstrip("0123456789")
-    column = 0
-    for letter in letters:
-        column = column * 26 + ord(letter) - 64
-    return int(name[len(letters) :]) - 1, column - 1
+def _column_index(cell_name: str) -> int:
+    number = 0
+    for letter in cell_name.rstrip("0123456789")[:3].upper():
+        number = number * 26 + ord(letter) - 64
+    return number - 1
 
 
 def _sheet_path(book: ZipFile, sheet: str) -> str:
     """Returns the path of a sheet's XML file within the archive."""
-    sheets = ElementTree.fromstring(book.read("xl/workbook.xml")).iter(f"{_MAIN_NS}sheet")
-    relationship_id = next(
-        (element.get(_RELATIONSHIP_ID_ATTR) for element in sheets if element.get("name") == sheet),
-        None,
-    )
-    relationships = ElementTree.fromstring(book.read("xl/_rels/workbook.xml.rels"))
+    sheets = ElementTree.fromstring(book.read("xl/workbook.xml")).iterfind(".//{*}sheet")
+    attributes = next((element.attrib for element in sheets if element.get("name") == sheet), {})
+    # Strict workbooks have other namespaces.
+    relationship_id = next((v for name, v in attributes.items() if name.endswith("}id")), None)
+    return part_path(book, "workbook.xml", relationship_id)
+
+
+def part_path(book: ZipFile, workbook: str, relationship_id: str | None) -> str:
+    """Returns the path within the archive of a part that the workbook refers to."""
+    relationships = ElementTree.fromstring(book.read(f"xl/_rels/{workbook}.rels"))
     target = next(
         (
             element.get("Target", "")
@@ -134,25 +138,26 @@ class UnreadableCell:
     uncalculated formula.
     """
 
-    name: str
     row: int
     column: int
     error: str | None
 
+    @property
+    def name(self) -> str:
+        """The cell's name, such as B3."""
+        letters, number = "", self.column + 1
+        while number > 0:
+            number, letter = divmod(number - 1, 26)
+            letters = chr(ord("A") + letter) + letters
+        return f"{letters}{self.row + 1}"
+
 
 def find_unreadable_cells(path: Path, sheet: str) -> list[UnreadableCell]:
-    """Finds a sheet's error cells and uncalculated formulas. Older formats are not checked."""
-    if path.suffix.lower() not in _XML_SUFFIXES:
-        return []
-    try:
-        with ZipFile(path) as book:
-            return (
-                _scan_unreadable_cells(book, sheet)
-                if _may_have_unreadable_cells(book, sheet)
-                else []
-            )
-    except _CORRUPTION_ERRORS:
-        return []
+    """Finds the error cells and uncalculated formulas of a sheet in an .xlsx or .xlsm file."""
+    with ZipFile(path) as book:
+        return (
+            _scan_unreadable_cells(book, sheet) if _may_have_unreadable_cells(book, sheet) else []
+        )
 
 
 def _may_have_unreadable_cells(book: ZipFile, sheet: str) -> bool:
@@ -170,19 +175,17 @@ def _scan_unreadable_cells(book: ZipFile, sheet: str) -> list[UnreadableCell]:
     unreadable_cells: list[UnreadableCell] = []
     zero_formulas: list[UnreadableCell] = []
     has_results = False
-    for cell in _iter_cells(book, sheet):
-        value, is_formula = cell.findtext(f"{_MAIN_NS}v"), cell.find(f"{_MAIN_NS}f") is not None
+    for row, column, cell in _iter_cells(book, sheet):
+        value, is_formula = cell.findtext("{*}v"), cell.find("{*}f") is not None
         kind = cell.get("t", "n")
         if kind == "e":
-            unreadable_cells.append(
-                UnreadableCell(cell.get("r", ""), *_cell_position(cell), value or "an error")
-            )
+            unreadable_cells.append(UnreadableCell(row, column, value or "an error"))
         elif is_formula and kind == "n" and value in (None, "", "0"):
-            formula = UnreadableCell(cell.get("r", ""), *_cell_position(cell), None)
+            formula = UnreadableCell(row, column, None)
             (zero_formulas if value else unreadable_cells).append(formula)
         elif is_formula:
             has_results = True
     # XlsxWriter stores 0 for every formula, and asks Excel to calculate them on opening.
-    settings = ElementTree.fromstring(book.read("xl/workbook.xml")).find(f"{_MAIN_NS}calcPr")
+    settings = ElementTree.fromstring(book.read("xl/workbook.xml")).find("{*}calcPr")
     is_deferred = settings is not None and settings.get("fullCalcOnLoad") in ("1", "true")
     return unreadable_cells + zero_formulas if is_deferred and not has_results else unreadable_cells

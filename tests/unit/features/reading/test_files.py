@@ -140,8 +140,8 @@ def test_what_a_text_leaves_out_can_be_told(
         (CLEAN.replace("Łucja", "Lucja").encode("cp1252"), "line 3: not valid UTF-8", "Søren"),
         (
             CLEAN.encode() + b"t3,\xff,1,1,t,2024-05-01T08:00:00Z\n",
-            "line 4: invalid byte sequence",
-            "Correct",
+            "line 4: not valid UTF-8",
+            "correct that line",
         ),
         (CLEAN + "t3,Ada\n", "row 3: found 2 fields, expected 6", "Quote values"),
         (CLEAN.replace("12.5", "free"), "'fee', row 1: 'free' is not float", "a number"),

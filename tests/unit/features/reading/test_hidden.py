@@ -9,6 +9,7 @@ import pyarrow as pa
 import pytest
 from deltalake import DeltaTable, write_deltalake
 
+from tests.support.features.workbook_formats import write_sheet
 from tests.support.features.workbooks import Formula, write_workbook
 from tondo.features.errors import BadInput
 from tondo.features.preparing import read_table
@@ -46,14 +47,32 @@ def test_calculated_formulas_are_values(tmp_path: Path) -> None:
     assert read(workbook(tmp_path, cells, is_calculated=False)) == ([0.0, 3.0, None], ())
 
 
-def test_errors_and_merged_cells_are_reported(tmp_path: Path) -> None:
-    """Both are read as null."""
-    values, (remark,) = read(workbook(tmp_path, [1, Formula("#DIV/0!", "e")]))
-    assert values == [1.0, None]
-    assert remark == "a.xlsx: 1 cell has an error, read as null: #DIV/0! in B3"
-    values, (remark,) = read(workbook(tmp_path, [1, None, 2], merged="B2:B3"))
-    assert values == [1.0, None, 2.0]
-    assert "x has merged cells" in remark
+@pytest.mark.parametrize("suffix", [".xlsx", ".ods", ".xlsb", ".xls"])
+@pytest.mark.parametrize(("error", "severity"), [("#DIV/0!", "error"), ("#N/A", "warning")])
+def test_errors_are_found_in_every_format(
+    tmp_path: Path, suffix: str, error: str, severity: str
+) -> None:
+    """#N/A stands for a missing value, as it does in CSV."""
+    rows = [["k", "x"], ["a", 1.0], ["b", Formula(error, "e")]]
+    values, (finding,) = read(write_sheet(tmp_path / f"a{suffix}", rows))
+    assert (values, finding.severity) == ([1.0, None], severity)
+    assert finding.message == f"a{suffix}: 1 cell has an error, read as null: {error} in B3"
+
+
+def test_an_uncalculated_formula_in_ods_is_refused(tmp_path: Path) -> None:
+    """It has neither a value nor a text."""
+    with pytest.raises(BadInput, match="cell B2: the formula has never been calculated"):
+        read(write_sheet(tmp_path / "a.ods", [["k", "x"], ["a", Formula("")]]))
+
+
+def test_merged_text_is_repeated_and_merged_numbers_are_errors(tmp_path: Path) -> None:
+    """Repeated keys are often merged, as by pandas. An amount may be meant only once."""
+    rows = [["k", "x"], ["a", 1], [None, 2], ["b", 3]]
+    path = write_workbook(tmp_path / "keys.xlsx", {"A": rows}, merged="A2:A3")
+    assert read(path, "k") == (["a", "a", "b"], ())
+    values, (finding,) = read(workbook(tmp_path, [1, None, 2], merged="B2:B3"))
+    assert (values, finding.severity) == ([1.0, None, 2.0], "error")
+    assert "x has merged cells" in finding
     assert read(workbook(tmp_path, [1, 2], merged="C2:C3"))[1] == ()
 
 
