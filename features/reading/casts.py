@@ -247,19 +247,18 @@ def _cast_nested(column: ColumnContext, values: pa.Array, dtype: DType, kind: st
 
 
 def _build_nested(
-    column: ColumnContext, lengths: pa.Array, elements: Any, keys: pa.Array | None, dtype: DType
+    column: ColumnContext, lengths: pa.Array, elements: Any, keys: Any, dtype: DType
 ) -> pa.Array:
     """Builds lists, or maps if ``keys`` is given, casting each element like a scalar."""
     sizes = pc.fill_null(lengths, 0).to_numpy(zero_copy_only=False)
     offsets = pa.array(np.concatenate([[0], np.cumsum(sizes)]), pa.int32())
-    typed_elements = cast_column(
-        column.for_elements(offsets.to_numpy()), elements, element_dtype(dtype)
-    )
+    context = column.for_elements(offsets.to_numpy())
+    typed_elements = cast_column(context, elements, element_dtype(dtype))
     null_mask = lengths.is_null() if lengths.null_count else None
     if keys is None:
         return pa.ListArray.from_arrays(offsets, typed_elements, to_arrow(dtype), mask=null_mask)
     try:
-        key_strings = keys.cast(pa.string())
+        key_strings = _json_strings(context, keys) if type(keys) is list else keys.cast(pa.string())
         return pa.MapArray.from_arrays(
             offsets, key_strings, typed_elements, to_arrow(dtype), mask=null_mask
         )
@@ -356,9 +355,7 @@ def _cast_nested_json(column: ColumnContext, values: Sequence[Any], dtype: DType
     if element_dtype(dtype) == "float":  # embeddings may have flags among their numbers
         elements = [float(item) if type(item) is bool else item for item in elements]
     lengths = pa.array([None if value is None else len(value) for value in values], pa.int32())
-    return _build_nested(
-        column, lengths, elements, pa.array(keys, pa.string()) if is_map else None, dtype
-    )
+    return _build_nested(column, lengths, elements, keys if is_map else None, dtype)
 
 
 def _is_map_entry(item: object) -> bool:

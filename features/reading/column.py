@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import reprlib
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
@@ -14,7 +15,6 @@ import pyarrow as pa
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
 from tondo.features.reading.format import Format
-from tondo.features.reading.limits import quote
 
 AMBIGUOUS_MARKER = "?"
 """Marks the decimal separator as unknown, so 1.280 may mean 1.28 or 1280."""
@@ -88,7 +88,7 @@ class ColumnContext:
     offsets: npt.NDArray[np.int32] | None = None
 
     def __str__(self) -> str:
-        return f"{self.file}, column {quote(self.name)}"
+        return f"{self.file}, column {self.name!r}"
 
     def for_elements(self, offsets: npt.NDArray[np.int32]) -> ColumnContext:
         """Returns a context for list or map elements, so that errors report the parent row."""
@@ -100,7 +100,8 @@ class ColumnContext:
 
     def value_error(self, row: int, value: Any, reason: str, hint: str) -> BadColumn:
         """Builds an error for an invalid value. ``row`` is zero-based."""
-        return self.row_error(row, f"{quote(value)} {reason}", hint)
+        text = reprlib.repr(value) if isinstance(value, list | dict) else repr(value)
+        return self.row_error(row, f"{text} {reason}", hint)
 
     def row_error(self, row: int, reason: str, hint: str) -> BadColumn:
         """Builds an error for a zero-based row, without showing its value."""

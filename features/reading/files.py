@@ -229,7 +229,7 @@ def wrap_read_errors(file: DataFile) -> Iterator[None]:
     except _READ_ERRORS as error:
         if file.storage is not None and isinstance(error, OSError):
             raise
-        reason = str(error).partition("\n")[0][:300]
+        reason = str(error).partition("\n")[0]
         raise BadInput(
             f"{file.name} cannot be read as {_FORMAT_NAMES.get(file.kind, file.kind)}: {reason}",
             "Check that the file was written completely and has the right extension.",

@@ -31,7 +31,6 @@ from tondo.features.reading.limits import (
     MIB,
     long_row_error,
     nesting_error,
-    quote,
 )
 from tondo.features.reading.names import normalize_name
 from tondo.features.reading.piece import FileBatch, FileReader
@@ -113,7 +112,7 @@ class JsonRows(FileReader):
             for key in keys:
                 if self.reads_every_key or key in used_keys:
                     raise BadInput(
-                        f"{self.file.name}{position}: duplicate JSON key {quote(key)}",
+                        f"{self.file.name}{position}: duplicate JSON key {key!r}",
                         "Remove or rename the duplicate key.",
                     )
 
@@ -130,7 +129,7 @@ class JsonRows(FileReader):
             yield FileBatch(columns, len(batch), batch[0][0], remarks=remarks)
 
     def _late_fields_warning(self, names: Sequence[str]) -> Finding:
-        listing = ", ".join(map(quote, names[:_MAX_LISTED_FIELDS])) + ", …" * (
+        listing = ", ".join(map(repr, names[:_MAX_LISTED_FIELDS])) + ", …" * (
             len(names) > _MAX_LISTED_FIELDS
         )
         return Finding(

@@ -26,7 +26,7 @@ from tondo.features.reading.unnamed import holds_data, name_columns
 from tondo.features.values.dtypes import DType
 
 _SEPARATORS = ",;\t|"
-_SEPARATOR_LINE = re.compile(r"sep=(.)\r?\n", re.IGNORECASE)
+_SEPARATOR_LINE = re.compile(r"sep=([\t !#-/:-@\[\]-`{-~])\r?\n", re.IGNORECASE)
 _BLANK_LINE = re.compile(r"^ +\r?$", re.MULTILINE)
 _MAX_HEADER_ROWS = 50
 """The number of rows that are searched for the header."""

@@ -6,7 +6,6 @@ A small file must not be able to fill the memory, so each limit is checked befor
 from __future__ import annotations
 
 import itertools
-import reprlib
 from collections.abc import Iterable
 
 from tondo.features.errors import BadInput
@@ -17,20 +16,12 @@ MAX_DEPTH = 100
 MAX_ROW_BYTES = 32 * MIB
 _MAX_EXPANSION, _ALWAYS_ALLOWED_BYTES = 500, 256 * MIB
 _MAX_LISTED = 10
-_SHORT = reprlib.Repr()
-_SHORT.maxstring = _SHORT.maxother = 200
-_SHORT.maxlevel = 2
-
-
-def quote(value: object) -> str:
-    """Is ``repr``, but leaves out most of a long value."""
-    return _SHORT.repr(value)
 
 
 def list_some(texts: Iterable[str]) -> str:
     """Joins the first few texts with commas, and counts the others."""
     rest = iter(texts)
-    listing = ", ".join(text[: _SHORT.maxstring] for text in itertools.islice(rest, _MAX_LISTED))
+    listing = ", ".join(itertools.islice(rest, _MAX_LISTED))
     count = sum(1 for _ in rest)
     return f"{listing} and {count:,} more" if count else listing
 

@@ -12,7 +12,6 @@ import pyarrow.compute as pc
 
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
-from tondo.features.reading.limits import quote
 
 _PANDAS_INDEX_PATTERN = re.compile(r"__index_level_\d+__")
 _ID_NAME_PATTERN = re.compile(r"(^|_|:)(id|key|code|no|nr|num|number|uuid|sku)$|num$")
@@ -43,7 +42,7 @@ def match_columns(
         if exact_match_count > 1:
             raise BadInput(f"{file_name} has two columns named {name!r}", "Rename one column.")
         if not exact_match_count and len(similar_names) > 1:
-            candidate_list = " and ".join(map(quote, similar_names[:5]))
+            candidate_list = " and ".join(map(repr, similar_names))
             message = f"{file_name} has ambiguous columns: {candidate_list} each match {name!r}"
             raise BadInput(message, "Rename one column.")
         if similar_names:

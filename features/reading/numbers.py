@@ -13,7 +13,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.reading.column import AMBIGUOUS_MARKER, ColumnContext
-from tondo.features.reading.limits import quote
 
 NULL_MARKERS = pa.array(["", "NA", "N/A", "n/a", "null", "NULL", "None", "\\N", "#N/A"])
 """Strings that are read as null in numeric, boolean and timestamp columns only."""
@@ -31,10 +30,10 @@ UNIT_NAMES = r"[mk]?g|lbs?|oz|[mck]?m|mi|ft|m[²³]|km/h|mph|m?[lL]|ms|sec|min|h
 _CREDIT_OR_DEBIT = r"(?i:cr|dr)\b"
 """Credit and debit markers. Which one is negative depends on the account type."""
 NUMBER_WITH_UNIT = re.compile(
-    rf"\s*[-+(\u2212]?\s*(?P<before>{CURRENCIES})?\s*[-\u2212]?"
+    rf"\s*+[-+(\u2212]?\s*+(?P<before>{CURRENCIES})?\s*+[-\u2212]?"
     r"(?P<number>\d(?:[\d.,'\s]*\d)?)(?:-(?!\w))?"
-    rf"\s*(?P<after>{CURRENCIES}|%|{UNIT_NAMES}"
-    rf"|(?<=\s)(?!{_CREDIT_OR_DEBIT})[^\W\d_]{{1,30}})?\)?\s*"
+    rf"\s*+(?P<after>{CURRENCIES}|%|{UNIT_NAMES}"
+    rf"|(?<=\s)(?!{_CREDIT_OR_DEBIT})[^\W\d_]{{1,30}})?\)?\s*+"
 )
 """A number, which may have a currency before it or a unit after it."""
 _AMOUNT_PATTERN = r"\d[\d.,' ]*[.,]\d+"
@@ -46,24 +45,27 @@ _NAN_STRINGS = pa.array(["NaN", "nan", "NAN"])
 _NON_FINITE_PATTERN = r"[+-]?(?:inf|infinity|nan)"
 _GROUP_SEPARATOR = "[ '\u2019\u00a0\u202f]"
 """Thousands separators that cannot be a decimal separator."""
+_FIRST_GROUP = r"[1-9]\d{0,2}"
+"""The digits before a thousands separator. 0,125 is a fraction, whatever the separator is."""
 _SEPARATOR_PATTERNS = {".": (r"\.", ","), ",": (",", r"\.")}
 """Maps each decimal separator to regexes for itself and its thousands separator."""
-_PLAIN_NUMBER_PATTERN = r"(?:\d+\.?\d*|\.\d+)(?:e[+-]?\d+)?"
+_PLAIN_NUMBER_PATTERN = r"(?:\d+(?:\.\d*)?|\.\d+)(?:e[+-]?\d+)?"
 _FLOAT_PATTERNS = {
-    sign: rf"(?:\d+{point}?\d*|{point}\d+)(?:e[+-]?\d+)?"
-    rf"|\d{{1,3}}(?:(?:{group}|{_GROUP_SEPARATOR})\d{{3}})+(?:{point}\d*)?"
+    sign: rf"(?:\d+(?:{point}\d*)?|{point}\d+)(?:e[+-]?\d+)?"
+    rf"|{_FIRST_GROUP}(?:(?:{group}|{_GROUP_SEPARATOR})\d{{3}})+(?:{point}\d*)?"
     for sign, (point, group) in _SEPARATOR_PATTERNS.items()
 } | {
-    "": rf"{_PLAIN_NUMBER_PATTERN}|\d{{1,3}}(?:{_GROUP_SEPARATOR}\d{{3}})+(?:\.\d*)?"
-    r"|\d{1,3}(?:,\d{3})+\.\d*"
-    r"|\d{1,3}(?:,\d{3}){2,}",
+    "": rf"{_PLAIN_NUMBER_PATTERN}|{_FIRST_GROUP}(?:{_GROUP_SEPARATOR}\d{{3}})+(?:\.\d*)?"
+    rf"|{_FIRST_GROUP}(?:,\d{{3}})+\.\d*"
+    rf"|{_FIRST_GROUP}(?:,\d{{3}}){{2,}}",
 }
 _INT_PATTERNS = {
-    sign: rf"\d+(?:{point}0*)?|\d{{1,3}}(?:(?:{group}|{_GROUP_SEPARATOR})\d{{3}})+(?:{point}0*)?"
+    sign: rf"\d+(?:{point}0*)?"
+    rf"|{_FIRST_GROUP}(?:(?:{group}|{_GROUP_SEPARATOR})\d{{3}})+(?:{point}0*)?"
     for sign, (point, group) in _SEPARATOR_PATTERNS.items()
 } | {
-    "": rf"\d+(?:\.(?:0{{0,2}}|0{{4,}}))?|\d{{1,3}}(?:{_GROUP_SEPARATOR}\d{{3}})+"
-    r"|\d{1,3}(?:,\d{3}){2,}",
+    "": rf"\d+(?:\.(?:0{{0,2}}|0{{4,}}))?|{_FIRST_GROUP}(?:{_GROUP_SEPARATOR}\d{{3}})+"
+    rf"|{_FIRST_GROUP}(?:,\d{{3}}){{2,}}",
 }
 _AMBIGUOUS_NUMBER_PATTERN = r"^[+-]?[1-9]\d{0,2}[.,]\d{3}$"
 _TRUE_STRINGS = pa.array(["true", "t", "yes", "y", "on", "1", "1.0"])
@@ -71,12 +73,12 @@ _BOOL_STRINGS = pa.array([*_TRUE_STRINGS.to_pylist(), "false", "f", "no", "n", "
 _UNAMBIGUOUS_PATTERNS = {
     sign: re.compile(
         rf"[+-]?(?:\d*{point}(?:\d{{1,2}}|\d{{4,}})|0{point}\d+|\d{{4,}}{point}\d+"
-        rf"|\d{{1,3}}(?:{group}\d{{3}})+{point}\d*|\d{{1,3}}(?:{group}\d{{3}}){{2,}})"
+        rf"|{_FIRST_GROUP}(?:{group}\d{{3}})+{point}\d*|{_FIRST_GROUP}(?:{group}\d{{3}}){{2,}})"
     )
     for sign, (point, group) in _SEPARATOR_PATTERNS.items()
 }
 _GROUPED_INTEGER_PATTERNS = {
-    sign: re.compile(rf"[+-]?\d{{1,3}}(?:{group}\d{{3}})*{group}(?!000)\d{{3}}")
+    sign: re.compile(rf"[+-]?{_FIRST_GROUP}(?:{group}\d{{3}})*{group}(?!000)\d{{3}}")
     for sign, (_, group) in _SEPARATOR_PATTERNS.items()
 }
 """Whole numbers whose separators can only be thousands separators."""
@@ -259,7 +261,7 @@ def _check_values(column: ColumnContext, strings: pa.Array, is_valid: pa.Array, 
     ]
     if len(candidates) == 2 and column.decimal not in candidates:
         hint = "Specify the decimal separator with --decimal , or --decimal ."
-        raise column.ambiguity_error(bad_row, f"{quote(text)} is an ambiguous number", hint)
+        raise column.ambiguity_error(bad_row, f"{text!r} is an ambiguous number", hint)
     if candidates:
         reason = (
             f", as the decimal separator is {column.decimal!r}"

@@ -29,7 +29,7 @@ def check_expansion(
                 continue
             size = max(chunk.total_uncompressed_size, chunk.num_values * _VALUE_BYTES)
             if size > limit or _repeats_too_much(file, metadata, index, chunk, limit):
-                raise limits.expansion_error(f"{file.name}, column {limits.quote(path)}")
+                raise limits.expansion_error(f"{file.name}, column {path!r}")
 
 
 def _repeats_too_much(

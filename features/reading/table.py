@@ -18,7 +18,7 @@ from tondo.features.reading.files import DataFile, wrap_read_errors
 from tondo.features.reading.format import Format
 from tondo.features.reading.json_rows import JsonRows
 from tondo.features.reading.layout import TextTableReader
-from tondo.features.reading.limits import MAX_COLUMNS, quote
+from tondo.features.reading.limits import MAX_COLUMNS
 from tondo.features.reading.names import duplicate_names, is_pandas_index, match_columns
 from tondo.features.reading.orc_files import OrcRows
 from tondo.features.reading.piece import FileBatch, FileReader
@@ -26,6 +26,7 @@ from tondo.features.reading.type_inference import (
     INFERRED_TYPES,
     TypeInference,
     cast_to_inferred_type,
+    json_array,
     to_logical_type,
 )
 from tondo.features.reading.typed_totals import total_row_findings
@@ -273,7 +274,10 @@ class MultiFileTable:
     ) -> MultiFileTable:
         """Opens the files, and infers the types of text columns."""
         readers = [open_file(file, format, needed) for file in files]
-        schemas = [_resolve_schema(reader, needed, format) for reader in readers]
+        schemas = []
+        for reader in readers:
+            with wrap_read_errors(reader.file):
+                schemas.append(_resolve_schema(reader, needed, format))
         names = {name for schema in schemas for name in schema.names}
         partition_fields = []  # columns that are only in folder names
         for name in dict.fromkeys(name for file in files for name in file.folders):
@@ -342,7 +346,7 @@ def _map_column_names(reader: FileReader, required_types: Mapping[str, DType]) -
     names = [name for name in reader.top if name]
     for duplicate in duplicate_names(names):
         raise BadInput(
-            f"{reader.file.name} has two columns named {quote(duplicate)}", "Rename one column."
+            f"{reader.file.name} has two columns named {duplicate!r}", "Rename one column."
         )
     nested_names = [name for name in required_types if name in reader.names and name not in names]
     header_by_name = match_columns(reader.file.name, required_types, [*names, *nested_names])
@@ -404,7 +408,7 @@ def _infer_json_types(reader: FileReader, names: Mapping[str, str]) -> dict[str,
     for batch in read_file_batches(reader, list(names.values())):
         for name, header in names.items():
             try:
-                arrow_type = pa.array(batch.columns[header]).type
+                arrow_type = json_array(batch.columns[header]).type
                 schemas = [pa.schema([(name, types[name])]), pa.schema([(name, arrow_type)])]
                 types[name] = pa.unify_schemas(schemas, promote_options="permissive").field(0).type
             except OverflowError:
@@ -414,7 +418,7 @@ def _infer_json_types(reader: FileReader, names: Mapping[str, str]) -> dict[str,
                 ) from None
             except (pa.ArrowInvalid, pa.ArrowTypeError) as error:
                 raise BadInput(
-                    f"{reader.file.name}, column {quote(name)} mixes types: {error!s:.200}",
+                    f"{reader.file.name}, column {name!r} mixes types: {error}",
                     "Use one type, or remove the column.",
                 ) from None
     return types

@@ -19,7 +19,6 @@ from tondo.features.reading.cells import replace_values
 from tondo.features.reading.column import ColumnContext
 from tondo.features.reading.compact_times import parse_compact_times
 from tondo.features.reading.format import DATE_ORDERS, MONTH_DATES, SERIAL_DATES, TICKS_PER_SECOND
-from tondo.features.reading.limits import quote
 from tondo.features.reading.numbers import HINTS_BY_DTYPE, clean_strings, strict_cast
 from tondo.features.reading.spelled_dates import CENTURY_PIVOT, format_compact_date, normalize_date
 from tondo.features.reading.utc_offsets import check_offsets_match_zone, find_doubtful_offsets
@@ -154,7 +153,9 @@ def times_from_numbers(column: ColumnContext, numbers: pa.Array) -> pa.Array:
 
 def _are_small_integers(numbers: npt.NDArray[Any]) -> bool:
     """Checks whether all numbers are integers too small to be Unix timestamps."""
-    return bool(((numbers >= 0) & (numbers < _MIN_UNIX_SECONDS) & (numbers % 1 == 0)).all())
+    return bool(
+        ((numbers >= 0) & (numbers < _MIN_UNIX_SECONDS) & (np.floor(numbers) == numbers)).all()
+    )
 
 
 def _parse_numeric_dates(column: ColumnContext, numbers: pa.Array, order: str) -> pa.Array:
@@ -317,7 +318,7 @@ def _parse_by_parts(
     if column.format.zone is None:
         bad_row = pc.index(naive_times.is_valid(), True).as_py()
         raise column.ambiguity_error(
-            bad_row, f"{quote(strings[bad_row].as_py())} has no time zone", _ZONE_HINT
+            bad_row, f"{strings[bad_row].as_py()!r} has no time zone", _ZONE_HINT
         )
     return pc.coalesce(times_from_local(column, naive_times), aware_times)
 
@@ -378,9 +379,9 @@ def _build_local_times(
     ):
         if len(match["year"]) == 2:
             raise column.ambiguity_error(
-                bad_row, f"{quote(text)} is an ambiguous date", _SHORT_YEAR_HINT
+                bad_row, f"{text!r} is an ambiguous date", _SHORT_YEAR_HINT
             )
-        raise column.ambiguity_error(bad_row, f"{quote(text)} is an ambiguous date", _ORDER_HINT)
+        raise column.ambiguity_error(bad_row, f"{text!r} is an ambiguous date", _ORDER_HINT)
     raise column.value_error(bad_row, text, "is not a valid timestamp", HINTS_BY_DTYPE["time"])
 
 

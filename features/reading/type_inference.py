@@ -206,14 +206,24 @@ def suggested_type(column: ColumnContext, values: Any) -> tuple[DType | None, st
     return "str", ""
 
 
-def _to_array(column: ColumnContext, values: list[Any]) -> pa.Array:
+def json_array(values: list[Any]) -> pa.Array:
+    """Is ``pa.array``, which infers no type for hashed ids."""
     try:
         return pa.array(values)
     except OverflowError:
-        if (ids := large_ids(values)) is not None:
-            return ids
+        if (ids := large_ids(values)) is None:
+            raise
+        return ids
+
+
+def _to_array(column: ColumnContext, values: list[Any]) -> pa.Array:
+    try:
+        return json_array(values)
+    except OverflowError:
         raise column.column_error(
             " contains integers that exceed 64 bits", "Store them as strings."
         ) from None
+    except UnicodeEncodeError:
+        raise column.column_error(" has invalid Unicode", "Remove the lone surrogate.") from None
     except (pa.ArrowInvalid, pa.ArrowTypeError) as error:
-        raise column.column_error(f" mixes types: {error!s:.200}", "Use one type.") from None
+        raise column.column_error(f" mixes types: {error}", "Use one type.") from None

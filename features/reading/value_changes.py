@@ -8,8 +8,6 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.reading.limits import quote
-
 _MIN_ROWS, _MAX_ROWS = 30, 50_000
 _MIN_CHANGE = 0.2
 _ABRUPT_FACTOR = 3
@@ -91,7 +89,7 @@ def _distribution_change(before: pa.Array, after: pa.Array) -> ValueChange:
 
 def _new_value_change(before: pa.Array, after: pa.Array) -> ValueChange:
     new_values = after.filter(pc.invert(pc.is_in(after, before)))
-    examples = ", ".join(map(quote, new_values.unique()[:3].to_pylist()))
+    examples = ", ".join(map(repr, new_values.unique()[:3].to_pylist()))
     return ValueChange(len(new_values) / len(after), f"has new values such as {examples}")
 
 
@@ -105,6 +103,6 @@ def _frequency_change(before: pa.Array, after: pa.Array) -> ValueChange:
     top_index = int(np.abs(new_rates - old_rates).argmax())
     text = (
         f"goes from {old_rates[top_index]:.0%} to {new_rates[top_index]:.0%} "
-        f"{quote(categories.dictionary[top_index].as_py())}"
+        f"{categories.dictionary[top_index].as_py()!r}"
     )
     return ValueChange(float(abs(new_rates[top_index] - old_rates[top_index])), text)

@@ -20,7 +20,7 @@ from tondo.features.findings import Finding
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
 from tondo.features.reading.layout import TextTableReader, detect_layout
-from tondo.features.reading.limits import list_some, quote
+from tondo.features.reading.limits import list_some
 from tondo.features.reading.names import normalize_name
 from tondo.features.reading.piece import FileBatch
 from tondo.features.reading.workbook_cells import MergedCell, find_hidden_cells
@@ -163,7 +163,7 @@ def _select_sheet(file: DataFile, sheet_name: str | None) -> str:
         sheet_list = list_some(non_empty_sheets) or "none"
         raise BadInput(
             f"{file.name} has {len(non_empty_sheets)} non-empty sheets: {sheet_list}",
-            f"Choose one with --sheet {quote(non_empty_sheets[0])}." if non_empty_sheets else "",
+            f"Choose one with --sheet {non_empty_sheets[0]!r}." if non_empty_sheets else "",
         )
     return non_empty_sheets[0]
 

@@ -33,13 +33,13 @@ _SAFE_CASTS = frozenset(
 
 @dataclass(slots=True)
 class _InferredColumns:
-    """The types inferred so far, the columns that may widen to float, and the skipped columns."""
+    """The types inferred so far, the columns that may widen, and the skipped columns."""
 
     needed: RequiredColumns
     format: Format
     types: dict[str, DType]
     names: dict[str, str] = field(default_factory=dict)
-    widening: set[str] = field(default_factory=set)
+    widening: dict[str, DType] = field(default_factory=dict)
     left_out: dict[str, str] = field(default_factory=dict)
 
     def add(self, column: pa.Field, *, is_new: bool) -> None:
@@ -48,11 +48,13 @@ class _InferredColumns:
         dtype, reason = self._infer_type(name, column.type)
         if name in self.types:
             if is_new and (self.types[name], dtype) == ("int", "float"):
-                self.widening.add(name)
+                self.widening[name] = "float"
         elif dtype is not None:
             self.types[name] = dtype
             self.names.setdefault(normalize_name(name), name)
             self.left_out.pop(name, None)
+            if column.type == pa.uint64() and self.needed.get(name) is None:
+                self.widening[name] = "str"  # hashed ids
         elif not is_pandas_index(name):
             self.left_out[name] = reason
 
@@ -64,17 +66,18 @@ class _InferredColumns:
             return None, "names that begin with __ are reserved"
         if is_naive_time_type(arrow_type) and self.format.zone is None and name not in self.needed:
             return None, "its timestamps have no time zone (set one with --times)"
+        if arrow_type_kind(arrow_type) == "bytes":  # Impala's text; other bytes are skipped later
+            return "str", ""
         return to_logical_type(arrow_type)
 
     def widen_or_skip(self, error: BadColumn) -> None:
-        """Handles a conversion error by widening the column to float or skipping it.
+        """Handles a conversion error by widening the column or skipping it.
 
         Re-raises the error if a feature requires the column.
         """
         name = error.column
         if name in self.widening:
-            self.types[name] = "float"
-            self.widening.remove(name)
+            self.types[name] = self.widening.pop(name)
         elif name in self.needed:
             raise error
         else:

@@ -48,7 +48,7 @@ def test_every_type_with_a_meaning_is_taken(tmp_path: Path) -> None:
         place=pa.array([{"city": "Oslo"}]),
         day=pa.array([date(2024, 5, 1)]),
         nothing=pa.nulls(1),
-        raw=pa.array([b"x"]),
+        raw=pa.array([b"\xff"]),
         __index_level_0__=pa.array([7]),
         __mine=pa.array([7]),
     )
@@ -59,7 +59,7 @@ def test_every_type_with_a_meaning_is_taken(tmp_path: Path) -> None:
         "vector": "list<float>",
         "place.city": "str",
     }
-    assert report.ignored == ("day", "nothing", "raw", "__mine")
+    assert report.ignored == ("day", "nothing", "__mine", "raw")
     assert report.left_out["nothing"] == "it has no values"
     assert "--times" in report.left_out["day"]
 
@@ -87,6 +87,17 @@ def test_whole_numbers_that_pandas_made_floats_fit(tmp_path: Path) -> None:
     assert values(lake, "visits")[-1] is None
     with pytest.raises(BadInput, match=r"0\.5 is not int"):
         take(lake, tmp_path, {"visits": None}, visits=pa.array([0.5]), user=pa.array([2]))
+
+
+def test_hashed_ids_and_binary_text_are_strings(tmp_path: Path) -> None:
+    """Small unsigned numbers stay numbers, and other bytes are left out."""
+    lake, ids = MemoryLake(), pa.array([7, 2**63], pa.uint64())
+    counts, cities = pa.array([1, 2], pa.uint64()), [b"Oslo", None]
+    report = take(lake, tmp_path, {"id": None}, id=ids, n=counts, city=cities, raw=[b"\xff", b""])
+    take(lake, tmp_path, {"id": None}, id=ids[:1])
+    assert values(lake, "id") == ["7", str(2**63), "7"]
+    assert (values(lake, "n"), values(lake, "city")) == ([1, 2, None], ["Oslo", None, None])
+    assert [*report.left_out] == ["raw"]
 
 
 def test_parts_that_differ_by_their_nulls_are_one_table(tmp_path: Path) -> None:

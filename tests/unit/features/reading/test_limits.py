@@ -31,7 +31,7 @@ def refusal(path, dtype="str"):
     with pytest.raises(BadInput) as error:
         read(path, dtype)
     assert path.name in error.value.what
-    assert len(str(error.value)) < 600
+    assert len(str(error.value)) < 2_500
     return error.value.what
 
 
