@@ -17,6 +17,7 @@ from tondo.genai_gateway.conversation import (
     Reasoning,
     Text,
     Tool,
+    ToolChoice,
     ToolResult,
 )
 from tondo.genai_gateway.errors import CannotTranslate
@@ -32,6 +33,7 @@ from tondo.genai_gateway.providers.identifiers import (
 )
 from tondo.genai_gateway.reading import FieldReader
 from tondo.genai_gateway.surfaces.messages import parse_blocks
+from tondo.genai_gateway.surfaces.response_tools import qualified_name
 
 _MEDIA_TYPE_ALIASES = {"image/jpg": "image/jpeg"}
 
@@ -59,7 +61,7 @@ def adapt_request(
     """
     client_names: dict[str, str] = {}
     if not field_filter.same_schema:
-        request = _drop_hosted_tools(request, field_filter)
+        request = _drop_hosted_tools(_keep_allowed_tools(request), field_filter)
         request = request.map_parts(lambda part: _portable_parts(part, field_filter))
         field_filter.check_request(request)
         request, client_names = fit_tool_names(request, rules.tool_names)
@@ -69,6 +71,20 @@ def adapt_request(
     if rules.needs_words or not field_filter.same_schema:
         request = _drop_blank_text(request)
     return move_media(fit_call_ids(request, rules.call_ids), rules.media), client_names
+
+
+def _keep_allowed_tools(request: ChatRequest) -> ChatRequest:
+    """Converts OpenAI's ``allowed_tools`` to a request that has only those tools."""
+    choice = request.extra.get("tool_choice")
+    if not isinstance(choice, dict) or choice.get("type") != "allowed_tools":
+        return request
+    fields = FieldReader(choice.get("allowed_tools", choice), "tool_choice")
+    allowed = (tool.inner("function", tool.data) for tool in fields.each("tools"))
+    names = {qualified_name(tool.text("namespace", ""), tool.text("name", "")) for tool in allowed}
+    tools = tuple(tool for tool in request.tools if isinstance(tool, Opaque) or tool.name in names)
+    mode = ToolChoice("any" if fields.text("mode") == "required" else "auto")
+    extra = {name: value for name, value in request.extra.items() if name != "tool_choice"}
+    return replace(request, tools=tools, tool_choice=mode, extra=extra)
 
 
 def _drop_hosted_tools(request: ChatRequest, field_filter: FieldFilter) -> ChatRequest:

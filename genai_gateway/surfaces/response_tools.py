@@ -56,7 +56,7 @@ def read_tools(fields: FieldReader) -> Iterator[Tool | Opaque]:
                     if is_custom
                     else read_tool(nested_tool, "parameters", {})
                 )
-                yield replace(function, name=_qualified_name(namespace, function.name))
+                yield replace(function, name=qualified_name(namespace, function.name))
         elif kind == "custom":
             yield _custom_tool_to_function(tool)
         else:
@@ -67,13 +67,13 @@ def read_function_call(fields: FieldReader) -> ToolCall:
     """Parses a function call from an earlier turn. Raises BadRequest."""
     namespace = fields.text("namespace", "")
     call_id, name, arguments = map(fields.text, ("call_id", "name", "arguments"))
-    return ToolCall(call_id, _qualified_name(namespace, name), arguments)
+    return ToolCall(call_id, qualified_name(namespace, name), arguments)
 
 
 def read_custom_tool_call(fields: FieldReader) -> ToolCall:
     """Parses a custom tool call from an earlier turn. Raises BadRequest."""
     call_id, name, text = map(fields.text, ("call_id", "name", "input"))
-    name = _qualified_name(fields.text("namespace", ""), name)
+    name = qualified_name(fields.text("namespace", ""), name)
     return ToolCall(call_id, name, orjson.dumps({_INPUT_FIELD: text}).decode())
 
 
@@ -114,7 +114,8 @@ def extract_tool_input(arguments: str) -> str:
     return text if isinstance(text, str) else arguments
 
 
-def _qualified_name(namespace: str, name: str) -> str:
+def qualified_name(namespace: str, name: str) -> str:
+    """Returns the name that a tool in a namespace has in the other APIs."""
     return f"{namespace.rstrip('_')}__{name}" if namespace else name
 
 
@@ -134,6 +135,6 @@ def _parse_declarations(document: Mapping[str, Any]) -> Iterator[tuple[str, _Too
                 declaration = _ToolDeclaration(
                     nested_tool["name"], tool["name"], nested_tool.get("type") == "custom"
                 )
-                yield _qualified_name(tool["name"], nested_tool["name"]), declaration
+                yield qualified_name(tool["name"], nested_tool["name"]), declaration
         elif tool["type"] == "custom":
             yield tool["name"], _ToolDeclaration(tool["name"], takes_text=True)

@@ -208,6 +208,19 @@ def test_settings_for_tools_mean_nothing_without_tools(adapter: Adapter) -> None
         adapter.chat(read(chat(tool_choice="required")), "m")
 
 
+@pytest.mark.parametrize("path", ["chat/completions", "responses"])
+def test_only_the_allowed_tools_are_offered(path: str) -> None:
+    tools: list[Json] = [{"type": "function", "name": name} for name in "ab"]
+    choice: Json = {"mode": "required", "tools": tools[1:]}
+    if path != "responses":
+        tools = [{"type": "function", "function": {"name": name}} for name in "ab"]
+        choice = {"allowed_tools": choice | {"tools": tools[1:]}}
+    body = asking(path, tools=tools, tool_choice={"type": "allowed_tools", **choice})
+    _, (asked,) = exchange(said("anthropic"), path, body, schema="anthropic")
+    assert [tool["name"] for tool in asked.json()["tools"]] == ["b"]
+    assert asked.json()["tool_choice"] == {"type": "any"}
+
+
 def test_sampling_and_reasoning_settings_fit_the_model() -> None:
     read = resolve_endpoint("POST", "/v1/chat/completions").surface.read
     request = read(chat(temperature=0.5, top_p=1, reasoning_effort="none"))
