@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Set
 
 from tondo.genai_gateway.conversation import Json
-from tondo.genai_gateway.providers.adapter import IGNORABLE_FIELDS
+from tondo.genai_gateway.providers.fields import SECTIONS
 
 _COMMON_OPTIONS = frozenset(
     {
@@ -16,7 +16,12 @@ _COMMON_OPTIONS = frozenset(
         *("tools", "tool_choice", "parallel_tool_calls"),
     }
 )
-_IGNORABLE_OPTIONS = IGNORABLE_FIELDS | {"reasoning_effort"}
+_IGNORABLE_OPTIONS = {"reasoning_effort"} | {
+    name
+    for place, section in SECTIONS.items()
+    for name, fate in section.fates.items()
+    if place.endswith(".request") and fate == "dropped"
+}
 _OFF_BY_DEFAULT = _IGNORABLE_OPTIONS | {"echo", "min_tokens"}
 
 
