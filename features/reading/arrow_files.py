@@ -54,8 +54,9 @@ class ParquetRows(FileReader):
         """Yields the named columns in batches."""
         with _open_parquet(self.file) as parquet:
             top_level_names = top_level_columns(parquet.schema_arrow, names)
-            read_groups = range(parquet.num_row_groups) if groups is None else groups
-            check_expansion(self.file, parquet.metadata, set(top_level_names), read_groups)
+            if self.file.storage is None:  # elsewhere, it would take a request for each column
+                read_groups = range(parquet.num_row_groups) if groups is None else groups
+                check_expansion(self.file, parquet.metadata, set(top_level_names), read_groups)
             first_row = 1
             for batch in parquet.iter_batches(
                 BATCH_ROWS, row_groups=groups, columns=top_level_names

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterable, Iterator, Set
 from typing import Any
 
 import pyarrow as pa
@@ -12,24 +12,24 @@ import pyarrow.parquet as pq
 from tondo.features.reading import limits
 from tondo.features.reading.files import DataFile
 
-_VALUE_BYTES = 8
+_VALUE_BYTES, _BUFFER_BYTES = 8, 1 << 14
 
 
 def check_expansion(
-    file: DataFile, metadata: pq.FileMetaData, columns: Collection[str], groups: Iterable[int]
+    file: DataFile, metadata: pq.FileMetaData, columns: Set[str], groups: Iterable[int]
 ) -> None:
-    """Raises BadInput if one of the top-level columns exceeds the limit in one row group."""
-    for index in groups:
-        group = metadata.row_group(index)
-        chunks = [*map(group.column, range(group.num_columns))]
-        limit = limits.unpacked_limit(sum(chunk.total_compressed_size for chunk in chunks))
-        for chunk in chunks:
-            path = chunk.path_in_schema
-            if path not in columns and path.partition(".")[0] not in columns:
-                continue
-            size = max(chunk.total_uncompressed_size, chunk.num_values * _VALUE_BYTES)
-            if size > limit or _repeats_too_much(file, metadata, index, chunk, limit):
-                raise limits.expansion_error(f"{file.name}, column {path!r}")
+    """Raises BadInput if a top-level column of a local file exceeds the limit in a row group."""
+    limit = limits.unpacked_limit(file.path.stat().st_size)
+    paths = [metadata.schema.column(index).path for index in range(metadata.num_columns)]
+    leaves = [n for n, path in enumerate(paths) if {path, path.partition(".")[0]} & columns]
+    with pq.ParquetFile(file.path, metadata=metadata, buffer_size=_BUFFER_BYTES) as parquet:
+        for group in groups if leaves else ():
+            # Reading no rows reports damaged metadata, on which ``column`` aborts the process.
+            next(parquet.reader.iter_batches(0, [group], leaves, use_threads=False), None)
+            for chunk in map(metadata.row_group(group).column, leaves):
+                size = max(chunk.total_uncompressed_size, chunk.num_values * _VALUE_BYTES)
+                if size > limit or _repeats_too_much(file, metadata, group, chunk, limit):
+                    raise limits.expansion_error(f"{file.name}, column {chunk.path_in_schema!r}")
 
 
 def _repeats_too_much(
@@ -37,14 +37,16 @@ def _repeats_too_much(
 ) -> bool:
     """Adds up the strings of a chunk, whose recorded size counts each distinct one only once."""
     has_strings = chunk.physical_type == "BYTE_ARRAY" and chunk.has_dictionary_page
-    if not has_strings or chunk.total_uncompressed_size * chunk.num_values <= limit:
+    # Arrow cannot return a dictionary if the writer has fallen back to a delta encoding.
+    is_encoded = has_strings and not any("DELTA" in name for name in chunk.encodings)
+    if not is_encoded or chunk.total_uncompressed_size * chunk.num_values <= limit:
         return False
     paths = [chunk.path_in_schema]
     with pq.ParquetFile(
-        file.path.as_posix(), metadata=metadata, filesystem=file.storage, read_dictionary=paths
+        file.path, metadata=metadata, read_dictionary=paths, buffer_size=_BUFFER_BYTES
     ) as parquet:
         # The first row comes with the whole dictionary, which usually settles the question.
-        first_row = next(parquet.iter_batches(1, [group], paths, use_threads=False))
+        first_row = next(parquet.iter_batches(1, [group], paths, use_threads=False), ())
         longest = max((pc.max(sizes).as_py() or 0 for sizes, _ in _encoded(*first_row)), default=0)
         if longest and longest * chunk.num_values <= limit:
             return False

@@ -155,3 +155,17 @@ def test_a_preview_of_a_wide_file_has_the_first_and_the_declared_columns(tmp_pat
     result = preview(data_file(tmp_path / "a.csv"), Format(), {"c2499": "int"})
     assert [column.name for column in result.columns] == [*names[:2_000], "c2499"]
     assert "showing 2,001 of 2,500 columns" in result.form
+
+
+def test_a_damaged_parquet_footer_never_aborts_the_process(tmp_path):
+    """Arrow aborts when it is asked for some kinds of damaged metadata."""
+    path = tmp_path / "a.parquet"
+    pq.write_table(pa.table({"x": [["a"], None]}), path, store_schema=False)
+    content, refusals = path.read_bytes(), 0
+    for position in range(len(content) - pq.read_metadata(path).serialized_size - 8, len(content)):
+        path.write_bytes(content[:position] + b"\0" + content[position + 1 :])
+        try:
+            read(path, "list<str>")
+        except BadInput:
+            refusals += 1
+    assert refusals > 50
