@@ -56,9 +56,9 @@ class DeriveReport:
     table: str
     mode: Literal["unchanged", "incremental", "full"]
     reason: str
-    snapshot: int
-    rows: int
     inputs: Mapping[str, int]
+    snapshot: int = 0
+    rows: int = 0
     added_rows: int = 0
     removed_rows: int = 0
     pending_rows: int = 0
@@ -77,7 +77,7 @@ def derive(
     clock: Clock | None = None,
     cluster: Cluster | None = None,
     progress: ProgressCallback | None = None,
-    before_commit: Callable[[Source, int, int], None] | None = None,
+    before_commit: Callable[[Source, DeriveReport, int], None] | None = None,
     summary: Mapping[str, str] | None = None,
     erased_before: int | None = None,
 ) -> DeriveReport:
@@ -89,7 +89,8 @@ def derive(
         full: Recompute and rewrite all days whose input rows have not expired.
         check: Run the leak check before the commit.
         cluster: Where to read and write rows. Without it, ``RayData`` starts a private Ray.
-        before_commit: Gets the source with its schema, and the rows and bytes to add. May raise.
+        before_commit: Gets the source with its schema, the report without the table's snapshot
+            and row count, and the bytes to add. May raise.
         summary: More entries for the commit's summary.
         erased_before: Keep out only the rows of erasures before this time (UTC µs).
     """
@@ -128,9 +129,10 @@ def derive(
             leak_report = _check_leaks(run, refresh.history(run.source, scope)) if check else None
         stages.start_commit()
         update = publishing.plan_update(lake, run, scope.replaced, may_append=refresh.may_append)
+        report = refresh.report_run(run, scope, update, leak_report)
         if before_commit is not None:
-            before_commit(run.source, update.added_rows, update.new_bytes())
-        return refresh.commit(run, scope, update, leak_report, summary or {})
+            before_commit(run.source, report, update.new_bytes())
+        return refresh.commit(run, scope, update, report, summary or {})
 
 
 def infer_schema(lake: Lake, source: Source) -> dict[str, DType]:
@@ -237,43 +239,18 @@ class _Refresh:
             if state.due is not None and state.due <= self.now:  # their days have expired
                 state = replace(state, pending=(), due=None)
             self._lake.commit(self._source.table, [], summary={**summary, **state.to_summary()})
-        return self._report(scope, "no input rows changed")
+        return self._with_table(self._report(scope, "no input rows changed"))
 
-    def commit(
+    def report_run(
         self,
         run: Computation,
         scope: RunScope,
         update: publishing.TableUpdate,
         check: LeakReport | None,
-        summary: Mapping[str, str],
     ) -> DeriveReport:
-        previous, written = self._state, run.written
-        check_state = previous.check if previous and self.may_append else CheckState("deferred")
-        typed_source = planning.with_typed_inputs(self._source, self._versions)
-        changes_types = bool(publishing.retyped_columns(self._lake, run.source))
-        state = DerivedState(
-            digest=derivation_digest(self._source),
-            settings=planning.settings_digest(self._source, self._versions),
-            run_id=self._workspace.run_id,
-            at=self.now,
-            inputs={name: input.state() for name, input in self.inputs.items()},
-            columns=run.source.columns,
-            check=check_state.after_run(check, scope.ranges, update.added_rows),
-            horizon=self._horizon,
-            pending=written.pending,
-            due=written.due if written.pending else None,
-            signatures={name: signature(typed_source, name) for name in run.source.columns},
-            read_settings=planning.read_settings_digest(self._source, self._versions),
-            type_changes=(previous.type_changes if previous else 0) + changes_types,
-        )
-        if previous is not None and scope.replaced is not None:
-            self._check_same_columns(previous, state)
-        self._check_nothing_was_erased()
-        publishing.store_violations(self._lake, run, scope.replaced)
-        summary = {**summary, **scope.marks, **state.to_summary()}
-        publishing.commit_update(self._workspace, run, update, summary)
-        reason = self._full_reason or planning.change_reason(
-            previous or state, self._versions, self.now
+        state, written = self._state, run.written
+        reason = self._full_reason or (
+            state and planning.change_reason(state, self._versions, self.now)
         )
         warnings = (
             Finding("converted-values", f"{text} in {rows:,} of the rows")
@@ -288,6 +265,41 @@ class _Refresh:
             check=check,
             remarks=(*scope.remarks, *warnings),
         )
+
+    def commit(
+        self,
+        run: Computation,
+        scope: RunScope,
+        update: publishing.TableUpdate,
+        report: DeriveReport,
+        summary: Mapping[str, str],
+    ) -> DeriveReport:
+        previous, written = self._state, run.written
+        check_state = previous.check if previous and self.may_append else CheckState("deferred")
+        typed_source = planning.with_typed_inputs(self._source, self._versions)
+        changes_types = bool(publishing.retyped_columns(self._lake, run.source))
+        state = DerivedState(
+            digest=derivation_digest(self._source),
+            settings=planning.settings_digest(self._source, self._versions),
+            run_id=self._workspace.run_id,
+            at=self.now,
+            inputs={name: input.state() for name, input in self.inputs.items()},
+            columns=run.source.columns,
+            check=check_state.after_run(report.check, scope.ranges, update.added_rows),
+            horizon=self._horizon,
+            pending=written.pending,
+            due=written.due if written.pending else None,
+            signatures={name: signature(typed_source, name) for name in run.source.columns},
+            read_settings=planning.read_settings_digest(self._source, self._versions),
+            type_changes=(previous.type_changes if previous else 0) + changes_types,
+        )
+        if previous is not None and scope.replaced is not None:
+            self._check_same_columns(previous, state)
+        self._check_nothing_was_erased()
+        publishing.store_violations(self._lake, run, scope.replaced)
+        summary = {**summary, **scope.marks, **state.to_summary()}
+        publishing.commit_update(self._workspace, run, update, summary)
+        return self._with_table(report)
 
     def _check_same_columns(self, previous: DerivedState, state: DerivedState) -> None:
         if lost_columns := dict(previous.columns.items() - state.columns.items()):
@@ -312,15 +324,17 @@ class _Refresh:
                 )
 
     def _report(self, scope: RunScope, reason: str) -> DeriveReport:
-        table, ranges = self._lake.describe(self._source.table), scope.ranges
+        ranges = scope.ranges
         return DeriveReport(
             source=self._source.name,
             table=self._source.table,
             mode="full" if ranges is None else "incremental" if ranges else "unchanged",
             reason=reason,
-            snapshot=table.snapshot or 0,
-            rows=table.rows,
             inputs={each.state.table: each.state.snapshot for each in self._versions.values()},
             days=None if ranges is None else sum(end - start for start, end in ranges) // DAY,
             remarks=scope.remarks,
         )
+
+    def _with_table(self, report: DeriveReport) -> DeriveReport:
+        table = self._lake.describe(self._source.table)
+        return replace(report, snapshot=table.snapshot or 0, rows=table.rows)

@@ -109,13 +109,7 @@ def derived_table_warnings(
     for source in derived_sources(derived.values()):
         state = read_state(lake, source.table, read_snapshots.get(source.table))
         if state is not None and state.check.status == "skipped":
-            yield Finding(
-                "derived-leak-risk",
-                f"{source.table} was derived without the leak check, so its rows may include "
-                "data from their future",
-                f"To check it, run: tondo features derive {source.name}",
-                subject=source.name,
-            )
+            yield unchecked_warning(source)
         elif state is not None and state.check.status == "inconclusive":
             yield Finding(
                 "derived-leak-risk",
@@ -125,6 +119,16 @@ def derived_table_warnings(
                 "--full",
                 subject=source.name,
             )
+
+
+def unchecked_warning(source: Source) -> Finding:
+    """Returns the warning for a table whose rows have skipped the leak check."""
+    return Finding(
+        "derived-leak-risk",
+        f"without the leak check, the rows of {source.table} may include data from their future",
+        f"To check it, run: tondo features derive {source.name}",
+        subject=source.name,
+    )
 
 
 def _scheduled_note(platform: Platform, source: Source) -> Finding | None:

@@ -6,7 +6,7 @@ from contextlib import nullcontext
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.derivations import derived_sources
-from tondo.app.data.service.derived_state import behind_reason, stored_source
+from tondo.app.data.service.derived_state import behind_reason, stored_source, unchecked_warning
 from tondo.app.data.service.kept_tables import kept_tables, release_side_tables
 from tondo.app.data.service.online import land_stream, outdated_views
 from tondo.app.data.service.view_freshness import publish_load
@@ -16,6 +16,7 @@ from tondo.app.derived.service.table_run import (
     TableRun,
     derive_table,
     source_project,
+    stop_derivation,
     unchanged_result,
 )
 from tondo.app.errors import BadInput, Conflict, NotFound, TondoError
@@ -69,6 +70,7 @@ def derive_with_upstream(
                     subject=each.name,
                 )
             )
+    stop_derivation(platform, source, [*remarks, *[unchecked_warning(source)] * skip_check])
     kept, failures = _update_kept_tables(platform, caller, name, on_progress, full=full)
     state = read_state(platform.lake(), source.table)
     has_rows_to_check = state is not None and state.check.status == "skipped" and not skip_check

@@ -30,6 +30,7 @@ from tondo.app.runs.service.training_quota import job_admission
 from tondo.app.terminal.progress import ProgressLogger
 from tondo.features.derived.leaks import report  # noqa: F401  read_error must know its errors
 from tondo.features.derived.resource_watch import WAITING
+from tondo.features.findings.reporting import FindingRules, finding_rules
 from tondo.features.system.fast_imports import collect_garbage_rarely
 from tondo.features.system.progress import ProgressCallback
 
@@ -81,12 +82,13 @@ def _submit(platform: Platform, cluster: Cluster, run: TableRun, job_id: str) ->
     # Unattended code gets a developer's role in its project, like that of a scheduled training.
     is_automatic = entry_point.is_background or run.is_erasure
     identity = Identity(f"Source/{run.source}", {}) if is_automatic else caller.get()
+    options = orjson.dumps(replace(run, is_automatic=is_automatic)).decode()
     submitter = resolve_submitter(platform, identity, project)
     with nullcontext() if run.is_erasure else job_admission(platform, project, parent_job):
         ray_jobs.submit(
             cluster,
             job_id,
-            [str(platform.home.root), job_id, orjson.dumps(run).decode()],
+            [str(platform.home.root), job_id, options],
             {ray_jobs.PROJECT_METADATA_KEY: project, ray_jobs.PARENT_METADATA_KEY: parent_job},
             niceness=0 if run.is_erasure else _NICENESS,  # loads and joins wait for an erasure
             module=__name__,
@@ -105,6 +107,8 @@ def main(home: str, job_id: str, options: str) -> int:
         files.write_progress(folder, step, completed_count, total)
         log_progress(step, completed_count, total)
 
+    # The job's folder is not the user's, and a schedule's errors go to a log.
+    finding_rules.set(FindingRules(reads_project_file=False, quotes_rows=not run.is_automatic))
     try:
         result = derive_table(platform, run, report_progress)
     except Exception as error:

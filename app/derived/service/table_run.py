@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import ExitStack
-from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any
 
 from tondo.app.catalog.definitions import build_library
 from tondo.app.catalog.resources import DEFINITIONS, resource_from_definition
@@ -20,9 +21,11 @@ from tondo.app.quotas.policy.data import IncomingData
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.app.runs.service.compute_usage import new_standalone_usage_file, track_usage
 from tondo.features.definitions.sources import Source
+from tondo.features.derived.planning import with_input_schema
 from tondo.features.derived.side_tables import locate_inputs, set_aside
 from tondo.features.derived.state import require_derived
 from tondo.features.findings import Finding
+from tondo.features.findings.reporting import finding_rules, stop_on_errors
 from tondo.features.findings.results import with_findings
 from tondo.features.offline.checks.load_review import format_row_count
 from tondo.features.offline.ingest import dead_letter_name
@@ -49,6 +52,7 @@ class TableRun:
     is_erasure: bool = False
     side_table: str = ""
     erased_before: int | None = None
+    is_automatic: bool = False
 
 
 def source_project(platform: Platform, name: str) -> str:
@@ -71,15 +75,17 @@ def derive_table(platform: Platform, run: TableRun, on_progress: ProgressCallbac
     _check_not_held(platform, source)
     for earlier in (each for each in kept.values() if each.name == run.source):
         set_aside(lake, earlier)
+    findings = list[Finding]()
     with ExitStack() as stack:
 
-        def before_commit(typed_source: Source, rows: int, size: int) -> None:
+        def before_commit(typed_source: Source, report: DeriveReport, size: int) -> None:
             _check_not_held(platform, source)
             if not run.side_table:
                 _check_definitions(platform, source, typed_source)
-            if rows and not run.is_erasure:
+            findings.extend(_review(platform, run, source, report))
+            if report.added_rows and not run.is_erasure:
                 stack.enter_context(project_ingest_lock(quota))
-                quota.check(IncomingData(rows, size))
+                quota.check(IncomingData(report.added_rows, size))
 
         if not run.is_erasure:
             usage_file = new_standalone_usage_file(
@@ -97,7 +103,7 @@ def derive_table(platform: Platform, run: TableRun, on_progress: ProgressCallbac
             before_commit=before_commit,
             erased_before=run.erased_before,
         )
-    return _to_result(source, report)
+    return with_findings(_to_result(report), findings or _remarks(source, report))
 
 
 def unchanged_result(lake: Lake, source: Source) -> DerivedTable:
@@ -114,7 +120,39 @@ def unchanged_result(lake: Lake, source: Source) -> DerivedTable:
         rows=table.rows,
         inputs={each.table: each.snapshot for each in state.inputs.values()},
     )
-    return _to_result(source, report)
+    return with_findings(_to_result(report), [])
+
+
+def stop_derivation(platform: Platform, source: Source, findings: list[Finding]) -> list[Finding]:
+    """Raises FindingError by the rules of the table's project, or returns the rated findings."""
+
+    def project_spec() -> Mapping[str, Any]:
+        name = source_project(platform, source.name)
+        with platform.catalog() as catalog:
+            return project.resource.spec if (project := catalog.find("Project", name)) else {}
+
+    rules = replace(finding_rules.get(), applied_spec=project_spec)
+    token = finding_rules.set(rules)
+    try:
+        stop_on_errors(findings, f"{source.table} was not changed")
+    finally:
+        finding_rules.reset(token)
+    return rules.rate(findings)
+
+
+def _review(
+    platform: Platform, run: TableRun, source: Source, report: DeriveReport
+) -> list[Finding]:
+    """Returns a run's findings, or raises FindingError."""
+    findings, lake = _remarks(source, report), platform.lake()
+    if run.is_erasure or run.side_table:  # neither can wait for an edit of the definition
+        return [Finding(each.code, each.message, each.hint, each.subject) for each in findings]
+    for input in (each for each in source.inputs.values() if each.is_hybrid):
+        from tondo.features.offline.hybrid.gaps import boundary_remarks
+
+        typed_input = with_input_schema(lake, input)
+        findings += boundary_remarks(typed_input, lake, report.inputs[input.table])
+    return stop_derivation(platform, source, findings)
 
 
 def _connect(platform: Platform) -> Cluster | None:
@@ -165,9 +203,8 @@ def _check_definitions(platform: Platform, source: Source, typed_source: Source)
             raise DefinitionError(message, error.hint) from None
 
 
-def _to_result(source: Source, report: DeriveReport) -> DerivedTable:
-    check, has_run = report.check, report.mode != "unchanged"
-    remarks = [*report.remarks, *(check.notes if check else ())]
+def _remarks(source: Source, report: DeriveReport) -> list[Finding]:
+    remarks = [*report.remarks, *(report.check.notes if report.check else ())]
     if report.pending_rows:
         remarks.append(
             Finding(
@@ -184,7 +221,12 @@ def _to_result(source: Source, report: DeriveReport) -> DerivedTable:
                 subject=source.name,
             )
         )
-    result: DerivedTable = {
+    return [remark.about(source.name, f"{source.name}: ") for remark in remarks]
+
+
+def _to_result(report: DeriveReport) -> DerivedTable:
+    check, has_run = report.check, report.mode != "unchanged"
+    return {
         "source": report.source,
         "table": report.table,
         "mode": report.mode,
@@ -201,6 +243,3 @@ def _to_result(source: Source, report: DeriveReport) -> DerivedTable:
         "remarks": [],
         "toMaterialize": [],
     }
-    return with_findings(
-        result, [remark.about(source.name, f"{source.name}: ") for remark in remarks]
-    )

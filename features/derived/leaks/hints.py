@@ -58,13 +58,13 @@ def suggest_fix(
             elif later and key and key.column in profile.unique_keys:
                 hints.append(
                     f"Input {name!r} has later rows with the same {key.input_column!r}. If the "
-                    f"result uses them, return max({files.source.available_at}) and name that "
-                    "column in available_at=."
+                    f"result uses them, return max({files.source.available_at}) plus the longest "
+                    "wait for another row, and name that column in available_at=."
                 )
     if not hints or (example.columns and difference.missing > max(1, difference.compared / 2)):
         hints.append(
             "Compute means, ranks, windows and joins only over rows that were available earlier, "
             "not over the whole table. If a row needs later ones, as a session or a daily total "
-            "does, set available_at= to a column with the time when the last of them was available."
+            "does, set available_at= to a column with the time when no more of them could arrive."
         )
     return " ".join(hints)

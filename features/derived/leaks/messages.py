@@ -64,7 +64,7 @@ def superseded_error(source: Source, row: Row, limit: int) -> LeakFound:
 
 
 def superseded_note(source: Source, wait: int) -> Finding:
-    """Returns the warning for rows that later input replaces within ``wait`` µs."""
+    """Returns the proof that later input replaces rows within ``wait`` µs."""
     unit = next((unit for unit in (HOUR, MINUTE) if wait >= unit), SECOND)
     return Finding(
         "derived-leak-risk",
@@ -75,6 +75,7 @@ def superseded_note(source: Source, wait: int) -> Finding:
         "To fix this, add the longest possible delay to that column, or use the time when the "
         "group closes, such as the end of the day.",
         subject=source.name,
+        severity="error",
     )
 
 
@@ -95,7 +96,10 @@ def nondeterminism_error(
 
 
 def row_order_note(difference: Difference) -> Finding:
-    """Returns the warning for a table that changes only if its inputs are shuffled."""
+    """Returns the warning for a table that changes only if its inputs are shuffled.
+
+    It proves no wrong value: each order gives a valid result, and rounding may be the cause.
+    """
     return Finding(
         "derived-unstable",
         "The result is not deterministic: the order of the input rows changes "

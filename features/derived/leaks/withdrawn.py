@@ -1,7 +1,7 @@
 """Judges rows that a cut produces but the full result lacks.
 
-An unfinished basket or session is soon superseded by the finished one, which gets a note. If a
-row vanishes, or is superseded much later, then the rows that remain reveal the future.
+An unfinished basket or session is soon superseded by the finished one, a small leak that a project
+may acknowledge. If a row vanishes, or is superseded much later, the table is always refused.
 
 Most rows are cleared by finding their successor by id. For the others, more cuts locate the input
 that withdraws the row, and show whether another row takes its place and which key they share.

@@ -82,7 +82,7 @@ def stored_data_remarks(
                 remark for v in source_views for remark in tie_remarks(read_recent, source, v)
             )
             if source.is_hybrid:
-                yield from boundary_remarks(source, lake, snapshot)
+                yield from boundary_remarks(source, lake, snapshot, bounds)
             if source.at is not None:
                 yield from _external_remarks(read_recent, source, source_views)
         except (BadInput, Conflict, NotFound, Unavailable) as error:

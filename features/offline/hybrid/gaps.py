@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import MINUTE
@@ -13,19 +13,26 @@ from tondo.features.offline.hybrid.events import HybridEvents
 from tondo.features.offline.lake import Condition, Lake
 
 
-def boundary_remarks(source: Source, lake: Lake, snapshot: int | None = None) -> Iterator[Finding]:
-    """Reports a hole in the table, and a stream that began after the table ends."""
+def boundary_remarks(
+    source: Source, lake: Lake, snapshot: int | None = None, where: Sequence[Condition] = ()
+) -> Iterator[Finding]:
+    """Reports a hole in the table, and a stream that began after the table ends.
+
+    A hole that hides streamed events is a proof, unless ``where`` ends before it.
+    """
     events = HybridEvents(source, lake)
     snapshot = snapshot or events.latest()
     boundary = events.boundary(snapshot)
     end = format_minute(boundary.time)
     if boundary.hole is not None and isinstance(source.boundary, str):
+        is_read = all(each.value > boundary.hole for each in where if each.operator == "<")
         yield Finding(
             "boundary-gap",
             f"{source.at} states that it is complete until {end}, but has no rows for the day from "
             f"{format_minute(boundary.hole)}, whose streamed events no longer count",
             "Run the table's job for that day.",
             subject=source.name,
+            severity="error" if is_read else "warning",
         )
     elif boundary.hole is not None:
         yield Finding(

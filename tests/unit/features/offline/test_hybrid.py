@@ -22,6 +22,7 @@ from tondo.features.durations import DAY, FOREVER, HOUR
 from tondo.features.errors import BadInput, Conflict, DefinitionError
 from tondo.features.offline.hybrid.expiry import expire_replaced_events
 from tondo.features.offline.hybrid.gaps import boundary_remarks
+from tondo.features.offline.lake import Condition
 from tondo.features.online.recomputing.boundaries import served_boundaries
 
 
@@ -143,6 +144,9 @@ def test_a_day_that_a_stated_boundary_skips_is_reported(create):
     events = stream(world, days(0, 3))
     table.append(rows(events[4:8], START + 2 * DAY))
     assert "no rows for the day from 2024-01-01T00:00Z" in warnings(world)
+    for end, severity in ((START + 1, "error"), (START, "warning")):
+        where = [Condition(world.source.event_time, "<", end)]
+        assert next(boundary_remarks(world.source, world.lake, None, where)).severity == severity
     table.append(rows(events[:1], START + DAY))
     assert (world.boundary(), warnings(world)) == (START + 2 * DAY, "")
 
