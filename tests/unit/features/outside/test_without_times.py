@@ -10,7 +10,8 @@ import pytest
 import tondo.features as f
 from tests.support.features.changing_tables import CHANGING_TABLES
 from tests.support.features.outside_tables import plan
-from tondo.features.errors import DefinitionError
+from tondo.features.definitions.facts import as_timeless_facts
+from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.offline.checks.stored_review import stored_data_remarks
 from tondo.features.offline.join import join_table
 from tondo.features.offline.memory import MemoryLake
@@ -19,6 +20,8 @@ from tondo.features.online.memory import MemoryStore
 from tondo.features.online.view_ids import view_id
 from tondo.features.outside.table import open_external
 from tondo.features.values.keys import key_bytes
+from tondo.training import CanvasModel, RandomSplit, Spine
+from tondo.training.rows.spine import filter_rows
 
 NOW, KEYS = f.days(20_000), [*"abcde"]
 SCHEMA = pa.schema({"id": pa.int64(), "k": pa.string(), "x": pa.float64()})
@@ -71,3 +74,15 @@ def test_an_update_is_noticed_in_a_database_that_has_no_row_hash(tmp_path):
 def test_a_change_column_needs_an_event_time():
     with pytest.raises(DefinitionError, match="Remove change_column="):
         view_of(f.Query("duckdb:///db", "t", change_column="id"))
+
+
+def test_a_spine_without_times_cannot_read_features_that_change():
+    facts = view_of(f.Delta("/customers"))
+    orders = f.Source("o", table="lake.o", event_time="ts", schema={"k": str, "ts": "time"})
+    counts = f.FeatureView("n", entity=facts.entity, source=orders, features={"n": f.count()})
+    spine, split = Spine(facts.source, label="x"), RandomSplit(by="k")
+    model = CanvasModel(family="p.m", service="fraud", spine=spine, split=split)
+    rows = as_timeless_facts(pa.table({"id": [1], "k": ["a"], "x": [0.5]}))
+    assert filter_rows(model, rows, [plan(facts)]) == rows
+    with pytest.raises(BadInput, match="no time as of which to read view n"):
+        filter_rows(model, rows, [plan(facts, counts)])
