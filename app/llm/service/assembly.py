@@ -35,6 +35,7 @@ from tondo.app.llm.service.audit_spool import SEND_INTERVAL_S, AuditSpool
 from tondo.app.llm.service.ledger import carry_over_spending, open_ledger, start_ledger
 from tondo.app.llm.service.prompt_rights import publish_service_readers
 from tondo.app.llm.service.propagation import FOLLOW_INTERVAL_S
+from tondo.app.llm.service.spending import restore_spending
 from tondo.features.system.files import write_private_file
 from tondo.features.values.yaml_text import read_yaml_text, yaml_source
 from tondo.genai_gateway.assembly import GatewayParts, open_gateway
@@ -206,6 +207,7 @@ def deploy_gateway(platform: Platform, cluster: Cluster, timeout_s: float = math
     """Deploys the gateway and its ledger on the cluster. Raises Unavailable on failure."""
     save_provider_secrets(platform.home.gateway, platform.home.provider_secrets, os.environ)
     start_ledger(platform)
+    restore_spending(platform)
     # Before the home is copied to other nodes, whose replicas need both.
     _pseudonym_key(LlmHome.of(platform))
     publish_service_readers(platform)
