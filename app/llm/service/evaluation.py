@@ -17,7 +17,12 @@ import yaml
 
 from tondo.app.errors import AppError, BadInput
 from tondo.app.llm.service.gateway_client import LlmClient
-from tondo.features.values.yaml_text import read_yaml_text, unquoted_to_json, unquoted_to_strings
+from tondo.features.values.yaml_text import (
+    read_yaml_text,
+    unquoted_to_json,
+    unquoted_to_strings,
+    yaml_source,
+)
 from tondo.genai_gateway.errors import BadRequest
 from tondo.genai_gateway.prompts.evaluation import (
     EvaluationRun,
@@ -166,10 +171,11 @@ def read_cases(
     an ``expected`` value that the grader requires, or has a feature that a template looks up.
     """
     try:
-        text = path.read_text()
-        is_jsonl = path.suffix.lower() in (".jsonl", ".ndjson")
-        cases = [orjson.loads(t) for t in text.splitlines() if t.strip()] if is_jsonl else None
-        cases = read_yaml_text(text) if cases is None else cases
+        if path.suffix.lower() in (".jsonl", ".ndjson"):
+            lines = path.read_text(encoding="utf-8-sig").split("\n")
+            cases = [orjson.loads(line) for line in lines if line.strip()]
+        else:
+            cases = read_yaml_text(yaml_source(path))
     except (OSError, UnicodeDecodeError, ValueError, yaml.YAMLError) as error:
         raise BadInput(f"{path} cannot be read: {error}", "Use JSON Lines or YAML.") from None
     if not isinstance(cases, list) or not cases:
