@@ -18,15 +18,18 @@ class EventParser:
     kind = "text/event-stream"
 
     def __init__(self) -> None:
-        self._buffer = b""
+        self._buffer = bytearray()
         self._event = b""
         self._data: list[bytes] = []
 
     def feed(self, chunk: bytes) -> list[tuple[bytes, bytes]]:
         """Consumes a chunk of bytes and returns any events that are now complete."""
         events: list[tuple[bytes, bytes]] = []
-        lines = (self._buffer + chunk).split(b"\n")
-        self._buffer = lines.pop()
+        lines = chunk.split(b"\n")
+        rest = lines.pop()
+        if lines and self._buffer:
+            lines[0], self._buffer = b"".join((self._buffer, lines[0])), bytearray()
+        self._buffer += rest  # in place, since an image is one line of many chunks
         if len(self._buffer) > MAX_EVENT_BYTES:
             raise UpstreamFailed("the upstream sent an event larger than 16 MiB")
         for line in lines:
