@@ -18,6 +18,7 @@ from tondo.genai_gateway.exchange import Exchange
 from tondo.genai_gateway.gateway import Gateway, RequestOrigin
 from tondo.genai_gateway.keys import CALLER_HEADER, Caller, ExpiredKey, KeyAuthenticator
 from tondo.genai_gateway.money.prices import NANOS_PER_USD
+from tondo.genai_gateway.pacing import StartPacer
 from tondo.genai_gateway.problems import encode_rate_limit_headers, error_headers, http_status
 from tondo.genai_gateway.reading import parse_object
 from tondo.genai_gateway.surfaces.registry import Endpoint, resolve_endpoint, surface_for_errors
@@ -93,6 +94,7 @@ class GatewayApp:
         self._authenticator = authenticator
         self._max_body_bytes = max_body_bytes
         self._buffered_bytes = 0
+        self._pacer = StartPacer()
         self._on_start = begin
         self.close = close
 
@@ -137,7 +139,10 @@ class GatewayApp:
         if endpoint.kind == "models":
             body = self._gateway.models(caller, endpoint, request.headers)
             return await _send_json(request, 200, orjson.dumps(body), [])
-        data = endpoint.read(request.headers, parse_object(await self._read_body(request)))
+        raw_body = await self._read_body(request)
+        await self._pacer.wait_for_turn()
+        data = endpoint.read(request.headers, parse_object(raw_body))
+        del raw_body  # a stream can last minutes
         headers = {n: request.headers[n] for n in _LAYER_HEADERS if n in request.headers}
         origin = request.origin = RequestOrigin(caller, request.id, endpoint, headers)
         watcher = _DisconnectWatcher(request.receive)
@@ -197,6 +202,7 @@ class GatewayApp:
         # releases its resources when the stream is closed.
         events: list[Event] | None = await anext(stream)
         request.begun, is_first_batch = True, True
+        self._pacer.open_streams += 1
         try:
             await _start_response(request, 200, [*_STREAM_HEADERS, *_exchange_headers(exchange)])
             while events is not None:
@@ -213,6 +219,7 @@ class GatewayApp:
         except Exception as error:
             final_chunk = writer.problem(_public_error(error, request), request.id)
         finally:
+            self._pacer.open_streams -= 1
             await stream.aclose()  # type: ignore[attr-defined]
         await send({"type": "http.response.body", "body": final_chunk})
 
