@@ -133,7 +133,7 @@ class NativeFilter(StreamFilter):
 
     def _filter_plain_chunk(self, event: NativeEvent, chunk: Json) -> NativeEvent:
         """Filters a text-only chunk (the fast path), reusing its bytes if nothing changes."""
-        choices = chunk.pop("choices")
+        choices, padding = chunk.pop("choices"), chunk.pop("obfuscation", None)
         delta, key = choices[0]["delta"], (choices[0].get("index") or 0, "content")
         text = delta["content"]
         output = self._feed(key, text)
@@ -145,6 +145,8 @@ class NativeFilter(StreamFilter):
         if output == text and frame == chunk:
             return event
         delta["content"] = output
+        if padding is not None:
+            frame["obfuscation"] = padding
         return NativeEvent(event.name, orjson.dumps({**frame, "choices": choices}))
 
     def _filter_chunk(self, chunk: Json) -> Iterator[Json]:
