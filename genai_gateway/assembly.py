@@ -91,10 +91,11 @@ def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
         cache_layer, config.policies, cache_layer.evict, parts.pseudonym_key
     )
     urls = {p.name: p.base_url for p in config.providers if p.base_url and not p.private}
-    prices = PriceTable({config.hosting_provider: FREE, **config.prices}, urls)
+    hosting_provider = config.hosting_provider
+    prices = PriceTable({hosting_provider: FREE, **config.prices}, urls)
 
     def price(provider: str, model: str) -> Price | None:
-        if provider == config.hosting_provider and (hosted := routes.hosted_model(model)):
+        if provider == hosting_provider and (hosted := routes.hosted_model(model)):
             # An adapter costs as much as its base, unless it has a price of its own.
             model = hosted.name if f"{provider}/{hosted.name}" in config.prices else hosted.server
         return prices.price(provider, model)

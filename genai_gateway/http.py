@@ -302,6 +302,7 @@ def _exchange_headers(exchange: Exchange) -> Headers:
 
 async def _send_json(request: RequestState, status: int, body: bytes, headers: Headers) -> None:
     request.begun = True
+    await asyncio.sleep(0)  # so that writes happen together, as in HttpUpstream.post
     await _start_response(
         request, status, [_JSON_CONTENT_TYPE, (b"content-length", b"%d" % len(body)), *headers]
     )

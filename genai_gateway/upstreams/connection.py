@@ -12,6 +12,7 @@ import asyncio
 import socket
 import ssl
 from collections.abc import AsyncIterator, Callable, Mapping
+from functools import lru_cache
 from urllib.parse import SplitResult, urlsplit
 
 import httptools
@@ -36,17 +37,15 @@ class HttpUpstream:
     def __init__(self, private: bool = False) -> None:
         self._allow_private = private
         self._idle_connections: dict[_Origin, list[_Connection]] = {}
-        self._parsed_urls: dict[str, SplitResult] = {}
         self._ssl_context: ssl.SSLContext | None = None
         self._closed = False
 
     async def post(self, url: str, headers: Mapping[str, str], body: bytes) -> HttpResponse:
         """Sends a POST request and waits for the response headers. Raises UpstreamFailed."""
-        parts = self._parsed_urls.get(url)
-        if parts is None:
-            parts = self._parsed_urls[url] = urlsplit(url)
-        is_https = parts.scheme == "https"
-        origin = parts.scheme, parts.hostname or "", parts.port or (443 if is_https else 80)
+        # Requests that are ready together are then sent together. A write between any two would
+        # wake other processes and empty the CPU's caches, which costs a tenth of the throughput.
+        await asyncio.sleep(0)
+        parts, origin = _split_url(url)
         connection = self._pop_idle_connection(origin) or await self._connect(origin)
         try:
             connection.send(_encode_request_head(parts, headers, len(body)) + body)
@@ -289,6 +288,13 @@ class _Connection(asyncio.Protocol):
         waiter, self._waiter = self._waiter, None
         if waiter is not None and not waiter.done():
             waiter.set_result(None)
+
+
+@lru_cache(maxsize=1_024)
+def _split_url(url: str) -> tuple[SplitResult, _Origin]:
+    parts = urlsplit(url)
+    port = parts.port or (443 if parts.scheme == "https" else 80)
+    return parts, (parts.scheme, parts.hostname or "", port)
 
 
 def _encode_request_head(parts: SplitResult, headers: Mapping[str, str], length: int) -> bytes:

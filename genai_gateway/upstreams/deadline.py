@@ -69,7 +69,7 @@ class IdleTimeout:
 
         Raises UpstreamTimedOut on timeout, and StopAsyncIteration at the end of the stream.
         """
-        task = asyncio.current_task()
+        task = asyncio.current_task(self._loop)
         assert task is not None
         prior_cancellations = task.cancelling()
         self._wait_started_at, self._waiting_task = self._loop.time(), task

@@ -413,9 +413,12 @@ class _RelayStream:
     def __aiter__(self) -> _RelayStream:
         return self
 
-    async def __anext__(self) -> list[Event]:
+    def __anext__(self) -> Awaitable[list[Event]]:
         if self._has_content:
-            return await self._next_token_timeout.next(self._stream)
+            return self._next_token_timeout.next(self._stream)
+        return self._next_before_content()
+
+    async def _next_before_content(self) -> list[Event]:
         return self._handle_start(await self._next_initial_events())
 
     async def _next_initial_events(self) -> list[Event]:

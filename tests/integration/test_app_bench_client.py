@@ -128,5 +128,6 @@ def test_streams_are_whole_or_not(client: Path) -> None:
         assert (whole["requests"], whole["whole"]) == (50, 50)
         assert 0 < whole["first_p50_us"] <= whole["first_p99_us"]
         assert 0 < whole["gap_p50_us"] <= whole["gap_p99_us"]
+        assert 0 < whole["delay_p50_us"] <= whole["delay_p99_us"] <= whole["max_us"]
         assert read("/15/0")["whole"] == 0
         assert read("/17/0")["whole"] == 0
