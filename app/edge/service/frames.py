@@ -18,7 +18,7 @@ from tondo.features.algebra.view import to_micros_array
 from tondo.features.definitions.horizon import FORECAST_TIME
 from tondo.features.durations import HOUR, MINUTE
 from tondo.features.findings.reporting import report_findings
-from tondo.features.frames.frame import is_table, read_frame
+from tondo.features.frames.frame import Frame, is_table, read_frame
 from tondo.features.frames.inputs import cast_input, without_source_hints
 from tondo.features.frames.values import is_library_instance
 from tondo.features.reading.column import AmbiguousValue, ColumnContext, ConversionWarnings
@@ -47,7 +47,7 @@ def is_frame(rows: Any) -> bool:
     """Whether an argument is a table or a column, as opposed to a row such as ``frame.iloc[0]``."""
     if is_library_instance("pandas", rows, "Series"):
         return read_frame(rows).rows != 1
-    return is_table(rows)
+    return isinstance(rows, Frame) or is_table(rows)
 
 
 def request_rows(
@@ -167,14 +167,14 @@ def merge_responses(responses: Sequence[Mapping[str, Any]]) -> PredictionRespons
 
 
 def collect_frame(rows: Any) -> Any:
-    """Returns a pandas or Polars frame or an Arrow table, which can be read more than once."""
+    """Returns a pandas or Polars frame, or else a ``Frame``, so that a query runs only once."""
     if is_library_instance("polars", rows, "LazyFrame"):
         return rows.collect()
     if is_library_instance("pandas", rows, "Series") and isinstance(rows.name, str):
         return rows.to_frame()
     if any(is_library_instance(library, rows, "DataFrame") for library in ("pandas", "polars")):
         return rows
-    return pa.table({column.name: column.values for column in read_frame(rows).columns})
+    return read_frame(rows)
 
 
 def with_predictions(frame: Any, response: PredictionResponse, answer: Answer) -> Any:
@@ -196,4 +196,4 @@ def with_predictions(frame: Any, response: PredictionResponse, answer: Answer) -
         return frame.assign(**{n: c.to_pandas().array for n, c in columns.items()})
     if is_library_instance("polars", frame, "DataFrame"):
         return frame.with_columns(sys.modules["polars"].Series(*each) for each in columns.items())
-    return pa.table(dict(zip(frame.column_names, frame.columns, strict=True)) | columns)
+    return pa.table({each.name: each.values for each in read_frame(frame).columns} | columns)

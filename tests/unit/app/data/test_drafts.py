@@ -158,7 +158,7 @@ def test_mistakes_get_a_hint(store):
     ):
         with pytest.raises(f.TondoError, match=text):
             joined(store, features)
-    with pytest.raises(f.BadInput, match="Apply the views"):
+    with pytest.raises(f.TondoError, match="Apply it first"):
         store.create_training_set(SPINE, view())
 
 

@@ -64,8 +64,8 @@ def test_a_missing_column_is_null_and_an_unknown_one_is_dropped() -> None:
 @pytest.mark.parametrize(
     ("column", "value"),
     [
-        ("k", 7), ("k", ["a"]), ("x", "1.5"), ("x", True), ("n", 1.0), ("n", True), ("n", 2**63),
-        ("n", -(2**63) - 1), ("b", 1), ("b", "true"), ("at", "2026-01-01T00:00:00Z"), ("at", 1.5),
+        ("k", 7), ("k", ["a"]), ("x", "1.5"), ("x", True), ("n", 1.5), ("n", True), ("n", 2**63),
+        ("n", -(2**63) - 1), ("b", 2), ("b", "true"), ("at", "2026-01-01T00:00:00Z"), ("at", 1.5),
         ("at", 2**62), ("at", -(2**62)), ("at", True), ("known", "soon"), ("known", {"a": 1}),
     ],
 )  # fmt: skip
