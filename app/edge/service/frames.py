@@ -93,7 +93,7 @@ def forecast_rows(
     inputs = {each.name for each in (*plan.keys, *plan.fields)}
     names = [n for n in dict.fromkeys([time_column, "event_time"]) if n and n not in inputs]
     fields = (*plan.fields, *(compile_field(name, "time", is_optional=True) for name in names))
-    grids = dict.fromkeys([FORECAST_TIME, *names], plan.forecast and plan.forecast.grid)
+    grids = dict.fromkeys([FORECAST_TIME, *names], plan.forecast.grid if plan.forecast else None)
     rows = request_rows(replace(plan, fields=fields), entities, request, format, grids)
     for values in (row["request"] for row in rows):
         for name in names:
