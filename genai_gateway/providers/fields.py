@@ -27,7 +27,6 @@ from tondo.genai_gateway.errors import CannotTranslate
 Fate = Literal["translated", "nested", "dropped", "unused", "refused"]
 _FATES: tuple[Fate, ...] = ("translated", "nested", "dropped", "unused", "refused")
 _VERSION_DATE = re.compile(r"_\d{4}_?\d\d_?\d\d$")
-_EMPTY_VALUES: tuple[object, ...] = ("", [], {})
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +105,7 @@ class FieldFilter:
             if isinstance(value, dict) and (fate == "nested" or f"{place}.{name}" in SECTIONS):
                 inner_place = place if fate == "nested" else f"{place}.{name}"
                 self._check(inner_place, value, path, "dropped" if fate == "dropped" else "refused")
-            elif fate == "refused" and value not in _EMPTY_VALUES:
+            elif fate == "refused" and value not in ("", []):
                 raise self.unsupported_error(f"{parent} {value}" if key != name else path)
             elif fate == "dropped":
                 self._ignored_fields[parent if default == "dropped" else path] = None
