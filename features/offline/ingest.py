@@ -7,6 +7,8 @@ import os
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import cached_property
+from itertools import chain
 from pathlib import Path
 
 import numpy as np
@@ -25,6 +27,7 @@ from tondo.features.definitions.sources import (
 from tondo.features.erasures.erased_keys import ErasedKeys
 from tondo.features.errors import BadInput, Conflict
 from tondo.features.findings import Finding
+from tondo.features.findings.reporting import FindingError
 from tondo.features.offline.checks.load_review import LoadReader, format_row_count
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import (
@@ -131,7 +134,7 @@ class IngestReport:
         return tuple(self.left_out)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class StagedLoad:
     """A load that has been read, but of which nothing is committed yet.
 
@@ -143,6 +146,16 @@ class StagedLoad:
     rows: PendingRows
     dead_letters: LoadReader
     time_range: TimeRange
+
+    @cached_property
+    def columns(self) -> list[str]:
+        """The source's columns that at least one of the files has."""
+        names = {name for rows in self.plan.todo for name in (*rows.names, *rows.file.folders)}
+        # In JSON, a field may first appear after the rows that gave the names.
+        if others := [name for name in self.plan.source.given_columns if name not in names]:
+            for rows in chain(self.rows.read(others), self.dead_letters(others)):
+                names.update(+Counter(non_null_counts(rows, others)))
+        return [name for name in self.plan.source.given_columns if name in names]
 
 
 LoadReview = Callable[[StagedLoad], None]
@@ -199,8 +212,8 @@ def ingest(
             snapshot = lake.append(
                 source.table, batches, digest=plan.digest, summary=plan.marks, check=check
             )
-        except Conflict:
-            if again or not set(plan.digests) <= lake.describe(source.table).digests:
+        except (Conflict, FindingError):  # another process may have loaded the same files
+            if again or not {*plan.digest.split()} <= lake.describe(source.table).digests:
                 raise
             return noop_report(lake, plan)
     return plan.report(validator.counts, snapshot, known=stored_rows.count)
@@ -223,12 +236,6 @@ class IngestPlan:
     is_first: bool = False
     remarks: tuple[Finding, ...] = ()
     marks: Mapping[str, str] = field(default_factory=FrozenMap)
-
-    @property
-    def columns(self) -> list[str]:
-        """The source's columns that at least one of the files has."""
-        names = {name for rows in self.todo for name in (*rows.names, *rows.file.folders)}
-        return [name for name in self.source.given_columns if name in names]
 
     def report(
         self,
@@ -678,7 +685,7 @@ def store_new_dead_letters(lake: Lake, load: StagedLoad) -> None:
     if not (source.has_facts or any(each.null_count for each in times)):
         micros = np.concatenate([to_micros_array(each) for each in times])
         where = range_conditions(source, (int(micros.min()), int(micros.max()) + 1))
-    table, columns = LakeEvents(lake, dead_letter_name(source)), [*load.plan.columns, REASON_COLUMN]
+    table, columns = LakeEvents(lake, dead_letter_name(source)), [*load.columns, REASON_COLUMN]
     matching = RowMatching.for_table(lake.describe(source.table), source, columns)
     stored_letters = table.pieces(table.latest(), columns, where)
     is_new = ~matching.match(load.dead_letters(columns), stored_letters).is_stored

@@ -43,7 +43,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput, NotFound
 from tondo.features.labels.engine import label_rows
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.ingest import ingest
+from tondo.features.offline.ingest import StagedLoad, ingest
 from tondo.features.offline.join import join_local
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.on_ray.ingest import ingest_on_ray
@@ -166,6 +166,23 @@ def test_ingest_on_ray_adds_what_ingest_adds(
     assert added.scan("lake.calls").sort_by(order) == lake.scan("lake.calls").sort_by(order)
     assert ingest_on_ray(tmp_path, CALLS, files, clock=CLOCK).nothing_to_do
     assert told[-1][1:] == (3, 3)
+
+
+@pytest.mark.thorough
+def test_a_review_on_ray_sees_all_rows_and_can_stop_the_load(
+    lake: IcebergLake, tmp_path: Path
+) -> None:
+    def refuse(load: StagedLoad) -> None:
+        counts = [sum(map(len, read(["call"]))) for read in (load.rows.read, load.dead_letters)]
+        raise BadInput(f"{load.report.rows} {counts}")
+
+    files = sorted(lake.root.parent.glob("*.parquet"))
+    with pytest.raises(BadInput, match=r"6000 \[6000, 2\]"):
+        ingest_on_ray(tmp_path, CALLS, files, clock=CLOCK, review=refuse)
+    assert not list(tmp_path.rglob("*.parquet"))
+    for again in (False, True):
+        ingest_on_ray(tmp_path, CALLS, files, clock=CLOCK, again=again)
+        assert IcebergLake(tmp_path).describe("lake.calls_dead_letters").rows == 2
 
 
 @pytest.mark.thorough

@@ -133,9 +133,10 @@ def _check_against_earlier_rows(load: Load) -> Iterator[Finding]:
     source, views, request = load.source, load.views, load.request
     if not load.snapshot or request.span:
         return
-    yield from stale_value_remarks(
-        load.new_rows, load.stored_rows(), source, views, load.staged.plan.columns
-    )
+    if source.has_facts:
+        yield from stale_value_remarks(
+            load.new_rows, load.stored_rows(), source, views, load.staged.columns
+        )
     is_intended = request.allow_duplicates or (request.again and source.has_facts)
     if not (source.event_id or is_intended or load.repeats.stored.count):
         yield from reload_remarks(load.new_rows, load.stored_rows, source, views, load.report.rows)

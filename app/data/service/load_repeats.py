@@ -25,6 +25,7 @@ from tondo.features.offline.ingest import (
 )
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.loading.comparison import count_duplicate_rows
+from tondo.features.offline.loading.loaded_files import current_digests, has_other_options
 from tondo.features.offline.loading.repeats import (
     Repeats,
     find_overlapping_files,
@@ -68,7 +69,7 @@ class RepeatCheck:
             return Repeats()
         if ids and not load.rows.null_counts(ids).nulls.total():
             return Repeats()
-        return match_stored_rows(self._lake, self._source, load.rows.read, load.plan.columns)[1]
+        return match_stored_rows(self._lake, self._source, load.rows.read, load.columns)[1]
 
     def findings(self) -> Iterator[Finding]:
         """Yields the proofs and suspicions of repeated rows."""
@@ -78,6 +79,8 @@ class RepeatCheck:
             return
         if self.stored.count:
             yield self._stored_finding(can_add=not unfilled)
+        elif self._counts_rows and self._request.again and not self._source.id_columns:
+            yield from self._check_options()
         if self._counts_rows and len(self._load.plan.todo) > 1:
             yield from self._check_files()
 
@@ -103,6 +106,22 @@ class RepeatCheck:
             "error",
         )
 
+    def _check_options(self) -> Iterator[Finding]:
+        """Reports a loaded file whose rows look new only because it is now read differently."""
+        source, files = self._source, self._load.plan.todo
+        table, format = self._lake.describe(source.table), files[0].format
+        is_loaded = current_digests(table) & {*self._load.plan.digests}
+        if is_loaded and has_other_options(table, format) and not format.sheet:
+            yield Finding(
+                "duplicate-rows",
+                f"{source.table} already has the rows of these files, which were read with other "
+                "options. They would count twice, because the source has no event_id",
+                f"To replace all of the table with them: {self._commands(replace='all')}\n"
+                + self._add_hint(),
+                source.name,
+                "error",
+            )
+
     def _check_new_columns(self) -> Iterator[Finding]:
         """Reports known events whose values for a new column would become dead letters."""
         source, load = self._source, self._load
@@ -113,7 +132,7 @@ class RepeatCheck:
             for rows in load.dead_letters([*columns, REASON_COLUMN]):
                 yield rows.filter(pc.equal(rows[REASON_COLUMN], conflict_reason(source)))
 
-        matches = match_stored_rows(self._lake, source, read_conflicts, load.plan.columns)[0]
+        matches = match_stored_rows(self._lake, source, read_conflicts, load.columns)[0]
         if names := ", ".join(matches.filled_columns):
             yield Finding(
                 "missing-history",

@@ -108,7 +108,7 @@ def _skipped_file_remarks(
             "the time range that they cover",
             subject=source.name,
         )
-    if {*table.summary.get(_FORMATS_KEY, "").split()} - {_hash_file_format(format)}:
+    if has_other_options(table, format):
         yield Finding(
             "already-loaded",
             f"{source.table} contains rows that were loaded with different options, and "
@@ -117,6 +117,11 @@ def _skipped_file_remarks(
             + "To apply the new options, load all files with --replace all",
             subject=source.name,
         )
+
+
+def has_other_options(table: TableInfo, format: Format) -> bool:
+    """Checks whether any of a table's rows were loaded with other read options."""
+    return bool({*table.summary.get(_FORMATS_KEY, "").split()} - {_hash_file_format(format)})
 
 
 def marks_for_append(table: TableInfo, source: Source, format: Format) -> dict[str, str]:

@@ -8,6 +8,7 @@ import random
 import re
 import shlex
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -174,6 +175,23 @@ def test_an_export_with_fewer_columns_or_with_ids_is_recognized(shop):
     shop.apply("optional=['id']").store.ingest("s", [event(0), event(1, id=None)])
     shop.refusal([{name: event(0)[name] for name in "ktx"}])
     shop.apply("event_id='id'").refusal([event(1)])
+
+
+def test_a_file_that_is_read_again_in_another_zone_is_refused(shop):
+    (file := shop.folder / "rows.csv").write_text("id,k,t,x\n,a,2025-03-01 12:00,1\n")
+    shop.apply().store.ingest("s", file, times="UTC")
+    shop.follow(shop.refusal(file, again=True, times="Asia/Tokyo"), "replace", file)
+    assert shop.rows(columns=["t"]) == Counter([(START + timedelta(hours=3),)])
+
+
+@pytest.mark.parametrize("suffix", ["csv", "parquet"])
+def test_of_two_simultaneous_loads_of_the_same_rows_only_one_counts(shop, suffix):
+    rows = [event(n) for n in range(9)]
+    files = [shop.apply().export(rows, name) for name in ("a.csv", f"b.{suffix}")]
+    with ThreadPoolExecutor(2) as pool:
+        loads = [pool.submit(api.open().ingest, "s", file) for file in files]
+    assert sum(load.exception() is not None for load in loads) == (suffix == "parquet")
+    assert shop.rows() == counted(rows)
 
 
 def sales(draw, count):
