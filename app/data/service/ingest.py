@@ -172,13 +172,15 @@ class _Review:
         lake, library, source = self.platform.lake(), self.library, self.source
         views, report = _source_views(library, source), staged.report
         load = Load(lake, library, with_table_schema(source, lake), views, staged, self.request)
-        self.findings += check_load(load)
-        self.doubled = load.repeats.stored.count
+        findings = check_load(load)
         is_change = (report.rows or report.replaced) and not self.request.stream
         if is_change and (names := _downstream_names(self.platform, library, source)):
             message = f"to update derived tables, run: tondo features derive {' '.join(names)}"
-            self.findings.append(Finding("derive-next", message, subject=source.name))
-        stop_on_errors(read_findings(self.complete(_ingest_result(report))), "nothing was loaded")
+            findings.append(Finding("derive-next", message, subject=source.name))
+        other_findings = read_findings(self.complete(_ingest_result(report)))
+        stop_on_errors([*findings, *other_findings], "nothing was loaded")
+        self.findings += findings
+        self.doubled = load.repeats.stored.count
 
     def complete(self, result: IngestResult) -> IngestResult:
         return with_omissions(with_findings(result, self.findings))

@@ -138,7 +138,9 @@ def _check_against_earlier_rows(load: Load) -> Iterator[Finding]:
             load.new_rows, load.stored_rows(), source, views, load.staged.columns
         )
     is_intended = request.allow_duplicates or (request.again and source.has_facts)
-    if not (source.event_id or is_intended or load.repeats.stored.count):
+    if source.event_id or is_intended or load.repeats.stored.count:
+        return
+    if source.has_facts or 2 * load.repeats.stored.candidates > load.report.rows:
         yield from reload_remarks(load.new_rows, load.stored_rows, source, views, load.report.rows)
 
 

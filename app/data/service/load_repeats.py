@@ -205,7 +205,7 @@ class RepeatCheck:
         arguments = [repr(name), repr(paths) if paths else "rows"]
         for option, value in options.items():
             if value and isinstance(value, str | bool):
-                words += [f"--{option.replace('_', '-')}", *[value] * isinstance(value, str)]
+                words += [f"--{option.replace('_', '-')}", *(() if value is True else [str(value)])]
                 arguments.append(f"{option}={value!r}")
         return f"{shlex.join(words)}\n  In Python: store.ingest({', '.join(arguments)})"
 

@@ -112,10 +112,14 @@ class RowMatches:
 
 @dataclass(frozen=True, slots=True)
 class Repeats:
-    """How many rows repeat others, and whether they may well be separate events that are equal."""
+    """How many rows repeat others, and whether they may well be separate events that are equal.
+
+    ``candidates`` counts the rows that have the event time of a stored row.
+    """
 
     count: int = 0
     may_be_chance: bool = False
+    candidates: int = 0
 
 
 def match_stored_rows(
@@ -151,7 +155,7 @@ def match_stored_rows(
         and bool(np.concatenate(is_at_edge)[is_repeat].all())
         and count <= _CHANCE_FACTOR * _count_own_copies(matches.new, matches.stored)
     )
-    return matches, Repeats(count, may_be_chance)
+    return matches, Repeats(count, may_be_chance, len(matches.new))
 
 
 def without_ids(read: LoadReader, source: Source) -> LoadReader:
@@ -241,7 +245,7 @@ def _event_times(rows: pa.Table, source: Source) -> Ints:
 def _distinct_times(batches: Iterable[pa.Table], source: Source) -> Ints:
     parts = (_event_times(rows, source) for rows in batches)
     times = np.sort(np.concatenate([np.zeros(0, np.int64), *parts]))
-    return times[np.diff(times, prepend=times[:1] - 1) != 0]
+    return np.asarray(times[np.diff(times, prepend=times[:1] - 1) != 0])
 
 
 def _stored_times(table: TableSnapshot, times: Ints) -> Ints:

@@ -190,7 +190,8 @@ def test_of_two_simultaneous_loads_of_the_same_rows_only_one_counts(shop, suffix
     files = [shop.apply().export(rows, name) for name in ("a.csv", f"b.{suffix}")]
     with ThreadPoolExecutor(2) as pool:
         loads = [pool.submit(api.open().ingest, "s", file) for file in files]
-    assert sum(load.exception() is not None for load in loads) == (suffix == "parquet")
+    errors = [error for load in loads if (error := load.exception())]
+    assert [type(error) for error in errors] == [FindingError] * (suffix == "parquet"), errors
     assert shop.rows() == counted(rows)
 
 
