@@ -135,7 +135,7 @@ class DataMethods(ObjectClient):
             paths = rows if isinstance(rows, list | tuple) else [rows]
             request["sync"] = [str(p) if isinstance(p, str | Path) else "FILE" for p in paths]
 
-        def run_ingest(table: Any, findings: Sequence[Finding] = ()) -> Any:
+        def run_ingest(table: Any, findings: Sequence[Finding] = ()) -> IngestResult:
             notes = {"findings": [each.data() for each in findings]} if findings else {}
             return self._run_long_operation(
                 loading_operations.ingest,

@@ -135,7 +135,8 @@ def ingest_stream(
 
 def _rehearse(platform: Platform, plan: IngestPlan, review: LoadReview) -> None:
     """Reviews the files like a direct load, since nothing can be taken back from the log."""
-    lake, source, now = platform.lake(), plan.source, platform.clock.now()
+    lake: Any = platform.lake()
+    source, now = plan.source, platform.clock.now()
     tolerance = platform.settings.lake.future_tolerance_s * SECOND
     validator, late_counts = RowValidator.for_lake(lake, source, plan.todo, now, tolerance), []
 
