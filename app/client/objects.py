@@ -9,7 +9,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeGuard, cast
 
-from tondo.app.client.arguments import family_name, is_model, join_names
+from tondo.app.client.arguments import family_name, join_names
+from tondo.app.client.arguments import is_model as is_model
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import as_result
 from tondo.app.client.lazy_operations import lazy_operations
