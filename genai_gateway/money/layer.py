@@ -228,9 +228,9 @@ class _Bill:
         exchange, min_output = self._exchange, -(-char_count // _BYTES_PER_TOKEN)
         if exchange.request.max_tokens:
             min_output = min(min_output, _max_output_tokens(exchange.request))
-        if usage is None or not usage.total:
+        if usage is None or not (usage.total or usage.calls):
             exchange.estimated, usage = True, self._estimate(min_output)
-        elif usage.output < min_output and (is_partial or usage.output <= 1):
+        elif usage.output < min_output and (is_partial or usage.output <= 1) and not usage.calls:
             exchange.estimated, usage = True, replace(usage, output=min_output)
         if is_partial and searches > usage.searches:
             exchange.estimated, usage = True, replace(usage, searches=searches)

@@ -16,6 +16,8 @@ _STANDARD_TIERS = ("", "auto", "default", "flex", "on_demand", "standard", "stan
 # Nothing bounds these, so they are generous guesses. A higher cost is still charged.
 _USUAL_SEARCHES, _TOKENS_PER_SEARCH = 5, 10_000
 _UNPUBLISHED = "unpublished"
+# Anthropic's regions, OpenRouter's other models and plugins, and xAI's search.
+_UNPUBLISHED_FIELDS = ("inference_geo", "models", "plugins", "search_parameters")
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,8 +56,9 @@ def billed_options(request: ChatRequest, limits: Usage) -> Iterator[BilledOption
     for name in ("speed", "service_tier"):
         if (tier := str(extra.get(name) or "")) not in _STANDARD_TIERS:
             yield BilledOption(name, tier=tier)
-    if extra.get("inference_geo") not in (None, "global"):
-        yield BilledOption("inference_geo", _UNPUBLISHED)
+    for name in _UNPUBLISHED_FIELDS:
+        if extra.get(name) and extra[name] != "global":
+            yield BilledOption(name, _UNPUBLISHED)
     if _field(extra.get("prompt_cache_options"), "ttl") == "12h":
         yield BilledOption("prompt_cache_options", "cache_write_1h_mtok")
     if extra.get("web_search_options") is not None:

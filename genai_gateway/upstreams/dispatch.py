@@ -95,14 +95,22 @@ class Dispatcher:
             targets = eligible_targets(route, exchange.request)
         deadline = UpstreamDeadline(route.timeouts.total(exchange.request.stream))
         rng = _conversation_rng(exchange.request) or self._rng
+        working_targets: list[Target] = []
 
         async def attempt(target: Target, timeout_s: float) -> _TargetReply:
             exchange.attempts += 1
-            with _track_billable_failure(exchange, target):
-                return await self._call_target(exchange, target, deadline, timeout_s)
+            working_targets.append(target)
+            try:
+                with _track_billable_failure(exchange, target):
+                    return await self._call_target(exchange, target, deadline, timeout_s)
+            except GatewayError:
+                working_targets.remove(target)
+                raise
 
         hedged_attempt = self._add_hedging(targets, route.hedge_after_s, attempt)
         result = await self._try_targets(route, targets, hedged_attempt, deadline, rng)
+        working_targets.remove(result.target)
+        exchange.unpaid += [(loser, None) for loser in working_targets]  # of a hedged request
         exchange.served, chat = result.target, result.turn
         exchange.ignored, exchange.limits = chat.ignored, chat.limits
         if isinstance(result.reply, Answer):
@@ -357,7 +365,7 @@ def _track_billable_failure(exchange: Exchange, target: Target) -> Iterator[None
         yield
     except (UpstreamTimedOut, UnreadableAnswer) as failure:
         usage = failure.details.usage
-        exchange.unpaid.append((target, usage if usage and usage.total else None))
+        exchange.unpaid.append((target, usage if usage and (usage.total or usage.calls) else None))
         raise
 
 

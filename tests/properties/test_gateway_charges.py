@@ -344,6 +344,7 @@ def test_an_option_raises_the_reservation(target: tuple[str, str], options: Json
         (GPT, {"tools": [{"type": "image_generation", "model": "unknown"}]}),
         (("anthropic", "claude-haiku-4-5"), {"speed": "fast"}),
         (CLAUDE, {"inference_geo": "us"}),
+        (("openai", "gpt-5.5"), {"plugins": [{"id": "web"}]}),
         (CLAUDE, {"tools": [ADVISOR_TOOL | {"model": "unknown"}]}),
         (("openai", "text-embedding-3-small"), {}),
     ],
@@ -372,6 +373,16 @@ def test_embeddings_have_a_published_price() -> None:
         plain("openai", "text-embedding-3-small"), NOW, path="embeddings", answer=answer
     )
     assert record.cost_nano_usd == 20_000
+
+
+def test_a_compaction_alone_is_charged() -> None:
+    """Its totals are zero."""
+    case = plain(*CLAUDE)
+    step = {"type": "compaction", "input_tokens": 100_000, "output_tokens": 0}
+    case.answer["usage"] = {"input_tokens": 0, "output_tokens": 0, "iterations": [step]}
+    ((_, record),) = send(case, NOW)
+    due = published_usd(*CLAUDE, "", {"input_mtok": 100_000}, NOW) * NANOS_PER_USD
+    assert (record.cost_nano_usd, record.usage.input, record.estimated) == (due, 100_000, False)
 
 
 def test_a_stream_that_breaks_off_pays_for_its_tier_and_its_searches() -> None:

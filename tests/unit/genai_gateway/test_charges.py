@@ -263,8 +263,9 @@ def test_an_answer_that_nobody_can_read_is_paid_for_once(answer: Any, tokens: in
     assert tokens * 1_000 <= booked <= tokens * 1_020
 
 
+@pytest.mark.parametrize("route", [{}, {"hedge_after_s": 0.1}])
 @pytest.mark.parametrize(("path", "body"), LONG.items())
-def test_who_was_too_late_is_paid_beside_who_answered(path: str, body: Json) -> None:
+def test_late_answers_are_charged_too(path: str, body: Json, route: Json) -> None:
     """Both have read the request, and both may bill for it."""
     answer = chat_completion(data=[{"index": 0, "embedding": [1.0]}])
     price = PRICES["prices"]["server"]
@@ -273,6 +274,7 @@ def test_who_was_too_late_is_paid_beside_who_answered(path: str, body: Json) -> 
         ledger = SqliteLedger(SystemClock())
         more: Json = {"config": {"prices": {"server": price, "good": price}}}
         more |= {"gateway": {"callers": CALLERS, "ledger": ledger}, "timeouts": {"total_s": 0.6}}
+        more |= route
         got, _ = await exchanged_with_two(silent, answer, path, body, **more)
         assert got.status == 200, got.body
         return await settled(ledger, "key k")
