@@ -107,7 +107,7 @@ class Stepper:
         """Whether the cache has an entry for a step whose inputs are ready."""
         code, context, digests = self._dependencies(name)
         with suppress(BadInput):
-            if self.caching is not None and all(digests):
+            if self.caching is not None and all(digests) and not code.reads_outside:
                 return step_cache_key(name, code, context.model, digests) in self.caching.cache
         return False
 
@@ -133,7 +133,7 @@ class Stepper:
         start_time = time.perf_counter()
         release_freed_memory()
         key = self._cache_key(name, code, context, digests)
-        output = cached_output = self._load_cached(name, key)
+        output = cached_output = self._load_cached(name, key, code)
         self.context.report(Progress(f"{name} from the cache" if cached_output else name))
         if output is None:
             value = compute()
@@ -157,12 +157,13 @@ class Stepper:
             )
             return ""
 
-    def _load_cached(self, name: str, key: str) -> StepOutput | None:
+    def _load_cached(self, name: str, key: str, code: TracedCode) -> StepOutput | None:
         if self.caching is None:
             return None
         rerun_from = self.caching.first
         must_be_cached = bool(rerun_from) and name in STEPS[: STEPS.index(rerun_from)]
-        if rerun_from and not must_be_cached:
+        # The new output is still stored, and if it is the same, later steps come from the cache.
+        if (rerun_from or code.reads_outside) and not must_be_cached:
             return None
         output = None
         try:

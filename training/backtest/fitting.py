@@ -110,6 +110,8 @@ class FoldFitter:
             self._warn("training.cache_bytes is 0")
             return ""
         codes = [self.caching.project.code(context.model, step) for step in STEPS]
+        if any(code.reads_outside for code in codes):
+            return ""
         names = {name for code in codes for name in code.names}
         try:
             definition = serialize_definition(model_for_step("train", context.model, names))

@@ -19,6 +19,7 @@ from typing import Any
 
 from tondo.features.system.project_folders import list_project_files
 from tondo.features.user_code.bundles import syntax_digest
+from tondo.training.caching.outside_inputs import reads_outside
 from tondo.training.package.digest import combined_digest, list_files
 
 ALL_NAMES = "*"
@@ -32,10 +33,14 @@ _BINDING_NODES = (*_DOCSTRING_NODES, ast.Import, ast.ImportFrom, ast.Assign, ast
 
 @dataclass(frozen=True, slots=True)
 class TracedCode:
-    """A digest of a step's source code, and the identifiers that the code references."""
+    """A digest of a step's source code, and the identifiers that the code references.
+
+    With ``reads_outside``, the same digest does not promise the same result.
+    """
 
     digest: str = ""
     names: frozenset[str] = frozenset()
+    reads_outside: bool = False
 
 
 def trace_code(function: Callable[..., Any], file: Path, folders: Sequence[Path]) -> TracedCode:
@@ -72,6 +77,7 @@ class _Statement:
         self.imports = [n for n in nodes if isinstance(n, ast.Import | ast.ImportFrom)]
         self.reads = {n.id for n in nodes if isinstance(n, ast.Name)}
         self.names = self.reads | {n.attr for n in nodes if isinstance(n, ast.Attribute)}
+        self.reads_outside = any(map(reads_outside, nodes))
         self.binds = set(_bound_names(node))
         self.acts = not self.binds or not isinstance(node, _BINDING_NODES)
 
@@ -220,7 +226,9 @@ class CodeTracer:
             if any("__file__" in statement.names for statement in module.used.values()):
                 data_files = (f for f in list_files(path.parent) if f.suffix not in (".py", ".pyc"))
                 digest.update(combined_digest(path.parent, data_files).encode())
-        return TracedCode(digest.hexdigest(), frozenset(names))
+        statements = (each for module in self._modules.values() for each in module.used.values())
+        has_reader = any(each.reads_outside for each in statements)
+        return TracedCode(digest.hexdigest(), frozenset(names), has_reader)
 
     def _package_files(self, path: Path) -> Iterator[Path]:
         """Yields the ``__init__.py`` files that run before a module."""

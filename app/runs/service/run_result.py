@@ -135,8 +135,9 @@ def _code_fingerprint(model: CanvasModel, inputs: RunInputs) -> list[Any]:
     if inputs.caching is not None:
         try:
             definition = serialize_definition(model_for_step("evaluate", model, ()))
-            step_digests = (inputs.caching.project.code(model, step).digest for step in STEPS)
-            return [definition, *step_digests]
+            codes = [inputs.caching.project.code(model, step) for step in STEPS]
+            unseen_inputs = [inputs.run_id] * any(code.reads_outside for code in codes)
+            return [definition, *(code.digest for code in codes), *unseen_inputs]
         except BadInput:  # a value that cannot be compared
             pass
     return [model.family, model.settings(), inputs.code.digest]

@@ -25,7 +25,7 @@ from tondo.training import Metric, custom_model
 from tondo.training.artifacts import LocalArtifacts
 from tondo.training.caching import keys
 from tondo.training.caching.cache import StepCache
-from tondo.training.caching.code import trace_code
+from tondo.training.caching.code import CodeTracer, trace_code
 from tondo.training.caching.keys import Project
 from tondo.training.canvas import CanvasModel, Gates
 from tondo.training.dataset import Dataset, TrainingFrame
@@ -48,6 +48,11 @@ def shortened(context: RunContext) -> Dataset:
         train, table=train.table[:rows], matrix=train.matrix[:rows], label=train.label[:rows]
     )
     return replace(dataset, train=cut)
+
+
+def shortened_by_variable(context: RunContext) -> Dataset:
+    model = context.model.with_settings({"max_depth": int(os.environ["HUNDREDS"])})
+    return shortened(replace(context, model=model))
 
 
 class Runner:
@@ -87,6 +92,34 @@ def ran(stepper: Stepper | RunResult) -> list[str]:
 @pytest.fixture
 def runner(tmp_path: Path) -> Runner:
     return Runner(tmp_path)
+
+
+def test_a_step_that_reads_outside_runs_again_and_only_new_output_repeats_others(
+    runner: Runner, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    model, steps = replace(MODEL, prepare=shortened_by_variable), []
+    for hundreds in "223":
+        monkeypatch.setenv("HUNDREDS", hundreds)
+        steps.append(runner.steps_run(model))
+    assert steps == [["prepare", "train"], ["prepare"], ["prepare", "train"]]
+    assert runner.steps_run(model, first="train") == ["train"]
+
+
+@pytest.mark.parametrize(
+    ("code", "expected"),
+    [
+        ("def step(c): return pq.read_table('/data/rates.parquet')", True),
+        ("RATES = json.load(open(PATH))\ndef step(c): return RATES", True),
+        ("def get(): return requests.get(URL)\ndef step(c): return get()", True),
+        ("def step(c): return date.today()", True),
+        ("RATES = pd.read_csv(PATH)\ndef step(c): return prepare(c)", False),
+        ("def step(c): print(c.model.parameters.get('x'), file=open(LOG, 'a'))", False),
+    ],
+)
+def test_only_code_that_a_step_reaches_can_read_outside(tmp_path, code, expected):
+    (file := tmp_path / "model.py").write_text(code)
+    (tracer := CodeTracer([tmp_path])).follow(file, "step")
+    assert tracer.code().reads_outside == expected
 
 
 def test_the_same_run_gives_the_same_version_from_the_cache(runner: Runner) -> None:
