@@ -31,14 +31,19 @@ from tondo.training.package.arrays import Ints
 from tondo.training.package.contributions import raw_output_unit
 from tondo.training.results import NaiveScore
 from tondo.training.scoring.evaluation import Evaluation, outcomes
-from tondo.training.scoring.jackknife import t_quantile
+from tondo.training.scoring.jackknife import Predictions, t_quantile
 from tondo.training.scoring.metrics import (
     Outcomes,
     all_metrics,
     measure,
     segment_outcomes,
 )
-from tondo.training.scoring.paired import entity_ids, resampled_entity, with_entities
+from tondo.training.scoring.paired import (
+    entity_ids,
+    margin_over_days,
+    resampled_entity,
+    with_entities,
+)
 from tondo.training.scoring.retrieval import evaluation_runtime, retrieval_items
 from tondo.training.scoring.segments import segment_rows
 from tondo.training.trainers.port import FittedModel
@@ -207,11 +212,12 @@ def bootstrap_margins(
 
 
 def paired_difference(
-    a: Outcomes, b: Outcomes, answer: Answer, metric: AnyMetric
+    a: Outcomes, b: Outcomes, answer: Answer, metric: AnyMetric, times: Ints | None = None
 ) -> tuple[float, float]:
     """Returns the metric difference ``b - a`` and its 95% margin of error.
 
-    The bootstrap is paired, because a row that is hard for one model is hard for both.
+    The bootstrap is paired, because a row that is hard for one model is hard for both. With the
+    rows' ``times``, the margin is at least that of their days.
     """
     (draw_a, fraction), (draw_b, _) = (
         _row_sampler(rows, np.random.default_rng(0)) for rows in (a, b)
@@ -229,7 +235,11 @@ def paired_difference(
     factor = _margin_factor(a)
     if full_scores[0] is None or full_scores[1] is None or not deltas or factor is None:
         raise BadInput(f"{metric} cannot be measured on these rows", "Use different rows.")
-    return full_scores[1] - full_scores[0], float(np.std(deltas) * np.sqrt(fraction) * factor)
+    margin = float(np.std(deltas) * np.sqrt(fraction) * factor)
+    if times is not None:
+        first, second = Predictions(a, answer), Predictions(b, answer)
+        margin = max(margin, margin_over_days(first, second, metric, times))
+    return full_scores[1] - full_scores[0], margin
 
 
 def _margin_factor(rows: Outcomes) -> float | None:

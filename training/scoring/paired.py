@@ -10,11 +10,18 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.algebra.view import to_micros_array
+from tondo.features.durations import DAY
 from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.training.canvas import CanvasModel
 from tondo.training.definition.metrics import AnyMetric, is_higher_better
 from tondo.training.package.arrays import Ints
-from tondo.training.scoring.jackknife import GROUPS, Predictions, jackknife, margin_of_error
+from tondo.training.scoring.jackknife import (
+    GROUPS,
+    MIN_GROUPS,
+    Predictions,
+    jackknife,
+    margin_of_error,
+)
 from tondo.training.scoring.metrics import Outcomes
 
 _MAX_SHARED_CHANCE = 0.05
@@ -93,6 +100,29 @@ def _row_groups(model: CanvasModel, rows: pa.Table) -> Ints:
         windows = to_micros_array(rows[spine.time]) // max(spine.delay, 1)
         units = rows.select(spine.entity_columns).append_column("__window", [windows])
     return np.asarray(assign_buckets(units, 2**31 - 1) % GROUPS, np.int64)
+
+
+def margin_over_days(
+    first: Predictions, second: Predictions, metric: AnyMetric, times: Ints
+) -> float:
+    """Returns the 95% margin of a difference if each day's rows move together, or else 0.
+
+    ``times`` are the rows' own (UTC µs). Resampling entities misses weather, outages and holidays.
+    """
+    days, ranks = np.unique(times // DAY, return_inverse=True)
+    if len(days) < MIN_GROUPS:
+        return 0.0
+    groups = ranks * min(GROUPS, len(days)) // len(days)
+    a, b = (jackknife(each, metric, groups) for each in (first, second))
+    margin = margin_of_error((b - a).replicates[a.has_rows]) if a and b else 0.0
+    return margin if math.isfinite(margin) else 0.0
+
+
+def row_times(rows: pa.Table, time_column: str) -> Ints:
+    """Returns the rows' times (UTC µs), or zeros if they have none."""
+    if time_column not in rows.column_names:
+        return np.zeros(rows.num_rows, np.int64)
+    return to_micros_array(rows[time_column])
 
 
 def metric_improvement(metric: AnyMetric, candidate: float, reference: float) -> float:

@@ -28,7 +28,7 @@ from tondo.training.gates.learned_rows import identity_columns, row_identity_key
 from tondo.training.package.arrays import Ints
 from tondo.training.rows.spine import LABEL
 from tondo.training.scoring.metrics import Outcomes, compute_metrics
-from tondo.training.scoring.paired import metric_improvement
+from tondo.training.scoring.paired import metric_improvement, row_times
 
 
 def compare_holdouts(
@@ -42,12 +42,12 @@ def compare_holdouts(
     first, metric = holdouts[0], custom or holdouts[0].built_in_metric
     for other in holdouts:
         _check_comparable(first, other, training_sets)
-    outcomes, rows = _shared_outcomes(holdouts), list[ComparedRun]()
+    (outcomes, times), rows = _shared_outcomes(holdouts), list[ComparedRun]()
     for holdout, scored in zip(holdouts, outcomes, strict=True):
         metrics = compute_metrics(scored, holdout.answer, [metric])
         difference, low, high, verdict = None, None, None, ""
         if rows:
-            difference, margin = paired_difference(outcomes[0], scored, first.answer, metric)
+            difference, margin = paired_difference(outcomes[0], scored, first.answer, metric, times)
             low, high = difference - margin, difference + margin
             verdict = "unclear" if margin else "same"
             if abs(difference) > margin:
@@ -112,7 +112,8 @@ def _check_comparable(first: Holdout, other: Holdout, training_sets: Path) -> No
         )
 
 
-def _shared_outcomes(holdouts: Sequence[Holdout]) -> list[Outcomes]:
+def _shared_outcomes(holdouts: Sequence[Holdout]) -> tuple[list[Outcomes], Ints]:
+    """Returns each version's outcomes for the rows that all have, and the times of those rows."""
     first = holdouts[0]
     names = [name for name in first.spine_columns if all(name in h.spine_columns for h in holdouts)]
     names = identity_columns(first.rows.select(names), first.rows)
@@ -133,10 +134,13 @@ def _shared_outcomes(holdouts: Sequence[Holdout]) -> list[Outcomes]:
     group, weight = outcomes[0].group, outcomes[0].weight
     # The bootstrap is paired only if all versions number their groups and entities alike.
     outcomes = [replace(each, group=group, entity=entity, weight=weight) for each in outcomes]
+    layout = first.evaluation.get("layout")
+    times = row_times(first.rows, layout["time"] if layout else "")[indexes[0]]
     if first.items is None:
-        return outcomes
+        return outcomes, times
+    # With many items, only a sample is ranked.
     is_ranked = np.all([np.isfinite(each.score[:, 0]) for each in outcomes], axis=0)
-    return [each.take(is_ranked) for each in outcomes]  # with many items, only a sample is ranked
+    return [each.take(is_ranked) for each in outcomes], times[is_ranked]
 
 
 def _identities(rows: pa.Table, names: Sequence[str]) -> pa.Table:

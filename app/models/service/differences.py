@@ -23,8 +23,9 @@ from tondo.training.gates.label_change import VersionLabel, describe_label_chang
 from tondo.training.gates.learned_rows import load_seen_rows
 from tondo.training.package import Package, load_package
 from tondo.training.package.answer import Answer
+from tondo.training.package.arrays import Ints
 from tondo.training.scoring.metrics import Outcomes, measure
-from tondo.training.scoring.paired import with_entities
+from tondo.training.scoring.paired import row_times, with_entities
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import LazyTrainer
 
@@ -90,15 +91,16 @@ def measure_difference(
             with_entities(run.model, test_split.table, each).take(unseen_indexes)
             for each in predictions
         ]
+        times = row_times(test_split.table, run.model.spine.time)[unseen_indexes]
     metric = run.model.metric if run.model.custom_metrics else newer.primary_metric
-    return _paired_result(rows, output_spec, metric)
+    return _paired_result(rows, output_spec, metric, times)
 
 
 def _paired_result(
-    rows: Sequence[Outcomes], output_spec: Answer, metric: AnyMetric
+    rows: Sequence[Outcomes], output_spec: Answer, metric: AnyMetric, times: Ints
 ) -> ModelDifference:
     first_value, second_value = [measure(metric, each, output_spec) for each in rows]
-    change, margin = paired_difference(rows[0], rows[1], output_spec, metric)
+    change, margin = paired_difference(rows[0], rows[1], output_spec, metric, times)
     assert first_value is not None  # difference() raises if either is undefined
     assert second_value is not None
     return {

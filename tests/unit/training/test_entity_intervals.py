@@ -41,6 +41,15 @@ def test_margins_match_a_t_interval_over_the_entities(users):
     assert bootstrap_margins(rows.take(user == 0), answer)["mae"] is None
 
 
+@pytest.mark.parametrize("days", [7, 28, 200])
+def test_a_margin_covers_the_luck_of_the_days(days):
+    """The second model's error depends on the day, so independent rows would give a tenth of it."""
+    errors, day = np.random.default_rng(1).random(days), np.repeat(np.arange(days), 100)
+    perfect, rows = (Outcomes(day * 0.0, score) for score in (day * 0.0, errors[day]))
+    margin = paired_difference(perfect, rows, Answer("value"), "mae", day * int(f.days(1)))[1]
+    assert margin == pytest.approx(stats.t.ppf(0.975, days - 1) * stats.sem(errors), rel=0.25)
+
+
 def test_the_queries_of_an_entity_stay_whole_and_separate():
     """Every query has a recall of exactly 1, unless it is merged with its copy."""
     row = np.arange(120)
