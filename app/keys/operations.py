@@ -19,6 +19,7 @@ from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.route import ESCAPED_SLASH
 from tondo.app.times import parse_duration
 from tondo.features.findings import Finding
+from tondo.features.findings.reporting import stop_on_errors
 from tondo.features.findings.results import with_findings
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.web.project_keys import NO_PROJECT, project_of_key
@@ -62,6 +63,7 @@ def create_key(platform: Platform, who: Identity, request: NewKey) -> CreatedApi
     owners.check_role(who, request.role)
     patterns, projects = _choose_scope(platform, who, name, request)
     warnings = _unknown_project_warnings(platform, who, {*projects, project_of_key(name)} - {""})
+    stop_on_errors(warnings, "no key was created")
     key, reach = make_key(platform, name, patterns, lifetime, request.role, projects)
     result: CreatedApiKey = {"name": request.name, "key": key, "reach": reach}
     return with_findings(result, warnings)

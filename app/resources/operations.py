@@ -35,6 +35,7 @@ from tondo.app.resources.results import DeletedResource, ResourceDetails
 from tondo.app.runs.service.runs import refresh_run_state
 from tondo.app.runs.service.training_quota import with_usage
 from tondo.features.findings import Finding
+from tondo.features.findings.reporting import stop_on_errors
 from tondo.features.findings.results import with_findings
 
 _LOCK_HOLDER = "the control API"
@@ -107,6 +108,7 @@ def delete(platform: Platform, who: Identity, kind: str, name: str) -> DeletedRe
     )
     _check_hidden_dependents(platform, who, resource)
     warnings = _deletion_warnings(platform, resource) if resource.kind == "Source" else []
+    stop_on_errors(warnings, "nothing was deleted")
     with control(platform, _LOCK_HOLDER) as control_plane:
         arguments = {"kind": resource.kind, "name": name, "actor": whoami()}
         control_plane.ask("delete", arguments)

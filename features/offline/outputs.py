@@ -138,6 +138,15 @@ def atomic_output(path: Path) -> Iterator[Path]:
 
 
 @contextmanager
+def staged_output(path: Path, scratch: Path) -> Iterator[Path]:
+    """Yields a place in ``sibling_scratch_dir(path)`` for a result that has yet to be checked."""
+    staged = scratch / "result" / path.name
+    staged.parent.mkdir()
+    yield staged
+    staged.replace(path)
+
+
+@contextmanager
 def sibling_scratch_dir(path: Path) -> Iterator[Path]:
     """Creates a temporary folder next to ``path``. Raises Unavailable if using it fails."""
     parent, prefix = path.absolute().parent, f".{path.name}."

@@ -8,7 +8,7 @@ from __future__ import annotations
 import hashlib
 import os
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -137,6 +137,7 @@ def build_training_set(
     clock: Clock | None = None,
     spine_snapshots: Mapping[str, int] | None = None,
     as_of: str = "",
+    approve: Callable[[TrainingSet], None] = lambda _: None,
 ) -> TrainingSet:
     """Builds a training set from a spine and stores it atomically in ``folder/<id>``.
 
@@ -144,6 +145,7 @@ def build_training_set(
     views that a recent set has for the same rows and snapshots are copied instead of joined.
     ``spine_snapshots`` are those that the spine was computed from. They are recorded, and features
     of the same tables read them too. Features are joined at the column ``as_of``, if that is given.
+    ``approve`` sees the set before it is stored, and raises to prevent that.
     """
     as_of = as_of or time_column
     snapshots = {**resolve_snapshots(plan, lake), **(spine_snapshots or {})}
@@ -171,7 +173,8 @@ def build_training_set(
         training_set_id = hashlib.sha256(to_canonical_json(identity)).hexdigest()[:16]
         destination = Path(folder).absolute() / training_set_id
         if destination.is_dir():
-            return load_training_set(destination)
+            approve(existing_set := load_training_set(destination))
+            return existing_set
         job = PartialJoin(plan, staging_dir / SPINE_FILE, as_of, inclusive, snapshots, erased_at)
         rows, bad_values = job.run(
             join or create_local_join(lake),
@@ -198,6 +201,7 @@ def build_training_set(
                     }
                 )
             )
+        approve(load_training_set(staging_dir))
         try:
             os.replace(staging_dir, destination)
         except OSError:

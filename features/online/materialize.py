@@ -15,7 +15,7 @@ from tondo.features.algebra.entity_keys import event_keys
 from tondo.features.algebra.layouts import layout_of
 from tondo.features.algebra.view import event_ids, valid_events
 from tondo.features.definitions.views import FeatureView
-from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound
+from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, TondoError
 from tondo.features.findings import Finding
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.hybrid.boundary import format_minute
@@ -70,6 +70,9 @@ class MaterializeOutcome:
     remarks: tuple[Finding, ...] = ()
 
 
+ApproveCallback = Callable[[MaterializeOutcome], None]
+
+
 @sharing_metadata()
 def materialize(
     view: FeatureView,
@@ -85,6 +88,7 @@ def materialize(
     full: bool = False,
     online_id: str = "",
     may_empty: bool = True,
+    approve: ApproveCallback | None = None,
 ) -> MaterializeOutcome:
     """Builds and publishes a view version from the events available before ``cut`` (UTC µs).
 
@@ -95,7 +99,7 @@ def materialize(
     executes (sequentially by default). If the store is a server, these tasks also write to it.
     ``start_heads`` is called after the tail is written and before it is published, and must block
     until the heads have caught up with the stream. ``online_id`` may name a grid copy, which has no
-    heads.
+    heads. ``approve`` sees the outcome before it is published, and raises to prevent that.
 
     Raises:
         BadInput: If ``cut`` is in the future, or before a hybrid source's boundary.
@@ -153,6 +157,15 @@ def materialize(
             if versions and not (keys or may_empty):
                 _refuse_to_empty(view, store, versions[0], version)
             remarks = errors.remarks(view, keys, is_incremental=False)
+        outcome = MaterializeOutcome(
+            version, keys, skipped_count, updated_keys, full_load_reason, tuple(remarks)
+        )
+        if approve:
+            try:
+                approve(outcome)
+            except TondoError:
+                store.drop(version)
+                raise
         summary = recorder.summarize(keys, store, None if updated_keys is None else versions[0])
         if start_heads is not None and partition_count:
             start_heads(version)
@@ -161,9 +174,7 @@ def materialize(
         _publish(view, store, version, summary)
     for old_version in store.versions(version.view)[RETAINED_VERSIONS:]:
         store.drop(old_version)
-    return MaterializeOutcome(
-        version, keys, skipped_count, updated_keys, full_load_reason, tuple(remarks)
-    )
+    return outcome
 
 
 def _refuse_to_empty(view: FeatureView, store: OnlineStore, current: Version, new: Version) -> None:

@@ -44,6 +44,7 @@ from tondo.app.user_code.service.storing import store_plan_functions
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
+from tondo.features.findings.reporting import stop_on_errors
 from tondo.features.findings.results import read_findings, set_findings
 from tondo.features.offline.joining.dated_spine import DateRange
 from tondo.features.offline.joining.labels import Label
@@ -201,6 +202,7 @@ def _join_drafts(
             remarks += try_drafts(
                 scoped_platform, identity, library, drafts.untried, spine, request.time
             )
+    stop_on_errors(remarks, "nothing was joined")
     summary = retrieval.join(platform, drafts.plan, options, out, advance)
     _name_joined_data(platform, request, drafts.plan, options, summary["rows"])
     return set_findings(summary, [*remarks, *read_findings(summary)])

@@ -33,6 +33,7 @@ from tondo.features.definitions.views import (
     ViewRole,
 )
 from tondo.features.findings import Finding
+from tondo.features.findings.finding import only_new_proofs
 from tondo.features.values.naming import short_name
 
 Draft = ServiceMember | FeatureService
@@ -119,7 +120,12 @@ def plan_drafts(
     roles_in_draft = [each for each in bound_members if isinstance(each, ViewRole)]
     services = [FeatureService(_SERVICE_NAME, roles_in_draft)] if roles_in_draft else []
     context = [*(each.view for each in plan.views), *(each.view for each in plan.requests)]
-    remarks = [*draft_warnings([*views, *services], context), *sources.remarks]
+    names = {each.name for each in views} if is_applied else set()
+    mistakes = only_new_proofs(
+        draft_warnings([*views, *services], context),
+        lambda: draft_warnings([d for d in library.definitions() if d.name in names], context),
+    )
+    remarks = [*mistakes, *sources.remarks]
     return DraftPlan(
         with_distinct_source_names(plan),
         sources.by_name,

@@ -34,6 +34,7 @@ from tondo.features.language.expressions import Aggregated, Col
 from tondo.features.offline.checks.load_review import format_row_count
 from tondo.features.offline.checks.stored_review import stored_data_remarks
 from tondo.features.offline.join import snapshots_as_of
+from tondo.features.offline.joining.label_maturity import gap_note
 from tondo.features.offline.joining.spine import spine_parts
 from tondo.features.offline.joining.splits import Split, reaches_later_split
 from tondo.features.offline.outputs import write_tables
@@ -172,11 +173,5 @@ def _label_remarks(
             )
         )
     if gap_rows:
-        remarks.append(
-            Finding(
-                "row-selection",
-                f"The training set omits {format_row_count(gap_rows)} whose label is complete only "
-                "after the next split starts.",
-            )
-        )
+        remarks.append(gap_note(gap_rows))
     return remarks

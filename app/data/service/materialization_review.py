@@ -1,4 +1,4 @@
-"""Checks a view's stored rows after a materialization, without reading all of a large table.
+"""Checks a materialization before it is published, without reading all of a large table.
 
 The search for conflicts and ties costs as much as a full load, and runs in one process. Ingestion
 has already done it for each file, and joins do it for the whole table.
@@ -10,17 +10,46 @@ import sys
 from bisect import bisect_left
 from collections.abc import Sequence
 
+from tondo.app.data.service.derived_state import derived_table_warnings
+from tondo.app.data.service.expired_rows import expired_view_warnings
+from tondo.app.data.service.newest_events import NewestEvents
+from tondo.app.data.service.old_data import stale_data_warnings
+from tondo.app.installation.compose import Platform
 from tondo.app.times import format_time
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY
 from tondo.features.findings import Finding
 from tondo.features.offline.checks.stored_review import stored_data_remarks
-from tondo.features.offline.lake import Condition
+from tondo.features.offline.checks.text_constants import view_constant_remarks
+from tondo.features.offline.lake import Condition, with_manifest_cache
 from tondo.features.offline.tables.maintenance import ColumnSpan, MaintainedLake
+from tondo.features.online.materialize import MaterializeOutcome
 
 _SMALL_TABLE_ROWS = 50_000
 """Up to this size, even a refresh checks the whole table."""
 _FULL_LOAD_ROWS = 1_000_000
+
+
+def review_outcome(
+    platform: Platform, view: FeatureView, outcome: MaterializeOutcome, cutoff: int
+) -> list[Finding]:
+    """Returns the findings about a view's new version, and about the rows that it was made from."""
+    lake, version = with_manifest_cache(platform.lake()), outcome.version
+    events = NewestEvents(platform.home.run / "newest-events", lambda: lake)
+    base = None if outcome.updated_keys is None else platform.online().versions(version.view)[0]
+    # An external table is checked by reading it, which may cost more than the refresh.
+    is_external_refresh, is_unchanged = view.source.at is not None and base is not None, False
+    if base and is_external_refresh and not outcome.updated_keys:
+        events.carry_over(base, version)
+        is_unchanged = base.snapshot == version.snapshot
+    return [
+        *stale_data_warnings(platform.library(), view, events, version, platform.clock.now()),
+        *outcome.remarks,
+        *([] if is_unchanged else review_stored_rows(view, lake, base.cut if base else None)),
+        *expired_view_warnings(platform, view, cutoff),
+        *derived_table_warnings(platform, [view.source], {}),
+        *([] if is_external_refresh else view_constant_remarks(view, lake)),
+    ]
 
 
 def review_stored_rows(

@@ -4,19 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
-from functools import partial
 
 from tondo.app.catalog.definitions import services_reading
 from tondo.app.catalog.names import VIEW
 from tondo.app.catalog.view_versions import ActiveDefinitions, grids_in_use
 from tondo.app.data.results.online import MaterializeResult
-from tondo.app.data.service.derived_state import derived_table_warnings
-from tondo.app.data.service.expired_rows import expired_view_warnings
 from tondo.app.data.service.foreign_versions import check_can_replace
 from tondo.app.data.service.indexes import refresh_indexes
-from tondo.app.data.service.materialization_review import review_stored_rows
-from tondo.app.data.service.newest_events import NewestEvents
-from tondo.app.data.service.online import land_stream, materialize, stale_view_warnings
+from tondo.app.data.service.materialization_review import review_outcome
+from tondo.app.data.service.online import land_stream, materialize
 from tondo.app.data.service.online_records import record_skipped, record_version
 from tondo.app.data.service.placement import unknown_placed_views
 from tondo.app.data.service.view_freshness import forget_event_times, publish_view
@@ -32,10 +28,10 @@ from tondo.features.definitions.views import FeatureView
 from tondo.features.derived.side_tables import locate_views
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
+from tondo.features.findings.reporting import FindingError, stop_on_errors
 from tondo.features.findings.results import read_findings, set_findings
-from tondo.features.offline.checks.text_constants import view_constant_remarks
 from tondo.features.offline.freshness import caught_up_at, has_changed_before, newest_row
-from tondo.features.offline.lake import with_manifest_cache
+from tondo.features.online.materialize import ApproveCallback, MaterializeOutcome
 from tondo.features.online.view_ids import view_id
 from tondo.features.outside.metadata_cache import sharing_metadata
 from tondo.features.stream.topics.history import wait_for_history
@@ -76,40 +72,28 @@ def materialize_with_older_versions(
         )
     cutoff = platform.clock.now() if until is None else until
     is_used = bool(services_reading(definitions.library.definitions(), main_view.name))
-    load = partial(
-        load_view,
-        platform,
-        until=until,
-        on_progress=on_progress,
-        full=full,
-        may_empty=force or not is_used,
-    )
+    warnings: list[Finding] = []
+
+    def approve(outcome: MaterializeOutcome) -> None:
+        warnings[:] = review_outcome(platform, main_view, outcome, cutoff)
+        stop_on_errors(warnings, f"the online values of {main_view.name} were not changed")
+
+    def load(view: FeatureView) -> MaterializeResult:
+        return load_view(
+            platform,
+            view,
+            until,
+            on_progress,
+            full=full,
+            may_empty=force or not is_used,
+            approve=approve if view is main_view else None,
+        )
+
     with view_lock(platform, main_view.name, on_progress):
-        previous_versions = platform.online().versions(view_id(main_view))
         result, *older_results = _materialize_definitions(views, load)
-        new_versions = platform.online().versions(view_id(main_view))
     if "@" not in ref:
         record_skipped(platform.home, ref, [*map(view_id, views)])
     refresh_indexes(platform, views, on_progress, full=full)
-    lake = with_manifest_cache(platform.lake())
-    base_cut = previous_versions[0].cut if previous_versions and "updatedKeys" in result else None
-    # An external table is checked by reading it, which may cost more than the refresh.
-    is_external_refresh = main_view.source.at is not None and base_cut is not None
-    is_unchanged = is_external_refresh and result["updatedKeys"] == 0
-    if is_unchanged:
-        previous, version = previous_versions[0], new_versions[0]
-        NewestEvents(platform.home.run / "newest-events", lambda: lake).carry_over(
-            previous, version
-        )
-        is_unchanged = previous.snapshot == version.snapshot
-    warnings = [
-        *stale_view_warnings(platform, platform.library(), main_view, lambda: lake),
-        *read_findings(result),
-        *([] if is_unchanged else review_stored_rows(main_view, lake, base_cut)),
-    ]
-    warnings += expired_view_warnings(platform, main_view, cutoff)
-    warnings += derived_table_warnings(platform, [main_view.source], {})
-    warnings += [] if is_external_refresh else view_constant_remarks(main_view, lake)
     if any(unknown_placed_views(platform)):  # without names: they may belong to another project
         warnings.append(
             Finding(
@@ -120,7 +104,7 @@ def materialize_with_older_versions(
             )
         )
     if entry_point.is_background:  # erasure does not clean the logs of jobs
-        warnings = [*map(without_tracebacks, warnings)]
+        warnings[:] = map(without_tracebacks, warnings)
         older_results = [
             set_findings(each, map(without_tracebacks, read_findings(each)))
             for each in older_results
@@ -138,11 +122,14 @@ def load_view(
     *,
     full: bool = False,
     may_empty: bool = False,
+    approve: ApproveCallback | None = None,
 ) -> MaterializeResult:
     """Materializes one definition of a view, and its copy for each grid that it is read on."""
     cut = _caught_up_cut(platform, view) if until is None else until
     may_empty = may_empty or until is not None or view.source.keep is not None
-    result = materialize(platform, view, cut, on_progress, full=full, may_empty=may_empty)
+    result = materialize(
+        platform, view, cut, on_progress, full=full, may_empty=may_empty, approve=approve
+    )
     record_version(platform.home, view, result["version"], until)
     with platform.catalog() as catalog, platform.gallery() as gallery:
         grids = grids_in_use(catalog, gallery).get(view.fingerprint, ())
@@ -230,7 +217,7 @@ def _materialize_definitions(
             results.append(load(view))
         except FunctionUnavailable as error:
             errors.append(FunctionUnavailable(f"view {view_id(view)}: {error.what}", error.hint))
-        except (Conflict, NotFound) as error:
+        except (Conflict, NotFound, FindingError) as error:
             errors.append(error)
     if errors:
         raise errors[0]

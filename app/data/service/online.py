@@ -43,6 +43,7 @@ from tondo.features.offline.joining.staged_join import StageRunner
 from tondo.features.offline.lake import Lake
 from tondo.features.online import Served
 from tondo.features.online.freshness import Freshness
+from tondo.features.online.materialize import ApproveCallback
 from tondo.features.online.materialize import materialize as materialize_view
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.reads.lake_reads import LakeReads
@@ -73,6 +74,7 @@ def materialize(
     full: bool = False,
     may_empty: bool = True,
     online_id: str = "",
+    approve: ApproveCallback | None = None,
 ) -> MaterializeResult:
     """Materializes a view as a new online version, after stream workers have built its heads.
 
@@ -92,7 +94,16 @@ def materialize(
         guard_move(platform, store, online_id),
     ):
         return _materialize(
-            platform, store, view, cut, advance, scratch, online_id, full=full, may_empty=may_empty
+            platform,
+            store,
+            view,
+            cut,
+            advance,
+            scratch,
+            online_id,
+            approve,
+            full=full,
+            may_empty=may_empty,
         )
 
 
@@ -128,6 +139,7 @@ def _materialize(
     on_progress: ProgressCallback,
     scratch: Path,
     online_id: str,
+    approve: ApproveCallback | None,
     *,
     full: bool,
     may_empty: bool,
@@ -159,6 +171,7 @@ def _materialize(
         full=full,
         online_id=online_id,
         may_empty=may_empty,
+        approve=approve,
     )
     version = report.version
     later_versions = [

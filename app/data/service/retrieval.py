@@ -36,13 +36,13 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import from_data
 from tondo.features.errors import Conflict, DamagedData
 from tondo.features.findings import Finding
+from tondo.features.findings.reporting import stop_on_errors
 from tondo.features.findings.results import with_findings
 from tondo.features.offline.checks.empty_features import empty_feature_remarks, read_result_batches
 from tondo.features.offline.checks.key_spellings import key_spelling_remarks
 from tondo.features.offline.checks.label_remarks import (
     horizon_remarks,
     label_remarks,
-    maturity_remarks,
 )
 from tondo.features.offline.checks.split_remarks import split_remarks
 from tondo.features.offline.checks.stored_review import stored_data_remarks
@@ -50,10 +50,16 @@ from tondo.features.offline.checks.text_constants import join_constant_remarks
 from tondo.features.offline.join import snapshots_as_of
 from tondo.features.offline.joining.dated_spine import DateRange, write_dated_spine
 from tondo.features.offline.joining.external_events import external_ranges
+from tondo.features.offline.joining.label_maturity import complete_until, write_mature_rows
 from tondo.features.offline.joining.labels import Label, label_plan, with_label, write_labeled_spine
 from tondo.features.offline.joining.spine import spine_parts
 from tondo.features.offline.joining.splits import EntitySplit, Split
-from tondo.features.offline.outputs import check_output, sibling_scratch_dir, write_tables
+from tondo.features.offline.outputs import (
+    check_output,
+    sibling_scratch_dir,
+    staged_output,
+    write_tables,
+)
 from tondo.features.offline.training_set import (
     TrainingSet,
     build_training_set,
@@ -104,13 +110,19 @@ def join(
     remarks = ConversionWarnings()
     with sibling_scratch_dir(out) as folder:
         spine, label_snapshots = _build_spine(platform, plan, options, folder, advance, remarks)
-        report = run_join(
-            plan, spine, out, time_column=options.time_column, inclusive=options.inclusive
-        )
-        snapshots = {**label_snapshots, **report.snapshots}
-        result_warnings = list(_join_warnings(platform, plan, options, spine, out, snapshots))
+        with staged_output(out, folder) as staged:
+            report = run_join(
+                plan, spine, staged, time_column=options.time_column, inclusive=options.inclusive
+            )
+            snapshots = {**label_snapshots, **report.snapshots}
+            findings = [
+                *remarks.messages(),
+                *bad_value_remarks(plan, report.bad_values, report.rows),
+                *_join_warnings(platform, plan, options, spine, staged, snapshots),
+            ]
+            stop_on_errors(findings, "nothing was written")
     result: JoinSummary = {
-        "out": report.out,
+        "out": str(out),
         "rows": report.rows,
         "features": len(plan.outputs),
         "seconds": report.seconds,
@@ -119,14 +131,7 @@ def join(
         "remarks": [],
         "findings": [],
     }
-    return with_findings(
-        result,
-        [
-            *remarks.messages(),
-            *bad_value_remarks(plan, report.bad_values, report.rows),
-            *result_warnings,
-        ],
-    )
+    return with_findings(result, findings)
 
 
 def first_spine_rows(plan: ServicePlan, options: JoinOptions) -> pa.Table | None:
@@ -205,10 +210,19 @@ def _build_spine(
         drop=options.drop,
     )
     snapshot, now = report.snapshots[options.label.source.table], platform.clock.now()
-    remarks.sentences += maturity_remarks(
-        options.label, labeled_path, options.time_column, splits or {}, lake, snapshot, now
+    if (until := complete_until(options.label, lake, snapshot, now)) is None:
+        return labeled_path, report.snapshots
+    mature_path = folder / "mature.parquet"
+    remarks.sentences += write_mature_rows(
+        options.label,
+        labeled_path,
+        mature_path,
+        time_column=options.time_column,
+        until=until,
+        drop=options.drop,
+        splits=splits,
     )
-    return labeled_path, report.snapshots
+    return mature_path, report.snapshots
 
 
 def _unlabeled_spine(
@@ -286,6 +300,18 @@ def create_set(
         spine, label_snapshots = _build_spine(
             platform, plan, options, scratch, advance, remarks, splits
         )
+        findings: list[Finding] = []
+
+        def approve(new_set: TrainingSet) -> None:
+            snapshots = {**label_snapshots, **new_set.snapshots}
+            findings[:] = [
+                *remarks.messages(),
+                *bad_value_remarks(plan, read_bad_values(Path(new_set.folder)), new_set.rows),
+                *_join_warnings(platform, plan, options, new_set.spine, new_set.path, snapshots),
+                *split_remarks(new_set, plan),
+            ]
+            stop_on_errors(findings, "no training set was stored")
+
         training_set = build_training_set(
             plan,
             lake,
@@ -296,22 +322,15 @@ def create_set(
             splits=splits,
             join=create_join(platform, advance),
             clock=platform.clock,
+            approve=approve,
         )
     record_origin(Path(training_set.folder), _label_origin(options))
-    snapshots = {**label_snapshots, **training_set.snapshots}
-    result_warnings = [
-        *_join_warnings(platform, plan, options, training_set.spine, training_set.path, snapshots),
-        *split_remarks(training_set, plan),
-    ]
-    value_warnings = bad_value_remarks(
-        plan, read_bad_values(Path(training_set.folder)), training_set.rows
-    )
     result: CreatedTrainingSet = {
         **training_set_record(training_set),
         "remarks": [],
         "findings": [],
     }
-    return with_findings(result, [*remarks.messages(), *value_warnings, *result_warnings])
+    return with_findings(result, findings)
 
 
 def _join_warnings(

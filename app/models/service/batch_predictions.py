@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -46,6 +46,7 @@ from tondo.app.quotas.service.storage import StorageQuota
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.side_tables import locate_plan
 from tondo.features.findings import Finding
+from tondo.features.findings.reporting import stop_on_errors
 from tondo.features.findings.results import with_findings
 from tondo.features.offline.checks.empty_features import read_result_batches
 from tondo.features.offline.checks.load_review import format_row_count
@@ -56,6 +57,7 @@ from tondo.features.offline.outputs import (
     is_lake_table,
     remote_scratch_dir,
     sibling_scratch_dir,
+    staged_output,
     write_tables,
 )
 from tondo.features.reading.column import ConversionWarnings
@@ -80,6 +82,7 @@ from tondo.training.package.answer import PREDICTION
 if TYPE_CHECKING:
     from tondo.app.models.service.active_entities import ActiveEntities
 
+_STOPPED = "no predictions were written"
 _LAKE_FILE_ROWS = 1_000_000
 _RUN_ID_PATTERN = re.compile(r"[\w.-]+")
 
@@ -242,10 +245,16 @@ def _write_predictions(
                     subject=version.family,
                 )
             )
-        predictions_path = folder / "predicted.parquet" if is_table else path
-        counts = _predict(platform, model, joined_path, predictions_path, on_progress)
-        if candidates:
-            value_remarks += missing_user_warnings(inputs_path, counts.users)
+        findings = [*remarks.messages(), *value_remarks]
+        stop_on_errors(findings, _STOPPED)
+        staging = (
+            nullcontext(folder / "predicted.parquet") if is_table else staged_output(path, folder)
+        )
+        with staging as predictions_path:
+            counts = _predict(platform, model, joined_path, predictions_path, on_progress)
+            if candidates:
+                findings += missing_user_warnings(inputs_path, counts.users)
+                stop_on_errors(findings, _STOPPED)
         if is_table:
             _append_to_table(platform, predictions_path, destination, origin, project, run_id)
     result: BatchPredictionResult = {
@@ -258,7 +267,7 @@ def _write_predictions(
         "snapshots": snapshots,
         "remarks": [],
     }
-    return with_findings(result, [*remarks.messages(), *value_remarks])
+    return with_findings(result, findings)
 
 
 def _count_rows_after(path: Path, time_column: str, time: int) -> int:

@@ -44,6 +44,7 @@ from tondo.app.runs.service.promoting import Promotion
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.times import format_time, parse_time
 from tondo.features.findings import Finding
+from tondo.features.findings.reporting import stop_on_errors
 from tondo.features.findings.results import with_findings
 from tondo.features.system.privacy import make_private
 from tondo.features.system.progress import ProgressCallback
@@ -84,6 +85,7 @@ def export_version(
         views, warnings = None, list[Finding]()
         if features is not None:
             times, warnings = features_current_at(platform, version)
+            stop_on_errors(warnings, "nothing was exported")
             record["serving"] = {
                 "exported_at": min(times.values(), default=platform.clock.now()),
                 "models": served_as(platform, version.family),

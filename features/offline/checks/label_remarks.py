@@ -9,24 +9,19 @@ from functools import partial
 from pathlib import Path
 
 import numpy as np
-import pyarrow as pa
 
 from tondo.features.algebra.view import to_micros_array
-from tondo.features.batch.join import spine_column
 from tondo.features.durations import DAY, duration
 from tondo.features.errors import NotFound, Unavailable
 from tondo.features.findings import Finding
-from tondo.features.labels.timeline import Timeline, format_time
-from tondo.features.offline.checks.empty_features import is_always_null, read_result_batches
+from tondo.features.offline.checks.empty_features import is_always_null
 from tondo.features.offline.checks.load_review import (
     find_conflicts,
-    format_row_count,
     read_on_time_rows,
 )
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.joining.labels import Label
-from tondo.features.offline.joining.splits import Split, reaches_later_split
-from tondo.features.offline.lake import Condition, Lake
+from tondo.features.offline.lake import Lake
 
 _TIMESTAMP_SAMPLE_SIZE = 30
 
@@ -68,52 +63,6 @@ def horizon_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[Finding
             f"{time_column} always has the same time of day",
             f"If the spine uses that time of day too, labels that arrive exactly {days}d "
             f"later are excluded. To include them, use --within {days * 24 + 2}h.",
-            subject=label.name,
-        )
-
-
-def maturity_remarks(
-    label: Label,
-    spine: Path,
-    time_column: str,
-    splits: Mapping[str, Split],
-    lake: Lake,
-    snapshot: int,
-    now: int,
-) -> Iterator[Finding]:
-    """Warns about rows whose horizon reaches beyond the data, or into a later split."""
-    source, arrivals = label.source, Timeline()
-    if source.has_facts:
-        return
-    with suppress(NotFound, Unavailable):  # an external table may have changed since
-        is_known = [Condition(source.available_at, "<=", now)]
-        for rows in open_event_table(source, lake).pieces(
-            snapshot, [source.available_at], is_known
-        ):
-            arrivals.add(to_micros_array(rows[source.available_at]))
-    if not len(arrivals.counts):
-        return
-    until, immature, overlapping = arrivals.end(), 0, 0
-    for batch in read_result_batches(spine, [time_column]):
-        times = spine_column(pa.table(batch), time_column, "time").drop_null()
-        ends, rows = to_micros_array(times) + label.horizon, pa.table({time_column: times})
-        immature += int((ends > until).sum())
-        overlapping += int(reaches_later_split(rows, time_column, ends, splits).sum())
-    if immature:
-        yield Finding(
-            "immature-labels",
-            f"The label is immature in {format_row_count(immature)}: {source.name} ends at "
-            f"{format_time(until)}, so rows after {format_time(until - label.horizon)} have "
-            "only the labels that came early",
-            "Omit them for training.",
-            subject=label.name,
-        )
-    if overlapping:
-        yield Finding(
-            "label-leak",
-            f"In {format_row_count(overlapping)}, the label can come from the period of a "
-            "later split",
-            f"Leave a gap of {duration(label.horizon)} between the splits.",
             subject=label.name,
         )
 
