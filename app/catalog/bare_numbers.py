@@ -37,7 +37,10 @@ def _bare_number_warning(number: int, duration: str) -> Finding:
     reason = "because a bare number means microseconds"
     if is_round_in_another_unit(number):
         return Finding(
-            "bare-duration", f"is only {duration}, {reason}", duration_hint(number, as_text=True)
+            "bare-duration",
+            f"is only {duration}, {reason}",
+            duration_hint(number, as_text=True),
+            severity="error",
         )
     return Finding(
         "bare-duration",

@@ -73,6 +73,7 @@ def threshold_warnings(condition: str) -> Iterator[Finding]:
                 f"{name} cannot exceed 1",
                 f"For {threshold:g}%, use {threshold / 100:g}.",
                 subject=name,
+                severity="error",
             )
         elif name == "age" and threshold >= _IMPLAUSIBLE_AGE_DAYS:
             yield Finding(

@@ -23,7 +23,7 @@ from tondo.app.catalog.results import (
 )
 from tondo.app.catalog.visibility import Visibility, format_dependents
 from tondo.app.control.consequences import ImpactAnalyzer
-from tondo.app.control.plan_checks import PLAN_CHECKS, PlannedState
+from tondo.app.control.plan_checks import PlannedState, check_plan
 from tondo.app.control.source_checks import check_new_sources
 from tondo.app.control.warnings.units import UnitChecker
 from tondo.app.deployments.policy.checks import (
@@ -38,7 +38,6 @@ from tondo.app.quotas.policy.replicas import check_replica_quotas
 from tondo.app.quotas.policy.resources import check_limits, check_tiers
 from tondo.features.definitions.library import Library
 from tondo.features.findings import Finding
-from tondo.features.findings.finding import run_checks
 from tondo.features.findings.results import with_findings
 
 
@@ -72,7 +71,7 @@ class Plan:
     Attributes:
         changes: One entry per resource, including unchanged resources.
         writes: The catalog writes that carry out the changes.
-        warnings: Problems that do not block the apply.
+        warnings: The findings. Those that are errors stop the apply.
     """
 
     changes: tuple[Change, ...]
@@ -163,7 +162,7 @@ def plan(
     check_new_sources(applied_by_address, state.changed)
     # One that has lost its rights is refused when it runs, and does not block other changes.
     check_stored_automation(state.changed, new_resources)
-    return Plan(tuple(changes), tuple(writes), tuple(run_checks(PLAN_CHECKS, state)))
+    return Plan(tuple(changes), tuple(writes), tuple(check_plan(state)))
 
 
 def _check_change(

@@ -1,9 +1,9 @@
-"""The checks of a plan: problems that do not block an apply."""
+"""The checks of a plan that give findings."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from tondo.app.catalog.names import TABLE
 from tondo.app.catalog.namespaces import STREAM, defined_names
@@ -21,6 +21,7 @@ from tondo.app.deployments.policy.label_delays import short_stage_warnings
 from tondo.app.quotas.policy.replicas import replica_quota_warnings
 from tondo.app.quotas.policy.resources import over_limit_warnings
 from tondo.features.findings import Finding
+from tondo.features.findings.finding import only_new_proofs, run_checks
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +46,7 @@ class PlannedState:
     units: UnitChecker
 
 
-PLAN_CHECKS: Sequence[Callable[[PlannedState], Iterable[Finding]]] = (
+_CHECKS: Sequence[Callable[[PlannedState], Iterable[Finding]]] = (
     lambda plan: successor_warnings(plan.old, plan.new, plan.nonempty_tables),
     lambda plan: retention_warnings(plan.old, plan.new, plan.nonempty_tables),
     lambda plan: plan.impact.warnings(plan.desired),
@@ -62,6 +63,18 @@ PLAN_CHECKS: Sequence[Callable[[PlannedState], Iterable[Finding]]] = (
         plan.changed, [each for each in plan.new if each.address not in plan.hidden]
     ),
 )
+
+
+def check_plan(plan: PlannedState) -> list[Finding]:
+    """Returns a plan's findings. A proof that already holds for what is applied only warns."""
+
+    def check_applied() -> list[Finding]:
+        applied = {each.address: each for each in plan.old if each.address in plan.desired}
+        units = UnitChecker((), plan.old)
+        state = replace(plan, new=plan.old, desired=applied, changed=(), units=units)
+        return run_checks(_CHECKS, state)
+
+    return only_new_proofs(run_checks(_CHECKS, plan), check_applied)
 
 
 def _duplicate_model_warnings(
@@ -89,6 +102,7 @@ def _duplicate_model_warnings(
                 f"{model} and takes precedence alphabetically",
                 "Set a unique spec.model on each deployment, or remove the duplicates.",
                 subject=model,
+                severity="error",
             )
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
+from tondo.app.catalog.kinds import KINDS
 from tondo.app.client.arguments import WrongType, project_paths
 from tondo.app.client.display import as_result
 from tondo.app.client.lazy_operations import lazy_operations
@@ -216,8 +217,16 @@ def _paths(arguments: Sequence[object]) -> list[Path]:
 def _with_warnings(
     changes: Changes, warnings: Sequence[Finding], paths: Sequence[object]
 ) -> Changes:
-    """Adds the warnings about the files. Severities come from the files too, applied or not."""
-    findings = [*read_findings(changes), *warnings]
+    """Adds the warnings about the files. Severities come from the files too, applied or not.
+
+    A proof about something that is already applied only warns.
+    """
+    changed = {f"{c['kind']}/{c['name']}" for c in changes["changes"] if c["action"] != "unchanged"}
+    findings = read_findings(changes)
+    for each in warnings:
+        is_about_resource = each.subject.partition("/")[0] in KINDS
+        is_new = each.subject in changed if is_about_resource else bool(changed)
+        findings.append(each if is_new else each.as_warning())
     for path in _paths(paths):
         findings = with_local_severities(findings, path)
     return set_findings(changes, findings)

@@ -36,7 +36,9 @@ from tondo.app.projects.service.reused_names import check_reused_names
 from tondo.app.user_code.service.models import check_model_code
 from tondo.app.user_code.service.references import FUNCTION, find_code
 from tondo.features.findings import Finding
+from tondo.features.findings.reporting import raise_errors
 from tondo.features.findings.results import read_findings, set_findings, with_findings
+from tondo.features.findings.severities import with_severities
 
 
 class Wanted(BaseModel):
@@ -99,10 +101,13 @@ def undo(platform: Platform, who: Identity, kind: str, name: str, request: Undoi
         authorize_change(platform, who, change)
         check_model_code(platform, who, change.changed_resources)
         fields = change.fields()
-        is_preview = request.dry_run or change.is_empty
-        result = change.planned if is_preview else change.apply(reason=request.reason)
+        result = _rate_findings(platform, who, change.resources, change.planned)
+        if not (request.dry_run or change.is_empty):
+            raise_errors(read_findings(result), "nothing was undone")
+            applied = change.apply(reason=request.reason)
+            result = _rate_findings(platform, who, change.resources, applied)
         return {
-            **_redact_warnings(who, result),
+            **result,
             "generation": generation,
             "fields": fields,
             "nothingToDo": not fields,
@@ -115,7 +120,7 @@ def plan(platform: Platform, who: Identity, wanted: Wanted) -> ChangeSet:
     resources = _parse_resources(platform, who, wanted)
     change_set = plan_resources(_as_caller(platform, who), resources, wanted.whole)
     change_set = with_findings(change_set, _try_functions(platform, who, resources))
-    return _finish(who, wanted, resources, change_set)
+    return _finish(platform, who, wanted, resources, change_set)
 
 
 @operation("POST", "/diff", Role.VIEWER, Scope.CHOSEN, changes=False)
@@ -123,7 +128,7 @@ def diff(platform: Platform, who: Identity, wanted: Wanted) -> ProjectDiff:
     """Compares the given resources with the applied resources, field by field."""
     resources = _parse_resources(platform, who, wanted)
     differences = diff_resources(_as_caller(platform, who), resources, wanted.whole)
-    return _finish(who, wanted, resources, differences)
+    return _finish(platform, who, wanted, resources, differences)
 
 
 @operation("POST", "/apply", Role.DEVELOPER, Scope.CHOSEN)
@@ -134,10 +139,12 @@ def apply(platform: Platform, who: Identity, wanted: ApplyRequest) -> ChangeSet:
     with open_change(_as_caller(platform, who), resources, wanted.whole, "tondo apply") as change:
         authorize_change(platform, who, change)
         check_model_code(platform, who, change.changed_resources)
-        result = (
-            change.planned if change.is_empty else change.apply(wanted.planned_at, wanted.reason)
-        )
-        return _finish(who, wanted, resources, with_findings(result, warnings))
+        result = _finish(platform, who, wanted, resources, with_findings(change.planned, warnings))
+        if change.is_empty:
+            return result
+        raise_errors(read_findings(result), "nothing was applied")
+        applied = change.apply(wanted.planned_at, wanted.reason)
+        return _finish(platform, who, wanted, resources, with_findings(applied, warnings))
 
 
 @operation("GET", "/definitions", Role.VIEWER, Scope.CHOSEN)
@@ -197,17 +204,31 @@ def _require_project_resources(full_projects: Sequence[str], resources: Sequence
 
 
 def _finish(
-    caller: Identity, request: Wanted, resources: Sequence[Resource], result: Changes
+    platform: Platform,
+    caller: Identity,
+    request: Wanted,
+    resources: Sequence[Resource],
+    result: Changes,
 ) -> Changes:
     if request.update_dependents:
         result = with_object_warnings(result, resources)
-    return _redact_warnings(caller, result)
+    return _rate_findings(platform, caller, resources, result)
 
 
-def _redact_warnings(caller: Identity, result: Changes) -> Changes:
-    """Strips name suggestions from warnings unless the caller can view all projects."""
-    if caller.may(Role.VIEWER, ALL_PROJECTS):
+def _rate_findings(
+    platform: Platform, caller: Identity, resources: Sequence[Resource], result: Changes
+) -> Changes:
+    """Applies the ``findings`` settings that the resources' projects will have.
+
+    Also strips name suggestions, unless the caller can view all projects.
+    """
+    if not (findings := read_findings(result)):
         return result
-    return set_findings(
-        result, [each.reworded(strip_suggestions) for each in read_findings(result)]
-    )
+    with platform.catalog() as catalog:
+        applied = catalog.resources("Project")
+    specs = {each.name: each.spec for each in (*applied, *resources) if each.kind == "Project"}
+    for project in sorted({each.project for each in resources} & specs.keys()):
+        findings = with_severities(findings, specs[project])
+    if not caller.may(Role.VIEWER, ALL_PROJECTS):
+        findings = [each.reworded(strip_suggestions) for each in findings]
+    return set_findings(result, findings)

@@ -78,7 +78,7 @@ WARNINGS = {
     "Feature values and labels": {
         "empty-features": "A feature is empty in every row, or the result has no rows.",
         "hindsight": "Past rows can see values that were not known at their time.",
-        "immature-labels": "Rows have only the labels that came early.",
+        "immature-labels": "Rows have no label yet, or only one that came early.",
         "label-boundary": "Events exactly at the end of a label's window are excluded.",
         "label-coverage": "A label's events have gaps, came late, or match no row.",
         "label-leak": "A feature or a split reveals the label.",
@@ -140,6 +140,35 @@ NOTES = {
 """Nothing is wrong, but it helps to read the result."""
 MEANINGS = {code: text for group in (*WARNINGS.values(), NOTES) for code, text in group.items()}
 CODES = frozenset(MEANINGS)
+PROOFS = frozenset(
+    {
+        "ambiguous-field",
+        "bare-duration",
+        "before-images",
+        "count-of-condition",
+        "dead-condition",
+        "defined-twice",
+        "duplicate-deployment",
+        "frozen-features",
+        "map-keys",
+        "not-applied",
+        "python-constant",
+        "suspicious-value",
+        "topic-event-id",
+        "unapplied-features",
+        "unit-mismatch",
+        "non-data-rows",
+        "damaged-cells",
+        "duplicate-rows",
+        "converted-values",
+        "boundary-gap",
+        "derived-leak-risk",
+        "stale-last-value",
+        "key-spelling",
+        "conflicting-rows",
+    }
+)
+"""The codes whose findings are errors wherever the check is certain. All others only suspect."""
 ABOUT_DEFINITIONS = frozenset(
     {*WARNINGS["Feature definitions"], *WARNINGS["Projects and resources"]}
 )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Literal, Self, TypeVar
 
 from typing_extensions import TypedDict
@@ -66,6 +66,11 @@ class Finding(str):
         """Applies ``edit`` to the message and to the hint."""
         return Finding(self.code, edit(self.message), edit(self.hint), self.subject, self.severity)
 
+    def as_warning(self) -> Finding:
+        """Returns a proof as a warning, for what is already stored and cannot be refused."""
+        severity = "warning" if self.severity == "error" else self.severity
+        return Finding(self.code, self.message, self.hint, self.subject, severity)
+
     def data(self) -> FindingData:
         """Returns it as JSON data. ``Finding(**data)`` is the inverse."""
         return {
@@ -82,3 +87,12 @@ def run_checks(
 ) -> list[Finding]:
     """Returns the distinct findings of a list of checks."""
     return list(dict.fromkeys(finding for check in checks for finding in check(context)))
+
+
+def only_new_proofs(
+    findings: Sequence[Finding], find_applied: Callable[[], Iterable[Finding]]
+) -> list[Finding]:
+    """Turns the proofs that also hold for what is applied into warnings: its meaning must stay."""
+    has_proof = any(each.severity == "error" for each in findings)
+    applied = set(find_applied() if has_proof else ())
+    return [each.as_warning() if each in applied else each for each in findings]

@@ -16,7 +16,7 @@ from tests.support.features.functions import EXAMPLE_COLUMNS, run_example
 from tondo.app.api.application import build_app
 from tondo.app.installation.compose import platform_at
 from tondo.app.installation.settings import CONFIG_DIR
-from tondo.features.findings.codes import NOTES, WARNINGS
+from tondo.features.findings.codes import NOTES, PROOFS, WARNINGS
 from tondo.features.language.functions.registry import (
     FUNCTIONS,
     SCALARS,
@@ -113,5 +113,7 @@ def metrics() -> Iterator[str]:
 def findings() -> Iterator[str]:
     for title, meanings in {**WARNINGS, "Notes": NOTES}.items():
         yield table(
-            title, ("code", "meaning"), [(f"`{code}`", text) for code, text in meanings.items()]
+            title,
+            ("code", "meaning"),
+            [(f"`{code}`" + " †" * (code in PROOFS), text) for code, text in meanings.items()],
         )

@@ -38,6 +38,7 @@ def _event_id_warnings(source: Source) -> Iterator[Finding]:
             f"source {source.name}: offsets are per partition",
             "Add kafka.partition to event_id",
             subject=source.name,
+            severity="error",
         )
     if id_columns and source.before_image and source.before_image not in id_columns:
         yield Finding(
@@ -46,6 +47,7 @@ def _event_id_warnings(source: Source) -> Iterator[Finding]:
             f"For Debezium, add {source.before_image} and the database log position, such as "
             "source.lsn, to event_id",
             subject=source.name,
+            severity="error",
         )
 
 
@@ -63,6 +65,7 @@ def _before_image_warnings(view: FeatureView) -> Iterator[Finding]:
             "event",
             "Use a table column instead",
             subject=view.name,
+            severity="error",
         )
 
 

@@ -208,22 +208,26 @@ def _with_local_warnings(
         *unknown_reference_warnings(platform, resources),
         *unmatched_name_warnings(platform, resources),
     ]
-    warnings += _inferred_schema_warnings(platform, resources)
     change_set = with_code_notes(platform, resources, change_set)
-    return with_findings(with_history_notes(platform, resources, change_set), warnings)
+    change_set = with_history_notes(platform, resources, change_set)
+    # These come first, because column types can prove what the control plane only suspects.
+    typed = _inferred_schema_warnings(platform, resources, change_set)
+    return set_findings(change_set, [*typed, *read_findings(change_set), *warnings])
 
 
 def _inferred_schema_warnings(
-    platform: Platform, resources: Sequence[Resource]
+    platform: Platform, resources: Sequence[Resource], change_set: ChangeSet
 ) -> Iterator[Finding]:
-    """Yields unit warnings for views whose source schema is inferred from a table."""
+    """Yields unit findings for views whose source schema is inferred from a table."""
+    changed = {(c["kind"], c["name"]) for c in change_set["changes"] if c["before"] != c["after"]}
     for resource in resources:
         view = resource.definition if resource.kind == "FeatureView" else None
         if isinstance(view, FeatureView) and view.source.is_open:
             library = Library()
             library.add(view)
             typed_view = platform.with_table_schemas(library).view(view.name)
-            yield from UnitChecker((), [resource_from_definition(typed_view)]).warnings()
+            for each in UnitChecker((), [resource_from_definition(typed_view)]).warnings():
+                yield each if (resource.kind, resource.name) in changed else each.as_warning()
 
 
 def plan_resources(

@@ -10,7 +10,7 @@ from tondo.app.catalog.changes import CREATE, DELETE, MEANING
 from tondo.app.catalog.clearance import Gatekeeper, pointer_targets
 from tondo.app.catalog.definitions import extract_definitions
 from tondo.app.catalog.deployment_status import progress_from_status
-from tondo.app.catalog.kept_views import frozen_reason, frozen_view_finding, superseded_views
+from tondo.app.catalog.kept_views import frozen_reason, superseded_views
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.results import (
     ChangeSet,
@@ -66,7 +66,7 @@ def with_history_notes(
 def _frozen_warnings(
     platform: Platform, resources: Sequence[Resource], changes: Sequence[ResourceChange]
 ) -> Iterator[Finding]:
-    """Warns about model versions in use whose features the change would stop updating."""
+    """Finds the model versions in use whose features the change would stop updating."""
     if not any(
         each["kind"] == "Source" and each["action"] in (DELETE, MEANING) for each in changes
     ):
@@ -94,7 +94,15 @@ def _frozen_warnings(
             users = (
                 v for v in versions.values() if view.fingerprint in v.lineage.features.values()
             )
-            yield from (frozen_view_finding(version, view, reason) for version in users)
+            for version in users:
+                yield Finding(
+                    "frozen-features",
+                    f"{version.name} reads {view.name}, which would get no new values as it was "
+                    f"trained, because {reason}",
+                    "Keep the old source beside a new one until the model is trained again.",
+                    subject=version.family,
+                    severity="error",
+                )
 
 
 def _held_version_warnings(platform: Platform, resources: Sequence[Resource]) -> Iterator[Finding]:

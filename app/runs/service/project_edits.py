@@ -44,9 +44,13 @@ class ProjectEdits:
     problem: str = ""
     model: tuple[str, ...] = ()
 
-    def warnings(self, service: str, hint: str) -> list[Finding]:
-        """Returns the warnings for a run whose files differ from what is applied."""
+    def warnings(self, service: str, hint: str, *, are_tested: bool) -> list[Finding]:
+        """Returns the findings for a run whose files differ from what is applied.
+
+        If the run was asked to test the files, edits that it cannot use are a proof.
+        """
         warnings = self._feature_warnings(service, hint)
+        warnings = warnings if are_tested else [each.as_warning() for each in warnings]
         if self.model:
             text = f"This run trains edits to the model that are not applied: {_list(self.model)}"
             advice = "Schedules and rules train the applied model. To change it, run: tondo apply"
@@ -67,7 +71,7 @@ class ProjectEdits:
             )
         else:
             return []
-        return [Finding("unapplied-features", text, hint, subject=service)]
+        return [Finding("unapplied-features", text, hint, subject=service, severity="error")]
 
 
 def check_applied_definition(platform: Platform, family: str, code: CodeState) -> None:

@@ -57,7 +57,9 @@ from tondo.app.runs.service.user_errors import locate_user_errors
 from tondo.features.batch.bad_value_remarks import bad_value_remarks, without_tracebacks
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.findings import Finding
+from tondo.features.findings.reporting import raise_errors
 from tondo.features.findings.results import read_findings, set_findings
+from tondo.features.findings.severities import with_local_severities, with_severities
 from tondo.features.offline.checks.column_history import spine_history_remarks
 from tondo.features.offline.checks.column_periods import column_period_remarks
 from tondo.features.offline.checks.stored_review import stored_data_remarks
@@ -221,7 +223,7 @@ class Run:
             self._record_status(phase, message, usage, **detail)
 
     def _check_edits_and_execute(self) -> TrainingResult:
-        """Says which definitions are used before the work starts, which can take hours."""
+        """Checks which definitions are used before the work starts, which can take hours."""
         if exchange := self._exchange:  # erasures would spare what a killed attempt left there
             open_storage(exchange).clear()
         if self.recorded_inputs is None:
@@ -231,7 +233,11 @@ class Run:
         run = replace(
             self, edits=find_project_edits(self.platform, self.model, self.file, self.code)
         )
-        for warning in (warnings := run._edit_warnings()):
+        if warnings := run._edit_warnings():
+            project = run_objections(self.platform, self.model.family, self.file).project
+            rated = with_local_severities(with_severities(warnings, project), self.file.parent)
+            raise_errors(rated, "nothing was trained")
+        for warning in warnings:
             self._report_progress(Progress(warning.message))
         result = run._execute()
         if not warnings or "backtest" in result:  # a backtest has its own findings
@@ -386,7 +392,9 @@ class Run:
     def _edit_warnings(self) -> list[Finding]:
         """Returns the warning about edits that this run does not use."""
         return self.edits.warnings(
-            self.model.service, "To use the changes, run tondo apply and train again."
+            self.model.service,
+            "To use the changes, run tondo apply and train again.",
+            are_tested=not (self.request.uses_applied_code or self.request.file),
         )
 
     def _data_remarks(self, inputs: RunInputs) -> list[Finding]:

@@ -34,12 +34,14 @@ def dead_condition_warnings(expr: Expr) -> Iterator[Finding]:
             f"has the condition {format_feature(expr)}, which is never true. Conditions "
             "combined with & or chained where() calls must all hold",
             "To match either condition, use | or is_in([…]).",
+            severity="error",
         )
     elif expr.op == "or" and not is_satisfiable([(expr, False)]):
         yield Finding(
             "dead-condition",
             f"has the condition {format_feature(expr)}, which is never false",
             "To require both conditions, use & instead of |.",
+            severity="error",
         )
     elif expr.op in _ORDERING_OPS and not is_satisfiable([(expr, True)]):
         for values in filter(None, map(value_range, expr.args)):
@@ -47,6 +49,7 @@ def dead_condition_warnings(expr: Expr) -> Iterator[Finding]:
                 "dead-condition",
                 f"has the condition {format_feature(expr)}, which is never true: the "
                 f"value ranges from {values[0]} to {values[-1]}.",
+                severity="error",
             )
     elif expr.op == "if":
         yield from _unreachable_cases(expr)
@@ -64,6 +67,7 @@ def _unreachable_cases(case_expr: Expr) -> Iterator[Finding]:
                 f"never reaches the case {format_feature(condition)}, because the first "
                 "matching condition wins",
                 "Put the narrower condition first.",
+                severity="error",
             )
         # With several inputs, the condition may be null rather than false.
         if len(condition.names()) + len(aggregations_in(condition)) == 1:

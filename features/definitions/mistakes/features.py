@@ -94,8 +94,9 @@ def _boolean_count_warnings(view: FeatureView) -> Iterator[Finding]:
                 "count-of-condition",
                 f"{name} also counts events where {flag.name} is false",
                 f"To count only true values, use count().where(col({flag.name!r})). To count "
-                "true and false values, add .is_not_null() to the column.",
+                f"true and false values, use count().where(col({flag.name!r}).is_not_null()).",
                 subject=f"{view.name}:{name}",
+                severity="error",
             )
 
 
@@ -239,6 +240,7 @@ def _direct_problems(feature: Feature) -> Iterator[Finding]:
             "is computed from a constant. Python evaluates `is None` and `isinstance` "
             "immediately, before any data is read",
             "Use is_null() or is_not_null().",
+            severity="error",
         )
     if isinstance(feature, Aggregation):
         if (
@@ -250,6 +252,7 @@ def _direct_problems(feature: Feature) -> Iterator[Finding]:
                 "count-of-condition",
                 "also counts events where the condition is false",
                 "To count only matching events, use count().where(…).",
+                severity="error",
             )
         expressions = feature.expressions()
     else:
@@ -292,6 +295,7 @@ def _node_problems(node: Expr) -> Iterator[Finding]:
             "python-constant",
             f"contains the literal {node.value!r}: str() and f-strings do not read a column",
             "To concatenate columns, use col('a') + '_' + col('b').cast(str).",
+            severity="error",
         )
     if not isinstance(node, Call):
         return
@@ -311,12 +315,14 @@ def _node_problems(node: Expr) -> Iterator[Finding]:
             "dead-condition",
             "compares with NaN, which never equals any value",
             "Use is_null() for missing values, and is_nan() for NaN.",
+            severity="error",
         )
     if node.op in _NULL_PROPAGATING_OPS and None in constants:
         yield Finding(
             "dead-condition",
             "operates on None, so the result is always null",
             "To test for null, use is_null().",
+            severity="error",
         )
     conditions = {"if": node.args[:1], "and": node.args, "or": node.args}.get(node.op, ())
     for value in (c.value for c in conditions if isinstance(c, Lit) and c.dtype == "bool"):
@@ -325,6 +331,7 @@ def _node_problems(node: Expr) -> Iterator[Finding]:
             f"has the constant {value} as a condition. Python evaluates `x is None` and 'a' "
             "== 'b' before any data is read",
             "Use x.is_null() or col('a') == 'b' instead.",
+            severity="error",
         )
     operand = node.args[0]
     if (
@@ -337,4 +344,5 @@ def _node_problems(node: Expr) -> Iterator[Finding]:
                 "dead-condition",
                 f"compares {operand.op}() with {constant!r}, but its values range from "
                 f"{values[0]} to {values[-1]}.{' Monday is 0.' * (operand.op == 'weekday')}",
+                severity="error",
             )

@@ -39,6 +39,7 @@ def ambiguous_field_warnings(
                     f"{', '.join(view.key_inputs)}",
                     "Look the view up in the same way, with "
                     f"{short_name(view.name)}.as_({role.role!r}, key=…).",
+                    severity="error",
                 )
 
 

@@ -170,6 +170,7 @@ def bare_number_warnings(definition: Any) -> Iterator[Finding]:
                 "microseconds",
                 duration_hint(duration_us),
                 subject=f"{type(definition).__name__}/{definition.name}",
+                severity="error",
             )
 
 

@@ -237,6 +237,7 @@ class Units:
                     "divides a constant by a duration, or multiplies two durations. Its values "
                     "are wrong unless the other operands are in microseconds",
                     RATE_HINT,
+                    severity="error",
                 )
             )
             return UNKNOWN

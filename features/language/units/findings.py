@@ -62,6 +62,7 @@ class Findings:
                     "combines a duration with a time interval that was already divided by its "
                     "unit, so its values are wrong",
                     "Use age < days(7), or age / days(1) < 7.",
+                    severity="error",
                 )
             )
             return
@@ -71,6 +72,8 @@ class Findings:
                 f"combines a duration with {_other_operand(terms)} whose unit is unknown. Its "
                 "values are wrong unless that number is in microseconds",
                 _unit_hint(terms),
+                # A column whose type is not known yet may turn out to be a duration.
+                severity="warning" if any(t.kind is Kind.PENDING for t in terms) else "error",
             )
         )
 
@@ -85,6 +88,7 @@ class Findings:
                     "unit-mismatch",
                     "has a duration of over 10,000 years",
                     "If you passed days() to timedelta(), use only one of them.",
+                    severity="error",
                 )
             )
         minutes = round(duration_us / MINUTE)
@@ -128,6 +132,7 @@ class Findings:
                         f"combines {_duration_name(durations[0])}, which is in microseconds, with "
                         f"the plain number {number:,}",
                         "Use a duration instead, such as days(7).",
+                        severity="error",
                     )
                 )
 

@@ -129,6 +129,7 @@ def _check_pairing(call: Call, origins: Origins, findings: Findings) -> None:
                 "map-keys",
                 f"pairs maps with {' and '.join(dtypes)} keys, which do not match",
                 "Group both by the same type.",
+                severity="error",
             )
         )
 

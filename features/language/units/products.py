@@ -115,6 +115,7 @@ class ProductConverter:
                     "unit-mismatch",
                     "divides by two durations, so it converts its unit twice",
                     "Divide only by the unit that you want, as in age / days(1).",
+                    severity="error",
                 )
             )
         if not power:

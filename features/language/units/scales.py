@@ -108,6 +108,7 @@ class ScaleCheck:
                         f"casts {_describe_scale(scale)} to a time, but the cast expects "
                         "microseconds since 1970",
                         f"Add {_format_factor(scale.unit).replace('/', '//')} before the cast.",
+                        severity="error",
                     )
                 )
             return _TIMESTAMP_SCALE
@@ -135,6 +136,7 @@ class ScaleCheck:
                         "unit-mismatch",
                         f"uses {_describe_scale(scale)} as a number of {unit_name(unit)}",
                         "Multiply the value by a duration that matches its unit.",
+                        severity="error",
                     )
                 )
         number = abs(constant_value(factor) or 1)
@@ -215,6 +217,7 @@ class ScaleCheck:
                     f"combines {_describe_scale(first)} with {_describe_scale(second)}",
                     f"Convert the second value with {_format_factor(second.unit / first.unit)} "
                     "(in parentheses), or add * 1 to confirm that the units are correct.",
+                    severity="error",
                 )
             )
 

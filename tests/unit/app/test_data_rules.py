@@ -19,6 +19,7 @@ from tondo.app.client.local import Store
 from tondo.app.data.service.repairs import find_repairs
 from tondo.app.errors import TondoError
 from tondo.app.times import parse_time
+from tondo.features.findings import FindingError
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.latest_events import LatestEvents
 from tondo.features.testing import ManualClock
@@ -105,14 +106,13 @@ def test_a_derived_label_without_a_declared_delay_is_complete(tmp_path):
     assert {each["__label"] == is_returned(each["ts"]) for each in shop.training_rows()} == {True}
 
 
-def test_training_says_first_that_it_ignores_an_edit(tmp_path):
+def test_training_refuses_to_ignore_an_edit(tmp_path):
     shop = LineageShop(tmp_path)
     assert "unapplied-features" not in str({**shop.train()})
     shop.edit(("sum(col", "max(col"), ("3 DAY", "4 DAY"), apply=False)
-    first = shop.train()["findings"][0]
-    assert first["code"] == "unapplied-features"
-    assert "v:x" in first["message"]
-    assert "source examples" in first["message"]
+    with pytest.raises(FindingError, match=r"(?s)unapplied-features.*v:x.*source examples"):
+        shop.train()
+    assert len(shop.store.models("p.m")) == 1
 
 
 @pytest.mark.parametrize("on_grid", [True, False])

@@ -93,6 +93,7 @@ def override_warnings(
             "only the latter is applied",
             "Remove or rename one of them.",
             subject=address,
+            severity="error",
         )
 
 

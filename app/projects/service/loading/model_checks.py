@@ -125,6 +125,7 @@ def _option_problems(model: CanvasModel) -> Iterator[Finding]:
                 "suspicious-value",
                 f"{name}= must be a fraction",
                 f"For {limit:g}%, use {limit / 100:g}.",
+                severity="error",
             )
 
 
@@ -150,4 +151,5 @@ def _bare_number_warnings(address: str, model: CanvasModel) -> Iterator[Finding]
                 f"{micros} means microseconds",
                 duration_hint(micros),
                 subject=address,
+                severity="error",
             )

@@ -18,10 +18,12 @@ def repeated_key_warnings(file: Path, tree: ast.Module) -> list[Finding]:
     for statement in tree.body:
         for node in ast.walk(statement):
             if isinstance(node, ast.Dict):
-                warnings += _collision_warnings(file, _dict_entries(node, {}))
+                warnings += map(Finding.as_warning, _collisions(file, _dict_entries(node, {})))
             elif isinstance(node, ast.keyword) and node.arg == "features":
-                # Elsewhere, {**defaults, **overrides} replaces entries on purpose.
-                warnings += _collision_warnings(file, _dict_entries(node.value, variables))
+                warnings += _collisions(file, _dict_entries(node.value, {}))  # a feature is lost
+                # {**defaults, **overrides} may replace entries on purpose, and elsewhere it does.
+                merged = _dict_entries(node.value, variables)
+                warnings += map(Finding.as_warning, _collisions(file, merged))
             elif isinstance(node, ast.DictComp):
                 warnings += _comprehension_warnings(file, node)
             elif isinstance(node, ast.For):
@@ -55,7 +57,7 @@ def _dict_entries(node: ast.expr, variables: Mapping[str, list[_DictEntry]]) -> 
     return entries
 
 
-def _collision_warnings(file: Path, entries: list[_DictEntry]) -> Iterator[Finding]:
+def _collisions(file: Path, entries: list[_DictEntry]) -> Iterator[Finding]:
     values_by_key: dict[object, ast.expr] = {}
     for key, value in entries:
         previous_value, values_by_key[key.value] = values_by_key.get(key.value, value), value
@@ -66,6 +68,7 @@ def _collision_warnings(file: Path, entries: list[_DictEntry]) -> Iterator[Findi
                 f"line {key.lineno}; only the latter is used",
                 "Remove or rename one of them.",
                 subject=file.name,
+                severity="error",
             )
 
 
@@ -127,6 +130,7 @@ def _same_key_warning(file: Path, key: ast.expr, variable: str) -> Finding:
         "the last value is used",
         f"Include {variable} in the key.",
         subject=file.name,
+        severity="error",
     )
 
 

@@ -155,6 +155,7 @@ def ineffective_code_warnings(file: Path) -> Iterator[Finding]:
                     f"{call.lineno}; only the latter is applied",
                     "Remove or rename one of them.",
                     subject=file.name,
+                    severity="error",
                 )
 
 

@@ -28,6 +28,7 @@ def unused_statement_warnings(file: Path, tree: ast.Module) -> Iterator[Finding]
                     f"{file}:{node.lineno}: {name}() returns a modified copy that is discarded",
                     "Assign the result.",
                     subject=file.name,
+                    severity="error",
                 )
     for name, line in _find_late_mutations(tree).items():
         yield Finding(

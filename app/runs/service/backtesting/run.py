@@ -116,18 +116,19 @@ class BacktestRun(Run):
 
     def _edit_warnings(self) -> list[Finding]:
         edits, service = self.edits, self.model.service
-        hint = "To test the change, run tondo apply."
+        hint, are_tested = "To test the change, run tondo apply.", self.request.project is not None
         if self._edited_service is None:
             return edits.warnings(
                 service,
                 "To test the change, pass the project's folder with --project."
                 if edits.plan
                 else hint,
+                are_tested=are_tested,
             )
         text = "The features are the project's, which differ from those applied."
         return [
             Finding("unapplied-features", text, subject=service),
-            *replace(edits, features=()).warnings(service, hint),
+            *replace(edits, features=()).warnings(service, hint, are_tested=are_tested),
         ]
 
     def _create_context(self, service: ServicePlan, folder: Path) -> RunContext:

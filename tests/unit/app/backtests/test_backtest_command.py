@@ -10,6 +10,7 @@ import pytest
 from tests.support.app.backtest_shop import DELAYED, FAMILY, BacktestShop, digests
 from tests.support.app.labeled_shop import day
 from tondo.app.errors import TondoError
+from tondo.features.findings import FindingError
 
 
 @pytest.fixture(scope="module")
@@ -71,7 +72,7 @@ def test_unapplied_features_are_tested_with_project_and_otherwise_reported(tmp_p
     assert digests(applied) == digests(unchanged) != digests(changed)
     assert "uses the applied definitions" in str(unchanged["warnings"])
     assert "features" not in str(applied["warnings"])
-    remarks = shop.client.train(FAMILY, project=shop.project)["remarks"]
-    assert "uses the applied definitions" in str(remarks)
+    with pytest.raises(FindingError, match="uses the applied definitions"):
+        shop.client.train(FAMILY, project=shop.project)
     shop.client.apply(shop.project)
     assert digests(shop.backtest(56, 63)) == digests(changed)

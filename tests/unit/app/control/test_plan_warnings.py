@@ -58,6 +58,9 @@ def test_every_caller_gets_every_warning(shop: Path, tondo: Tondo, reported) -> 
     columns = "columns={'x': ref('spending:count_3h') / days(1)}"
     imports = MODEL.partition("\n")[0] + "\nfrom tondo.features import col, days, ref"
     add(shop, "models/slow/model.py", f"{imports}\nMODEL = {SLOW.format(f'{spine}, {columns}')}")
+    proofs = "[duplicate-deployment, unit-mismatch]"
+    project = f"{{name: shop}}, spec: {{findings: {{acknowledge: {proofs}}}}}"
+    add(shop, "project.yaml", f"{{apiVersion: tondo/v1, kind: Project, metadata: {project}}}")
     platform = open_platform()
     with on_port(build_app(platform)) as port:
         key = platform.keys().create("me", role="operator")
@@ -137,6 +140,7 @@ def test_a_served_model_reports_old_data_every_time(applied: Path, tondo: Tondo)
         ("when: schedule, cron: '*/30 * * * *'", None),
     ],
 )
+@pytest.mark.usefixtures("reported")
 def test_likely_mistakes_in_rules_get_a_warning(
     shop: Path, fields: str, warning: str | None
 ) -> None:

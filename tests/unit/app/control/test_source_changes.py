@@ -162,11 +162,13 @@ def test_a_plan_refuses_a_source_that_no_longer_fits_its_table(
 
 
 def test_a_load_says_that_stored_rows_have_no_id(project: Project) -> None:
-    """It cannot recognize them, so they count twice."""
+    """They would count twice, so they are only added on request."""
     project.apply(Definition(without="id").code())
     project.load(Definition(without="id").rows())
     project.apply(Definition({"event_id": "id"}).code())
-    assert "2 of the 4 rows of lake.s have no value in 'id'" in project.load(ROWS).err
+    assert "lake.s already has 2 of these rows" in project.load(ROWS).err
+    added = project.load(ROWS, "--allow-duplicates")
+    assert "2 of the 4 rows of lake.s have no value in 'id'" in added.err
 
 
 def test_rows_without_a_time_or_key_are_counted(project: Project) -> None:

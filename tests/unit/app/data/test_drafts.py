@@ -17,6 +17,7 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.api.application import build_app
 from tondo.app.client.local import Store
 from tondo.app.installation.compose import open_platform
+from tondo.features.findings import FindingError
 from tondo.serving.errors import Forbidden
 
 NOON = datetime(2025, 3, 1, 12, tzinfo=UTC)
@@ -99,11 +100,13 @@ def test_a_draft_stands_in_for_the_applied_view_unless_it_has_a_role(store):
 
 def test_a_source_on_files_is_not_confused_with_the_applied_one_of_its_name(store, tmp_path):
     (tmp_path / "files").mkdir()
-    pq.write_table(pa.Table.from_pylist(payments(10.0)), tmp_path / "files" / "a.parquet")
+    rows = [*payments(10.0), {"card": "c", "amount": 0.0, "paid_at": NOON + timedelta(hours=1)}]
+    pq.write_table(pa.Table.from_pylist(rows), tmp_path / "files" / "a.parquet")
     files = f.Source("payments", at=f.Parquet(tmp_path / "files"), event_time="paid_at")
     row = joined(store, [view(source=files), "spending:mean_3h"])
     assert row == {"draft__total": 40.0, "spending__mean_3h": 2.0}
-    assert 500.0 in joined(store, view(source=files), label="payments:amount").values()
+    row = joined(store, view(source=files), label="payments:amount", within="31min")
+    assert row["label"] == 500.0
     with pytest.raises(Forbidden, match="permission to read"):
         joined(viewer_of("shop"), view(source=files))
 
@@ -163,12 +166,13 @@ def test_mistakes_get_a_hint(store):
 
 
 def test_a_draft_gets_warnings_under_its_public_names(store, tmp_path):
+    with pytest.raises(FindingError, match="draft: share also counts events where the condition"):
+        joined(store, view(share=f.count(AMOUNT > 1) / f.count()))
     draft = view(
         source=replace(PAYMENTS, event_id="card"),
-        share=f.count(AMOUNT > 1) / f.count().where(f.col("card") == "A"),
+        share=f.count() / f.count().where(f.col("card") == "A"),
     )
     remarks = "\n".join(store.write_join(SPINE, draft, tmp_path / "out.parquet")["remarks"])
-    assert "share also counts events where the condition is false" in remarks
     assert "differs from the applied source of lake.payments in event_id=" in remarks
     assert "draft:share compares card with 'A'" in remarks
     assert "#" not in remarks
@@ -192,14 +196,12 @@ def test_a_draft_without_a_schema_gives_the_same_values_in_a_join_and_in_a_test(
     assert draft.test(frame, NOON, key="a", request={"amount": 10.0}) == expected
 
 
-def test_a_draft_on_a_single_file_logs_unit_warnings(store, tmp_path, reported):
+def test_a_draft_on_a_single_file_is_refused_for_its_units(store, tmp_path):
     pq.write_table(pa.Table.from_pylist(payments()), tmp_path / "a.parquet")
     file = f.Source("file", at=f.Parquet(tmp_path / "a.parquet"), event_time="paid_at")
     request = f.RequestView("asked", {}, {"long": f.ref("spending:mean_3h") > f.days(1)})
-    row = joined(store, [view(source=file, late=f.last(AMOUNT) < f.days(1)), request])
-    assert row["draft__late"] is True
-    assert "late combines a duration with a number from an aggregation" in "\n".join(reported)
-    assert "long combines a duration with a number from" in "\n".join(reported)
+    with pytest.raises(FindingError, match=r"(?s)late combines a duration.*long combines a"):
+        joined(store, [view(source=file, late=f.last(AMOUNT) < f.days(1)), request])
 
 
 def test_materializing_reports_an_error_once_under_its_public_name(store, tmp_path):

@@ -6,17 +6,18 @@ import math
 import random
 from collections import Counter
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
-import pyarrow.parquet as pq
 import pytest
 
 import tondo
 from tondo.app.installation.compose import open_platform
 from tondo.features.definitions.library import resolve
 from tondo.features.errors import BadInput
+from tondo.features.findings import FindingError
 from tondo.features.offline.join import run_join, thread_runner
 from tondo.features.offline.joining import staged_join
 from tondo.features.offline.joining.dated_spine import DateRange, write_dated_spine
@@ -149,19 +150,21 @@ def test_conflicting_and_missing_labels_are_reported(
     store.ingest("s", [event("a")])
     rows = [{"k": "a", "at": END + timedelta(day), "known": known, "y": y} for day, y in labels]
     store.ingest("labels", rows)
-    result = store.write_join(SPINE, "v:total", tmp_path / "out.csv", label="labels:y", within="7d")
-    maturity, *remarks = result["remarks"]
-    assert maturity.startswith("The label is immature in")
-    assert [words in remark for remark in remarks] == ([True] if words else [])
+    join = partial(store.write_join, SPINE, "v:total", tmp_path / "out.csv", label="labels:y")
+    with pytest.raises(BadInput, match="no row has a complete label"):
+        join(within="7d")
+    store.ingest("labels", [{"k": "b", "at": END, "known": END + timedelta(8), "y": 0}])
+    assert [words in remark for remark in join(within="7d")["remarks"]] == ([True] if words else [])
 
 
-def test_a_plan_warns_only_about_a_bare_number(store: Any, tmp_path: Path) -> None:
+def test_a_plan_refuses_only_a_bare_number(store: Any, tmp_path: Path) -> None:
     """Both windows are stored as the same number."""
     windows = '{"a": f.count().over(f.minutes(36)), "b": f.count().over(2_160_000_000)}'
     code = f'{DEFINITIONS}w = f.FeatureView("w", entity=e, source=s, features={windows})'
     (tmp_path / "definitions.py").write_text(code)
-    (warning,) = store.apply(tmp_path / "definitions.py")["warnings"]
-    assert "the window of b is only 36min" in warning
+    with pytest.raises(FindingError, match="the window of b is only 36min") as caught:
+        store.apply(tmp_path / "definitions.py")
+    assert "window of a" not in str(caught.value)
 
 
 def test_messages_use_the_terms_of_the_input(store: Any, tmp_path: Path) -> None:
@@ -195,19 +198,6 @@ def test_a_constant_with_a_typing_error_is_reported(
     store.ingest("s", [event("a", text=stored)])
     remarks = store.write_join(SPINE, "v:other", tmp_path / "out.csv")["remarks"]
     assert [f"rows contain {stored!r}" in text for text in remarks] == [True] * is_reported
-
-
-@pytest.mark.parametrize("shared", [0, 3])
-def test_files_that_overlap_in_one_load_are_reported(
-    store: Any, tmp_path: Path, shared: int
-) -> None:
-    """Without an id, their shared rows count twice."""
-    (tmp_path / "files").mkdir()
-    for name, days in (("first", range(10)), ("second", range(10 - shared, 20))):
-        rows = pa.Table.from_pylist([event("a", day) for day in days])
-        pq.write_table(rows, tmp_path / "files" / f"{name}.parquet")
-    remarks = store.ingest("s", tmp_path / "files")["remarks"]
-    assert ["3 rows identical to another" in text for text in remarks] == [True] * bool(shared)
 
 
 def test_a_key_cannot_be_the_time_column(store: Any, tmp_path: Path) -> None:

@@ -166,7 +166,8 @@ def test_a_training_set_is_listed_shown_and_made_again(paid: Path, tondo: Tondo)
     assert [one["id"] for one in tondo("sets", "list", "-o", "json").data] == [id]
     shown = tondo("sets", "show", id[:6], "-o", "json").data
     assert (shown["rows"], list(shown["splits"])) == (40, ["old", "fit", "test"])
-    assert tondo("features", "ingest", "payments", paid / "payments.csv", "--again").code == 0
+    ingest = ("features", "ingest", "payments", paid / "payments.csv")
+    assert tondo(*ingest, "--again", "--allow-duplicates").code == 0
     out = paid / "again.parquet"
     rebuilt = tondo("sets", "rebuild", id, "--out", out, "-o", "json")
     assert (rebuilt.code, rebuilt.data["answer"]) == (0, "bit-equal")

@@ -42,6 +42,7 @@ def view(features):
         ('D | {"x": age / days(1) < int(days(7))}', "", "looks like microseconds"),
     ],
 )
+@pytest.mark.usefixtures("reported")
 def test_plan_warns(tmp_path, features, second_file, expected):
     """Each mistake stands next to the form that was meant."""
     (project := tmp_path / "shop").mkdir()

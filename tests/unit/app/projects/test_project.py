@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import sys
 from pathlib import Path
 from typing import Any
@@ -275,7 +276,7 @@ def test_many_unknown_names_are_counted(shop: Path, tondo: Any) -> None:
     text = (shop / "deployment.yaml").read_text()
     many = [text.replace("name: fraud", f"name: d{n}").replace("shop.fraud", "x") for n in range(9)]
     (shop / "deployment.yaml").write_text("---\n".join(many))
-    warnings = tondo("plan", shop, "-o", "json").data["warnings"]
+    warnings = json.loads(tondo("plan", shop, "-o", "json").out)["warnings"]
     assert warnings.pop(0).startswith("Deployment/d1 and 7 more will receive no requests")
     assert len(warnings) == 6
     assert warnings[-1] == "4 more resources have unresolved references"

@@ -9,13 +9,12 @@ import pytest
 import yaml
 
 from tests.support.findings.cases import Lab, row
-from tondo.app.installation import entry_point
 from tondo.app.terminal.finding_history import FindingHistory
 from tondo.app.terminal.findings import MAX_SHOWN, format_findings, printing_findings
-from tondo.features.findings import Finding, FindingError, TondoWarning
+from tondo.features.findings import Finding, TondoWarning
 from tondo.features.findings.severities import with_severities
 
-MISTAKE = "count(col('x') > 1)"
+MISTAKE = "count().where(col('s').contains('a|b'))"
 
 
 @pytest.fixture
@@ -43,7 +42,7 @@ def test_json_has_findings_beside_the_same_text(lab, tondo):
     data = tondo("plan", lab.write(MISTAKE), "-o", "json").data
     (finding,) = data["findings"]
     assert [finding[key] for key in ("code", "severity", "subject")] == [
-        "count-of-condition",
+        "literal-pattern",
         "warning",
         "v:y",
     ]
@@ -55,11 +54,11 @@ def test_python_gets_a_warning_at_its_own_line_and_can_filter_by_code(lab):
         result = lab.store.plan(lab.write(MISTAKE))
     ours = [each for each in caught if issubclass(each.category, TondoWarning)]
     assert [(each.filename, each.message.finding.code) for each in ours] == [
-        (__file__, "count-of-condition")
+        (__file__, "literal-pattern")
     ]
     assert yaml.safe_load(yaml.safe_dump(result["warnings"])) == result["warnings"]
     with warnings.catch_warnings(action="error"):
-        warnings.filterwarnings("ignore", "count-of-condition")
+        warnings.filterwarnings("ignore", "literal-pattern")
         lab.store.plan(lab.project)
 
 
@@ -71,16 +70,16 @@ def test_many_findings_of_one_code_hide_no_other(lab, tondo, can_save):
     text = tondo("plan", lab.write(view=features, spec="shared: [nothing]")).out
     assert "[unknown-name]" in text
     assert text.count("\n! ") == (MAX_SHOWN if can_save else 10)
-    assert ("Not shown: 4 count-of-condition. Run: tondo findings" in text) == can_save
+    assert ("Not shown: 4 literal-pattern. Run: tondo findings" in text) == can_save
     assert len(tondo("findings", "-o", "json").data) == 10 * can_save
 
 
 def test_a_warning_is_repeated_only_by_the_command_that_showed_it(lab, tondo):
     for _ in range(2):
-        assert "[count-of-condition]" in tondo("plan", lab.write(MISTAKE)).out
+        assert "[literal-pattern]" in tondo("plan", lab.write(MISTAKE)).out
     applied = tondo("apply", lab.project, "--yes")
-    assert (applied.out + applied.err).count("count-of-condition") == 1
-    assert "Not shown: 1 count-of-condition" in applied.out
+    assert (applied.out + applied.err).count("literal-pattern") == 1
+    assert "Not shown: 1 literal-pattern" in applied.out
 
 
 def test_messages_that_quote_rows_are_kept_only_where_an_erasure_removes_them(lab, tondo, tmp_path):
@@ -116,10 +115,10 @@ def test_a_note_is_shown_once(lab, tondo):
 @pytest.mark.parametrize(
     ("setting", "severity"),
     [
-        ("acknowledge: [count-of-condition]", "acknowledged"),
-        ("acknowledge: ['count-of-condition:v:*'], error: [all]", "acknowledged"),
-        ("acknowledge: ['count-of-condition:w:y']", "warning"),
-        ("error: [count-of-condition]", "error"),
+        ("acknowledge: [literal-pattern]", "acknowledged"),
+        ("acknowledge: ['literal-pattern:v:*'], error: [all]", "acknowledged"),
+        ("acknowledge: ['literal-pattern:w:y']", "warning"),
+        ("error: [literal-pattern]", "error"),
         ("error: [all]", "error"),
         ("error: [old-data]", "warning"),
     ],
@@ -127,25 +126,9 @@ def test_a_note_is_shown_once(lab, tondo):
 def test_a_project_sets_the_severity_and_an_error_prevents_the_apply(lab, tondo, setting, severity):
     planned = tondo("plan", lab.write(MISTAKE, spec=f"findings: {{{setting}}}"), "-o", "json")
     assert [each["severity"] for each in json.loads(planned.out)["findings"]] == [severity]
-    assert ("count-of-condition" in planned.err) == (severity != "acknowledged")
+    assert ("literal-pattern" in planned.err) == (severity != "acknowledged")
     assert planned.code == tondo("apply", lab.project, "--yes").code == (severity == "error")
     assert bool(lab.store.resources("FeatureView")) == (severity != "error")
-
-
-def test_the_applied_setting_holds_outside_the_project_but_not_for_its_jobs(
-    lab, tondo, monkeypatch
-):
-    lab.apply("count().over(days(1))", spec="findings: {error: [all]}").load(
-        row(extra="only a note")
-    )
-    with pytest.raises(FindingError, match="key-spelling") as caught:
-        lab.load(row(k="7.0"))
-    assert caught.value.result["rows"] == 1
-    with pytest.raises(FindingError, match="empty-features"):
-        lab.join()
-    assert tondo("features", "materialize", "v").code == 1
-    monkeypatch.setattr(entry_point, "is_background", True)
-    assert tondo("features", "materialize", "v").code == 0
 
 
 def test_an_unknown_code_is_refused_with_a_suggestion(lab, tondo):
