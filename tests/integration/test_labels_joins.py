@@ -104,9 +104,9 @@ def test_training_set_omits_immature_rows_and_leaves_a_gap(project):
     with pytest.raises(f.BadInput, match="no row has a complete label"):
         create(since=day(35), label="spend")
     result = create(since=day(1), label="sales:x", splits=splits)
-    assert result["rows"] == 39
-    assert "immature in 7 rows" in result["remarks"][0]
-    assert "In 6 rows" in result["remarks"][1]
+    assert pq.read_table(result["data"])["event_time"].to_pylist() == times
+    with pytest.raises(f.BadInput, match="no row has a complete label"):
+        create(since=day(35), label="sales:x")
 
 
 def test_command_reads_the_labels_keys_with_their_types(project, tmp_path):

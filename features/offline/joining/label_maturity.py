@@ -14,6 +14,7 @@ from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.join import spine_column
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
+from tondo.features.findings.finding import Severity
 from tondo.features.labels.timeline import Timeline, format_time
 from tondo.features.offline.checks.load_review import format_row_count
 from tondo.features.offline.events import open_event_table
@@ -78,14 +79,16 @@ def write_mature_rows(
         f"{format_time(until - label.horizon)}"
     )
     hint = "If no event is missing after that, use a Label with complete_until=."
-    if immature_rows == pq.read_metadata(labeled).num_rows:
+    has_label = immature_rows < pq.read_metadata(labeled).num_rows
+    if splits is not None and not has_label:
         raise BadInput(
             f"no row has a complete label: {cause} have only those that came early",
             f"Use earlier rows or a shorter --within. {hint}",
         )
     effect = "are omitted" if drop or splits is not None else "have no label yet"
     message = f"{cause} {effect} ({format_row_count(immature_rows)})"
-    return [*notes, Finding("immature-labels", message, hint, label.name, "note")]
+    severity: Severity = "note" if has_label else "warning"
+    return [*notes, Finding("immature-labels", message, hint, label.name, severity)]
 
 
 def gap_note(row_count: int) -> Finding:

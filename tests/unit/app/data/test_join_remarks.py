@@ -151,8 +151,7 @@ def test_conflicting_and_missing_labels_are_reported(
     rows = [{"k": "a", "at": END + timedelta(day), "known": known, "y": y} for day, y in labels]
     store.ingest("labels", rows)
     join = partial(store.write_join, SPINE, "v:total", tmp_path / "out.csv", label="labels:y")
-    with pytest.raises(BadInput, match="no row has a complete label"):
-        join(within="7d")
+    assert "have no label yet" in join(within="7d")["remarks"][0]
     store.ingest("labels", [{"k": "b", "at": END, "known": END + timedelta(8), "y": 0}])
     assert [words in remark for remark in join(within="7d")["remarks"]] == ([True] if words else [])
 
