@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
 import ray
@@ -22,16 +22,18 @@ from tondo.features.system.ray_internals import (
     wait_for_proxies,
 )
 from tondo.genai_gateway.clock import SystemClock
-from tondo.genai_gateway.http import GatewayApp
 from tondo.genai_gateway.money.ledger import Balance, Batch, BlockRequest, Grant, Ledger
 from tondo.genai_gateway.money.sqlite import SqliteLedger
 from tondo.genai_gateway.records.metrics import MetricsSink
 from tondo.genai_gateway.upstreams.routing import Timeouts
 
+if TYPE_CHECKING:  # balances are also read without the extra `llm`
+    from tondo.genai_gateway.http import GatewayApp
+
 APP_NAME = "tondo-llm"
 DEPLOYMENT_NAME = "Gateway"
 LEDGER_ACTOR_NAME = "tondo:ledger"
-GatewayFactory = Callable[[str], GatewayApp]
+GatewayFactory = Callable[[str], "GatewayApp"]
 _GC_THRESHOLD = 50_000
 """The number of new objects after which the garbage collector runs."""
 _DRAIN_DELAY_S = 3.0

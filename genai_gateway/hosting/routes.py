@@ -7,16 +7,18 @@ import time
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import orjson
 
-from tondo.genai_gateway.config import GatewayConfig
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.guardrails.policy import DEFAULT_POLICY, NO_POLICY
 from tondo.genai_gateway.prompts.files import write_atomically
 from tondo.genai_gateway.prompts.template import PromptTemplate, read_template
 from tondo.genai_gateway.upstreams.routing import Route, Target
+
+if TYPE_CHECKING:  # the control loop also runs without the extra `llm`
+    from tondo.genai_gateway.config import GatewayConfig
 
 UNDEFINED_POLICY_HINT = "Add it to gateway.yaml, and run: tondo llm start"
 _FORMAT = 1

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import get_args
 
@@ -85,11 +85,13 @@ def _read_budgets(platform: Platform) -> Callable[[str, Json], float]:
 
     A budget does not appear in the ledger until the first billable request.
     """
-    from tondo.app.llm.service.assembly import load_config
-
     home = LlmHome.of(platform)
     keys = {entry["name"]: entry.get("usd_per_month") for entry in LlmKeyFile(home.keys).entries()}
-    projects = load_config(home.config).projects if home.config.exists() else {}
+    projects: Mapping[str, ProjectLimits] = {}
+    if home.config.exists():
+        from tondo.app.llm.service.assembly import load_config
+
+        projects = load_config(home.config).projects
 
     def monthly_budget(kind: str, total: Json) -> float:
         if kind == "key":
