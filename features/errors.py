@@ -14,6 +14,8 @@ def shorten(message: str) -> str:
     Long values are cut first, and keep their quotes: the words around them explain the error, and
     stored messages are redacted by their quotes.
     """
+    if not message.isascii():  # half a surrogate pair could be neither sent nor stored
+        message = message.encode(errors="backslashreplace").decode()
     if len(message) <= _MAX_LINE:
         return message
     message = _QUOTED_OR_WORD.sub(_shorten_value, message, count=_MAX_MESSAGE)

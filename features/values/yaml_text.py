@@ -91,6 +91,14 @@ class _BoundedLoader(yaml.SafeLoader):
         self._values = self._characters = self._depth = self._deepest = 0
         self._extents: dict[str, _Extent] = {}
 
+    def fetch_more_tokens(self) -> Any:
+        """Scans on. PyYAML's scanner does not check its numbers, as in ``"\\UFFFFFFFF"``."""
+        try:
+            return cast("Any", super()).fetch_more_tokens()
+        except (OverflowError, ValueError):
+            mark = cast("Any", self).get_mark()
+            raise yaml.MarkedYAMLError(problem="a number is too large", problem_mark=mark) from None
+
     def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
         """Composes a node, and records for an anchor how much each alias of it will add."""
         event = cast("Any", self).peek_event()
@@ -115,6 +123,15 @@ class _BoundedLoader(yaml.SafeLoader):
                 self._values - values, self._characters - characters, self._deepest - self._depth
             )
         self._deepest = max(self._deepest, deepest)
+        return node
+
+    def compose_scalar_node(self, anchor: Any) -> yaml.ScalarNode:
+        """Composes a scalar node. JSON escapes an emoji as two halves, which PyYAML keeps apart."""
+        node = super().compose_scalar_node(anchor)
+        try:
+            node.value = node.value.encode("utf-16", "surrogatepass").decode("utf-16")
+        except UnicodeDecodeError:
+            raise _yaml_error("an escape stands for half a character", node) from None
         return node
 
     def _count(self, extent: _Extent, mark: Any) -> None:

@@ -143,8 +143,7 @@ def _parse_range(name: str, text: str) -> Range:
 def _parse_number(text: str) -> float | None:
     for kind in (int, float):
         try:
-            number = kind(text)
-        except ValueError:
+            return number if math.isfinite(number := kind(text)) else None
+        except (OverflowError, ValueError):
             continue
-        return number if math.isfinite(number) else None
     return None

@@ -18,7 +18,7 @@ from tondo.app.replay.results.comparison import (
 from tondo.app.reports.numbers import format_pair, format_share
 from tondo.app.terminal.text import format_count
 
-_LIMIT_PATTERN = re.compile(r"(?P<count>[0-9]{1,18})|(?P<percent>[0-9]*\.?[0-9]+) ?%")
+_LIMIT_PATTERN = re.compile(r"(?P<count>[0-9]{1,18})|(?P<percent>[0-9]{0,18}\.?[0-9]{1,18}) ?%")
 
 
 @dataclass(frozen=True, slots=True)
