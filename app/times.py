@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from datetime import UTC, datetime, timedelta
+from datetime import datetime
 from zoneinfo import ZoneInfo
 
 from tondo.app.errors import BadInput
@@ -15,9 +15,8 @@ from tondo.features.durations import (
     is_duration,
     parse_length,
 )
+from tondo.features.values.timestamps import from_epoch_micros, to_epoch_micros
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_MICROSECOND = timedelta(microseconds=1)
 _DATE_PATTERN = re.compile(r"([0-9]{4}-[0-9]{2}-[0-9]{2})Z?")
 _UTC_DATE_PATTERN = re.compile(r"^([0-9]{4}-[0-9]{2}-[0-9]{2})Z$")
 _INTEGER_PATTERN = re.compile(r"-?[0-9]{1,20}")
@@ -37,7 +36,7 @@ def format_time(timestamp: int) -> str:
 
 
 def _to_rfc3339(timestamp: int) -> str:
-    return (_EPOCH + timedelta(microseconds=timestamp)).isoformat().replace("+00:00", "Z")
+    return from_epoch_micros(timestamp).isoformat().replace("+00:00", "Z")
 
 
 def parse_time(text: str, zone: str | None = None) -> int:
@@ -61,7 +60,7 @@ def parse_time(text: str, zone: str | None = None) -> int:
             f"timestamp {text!r} has no time zone",
             f"For UTC, use {timestamp.isoformat()}Z.",
         )
-    return (timestamp - _EPOCH) // _MICROSECOND
+    return to_epoch_micros(timestamp)
 
 
 def check_microseconds(timestamp: int) -> int:

@@ -8,7 +8,6 @@ minute or hour follow elapsed time: ``0 * * * *`` fires every hour, including th
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import UTC, datetime, timedelta
 from itertools import takewhile
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
@@ -16,11 +15,10 @@ from cronsim import CronSim, CronSimError
 
 from tondo.app.errors import BadInput
 from tondo.features.durations import DAY, MINUTE
+from tondo.features.values.timestamps import from_epoch_micros, to_epoch_micros
 
 MISSED_RUN_THRESHOLD = 10 * MINUTE
 """The delay after which a scheduled run counts as missed."""
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_MICROSECOND = timedelta(microseconds=1)
 _FIELD_COUNT = 5
 
 
@@ -29,8 +27,8 @@ def check_cron(cron: str) -> None:
     try:
         if len(cron.split()) != _FIELD_COUNT:
             raise CronSimError(f"expected {_FIELD_COUNT} fields, got {len(cron.split())}")
-        next(CronSim(cron, _EPOCH))
-    except CronSimError as error:
+        next(CronSim(cron, from_epoch_micros(0)))
+    except (CronSimError, ValueError) as error:
         raise BadInput(f"{cron!r} is not a valid cron expression: {error}", _FORMAT_HINT) from None
     except StopIteration:
         raise BadInput(f"{cron!r} specifies a date that does not exist", _FORMAT_HINT) from None
@@ -43,7 +41,7 @@ def check_time_zone(zone: str) -> None:
     """Raises BadInput for an unknown time zone."""
     try:
         ZoneInfo(zone)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
+    except (ZoneInfoNotFoundError, ValueError, OSError, RecursionError):
         raise BadInput(
             f"unknown time zone {zone!r}", "Use a name such as America/New_York."
         ) from None
@@ -51,9 +49,9 @@ def check_time_zone(zone: str) -> None:
 
 def occurrences_after(cron: str, zone: str, after: int) -> Iterator[int]:
     """Yields the scheduled times after ``after``, in order (UTC µs)."""
-    start = (_EPOCH + timedelta(microseconds=after)).astimezone(ZoneInfo(zone))
+    start = from_epoch_micros(after).astimezone(ZoneInfo(zone))
     for occurrence in CronSim(cron, start):
-        timestamp = (occurrence - _EPOCH) // _MICROSECOND
+        timestamp = to_epoch_micros(occurrence)
         # During a repeated hour, CronSim starts with times from its first occurrence.
         if timestamp > after:
             yield timestamp

@@ -10,7 +10,6 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -52,6 +51,7 @@ from tondo.features.system.clock import Clock, SystemClock
 from tondo.features.system.keyring import Keyring
 from tondo.features.system.ray_internals import refresh_auth_mode
 from tondo.features.user_code.locations import register_store
+from tondo.features.values.timestamps import from_epoch_micros
 from tondo.serving.models.desired import load_state, save_state
 from tondo.training.gallery.database_file import SqliteFile
 
@@ -381,7 +381,7 @@ class Platform:
             return
         storage = self._object_storage(self.home.root / _EXCHANGE_DIR)
         if older_than:
-            storage.clear(datetime.fromtimestamp((self.clock.now() - older_than) / SECOND, UTC))
+            storage.clear(from_epoch_micros(self.clock.now() - older_than))
             return
         paths = (file.path.removeprefix(f"{storage.root}/").split("/") for file in storage.found())
         for parts in {tuple(path[: 2 if path[0] == "runs" else 1]) for path in paths}:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import KW_ONLY, dataclass
-from datetime import UTC, date, datetime, timedelta
+from datetime import date, timedelta
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.definitions.grid import Grid
@@ -11,6 +11,7 @@ from tondo.features.durations import DAY, MINUTE, SECOND, Duration, duration, pa
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.language.expressions import Expr, col
 from tondo.features.values.checks import set_fields
+from tondo.features.values.timestamps import from_epoch_micros
 
 if TYPE_CHECKING:
     from tondo.features.definitions.periods import Times
@@ -20,7 +21,6 @@ FORECAST_TIME = "forecast_time"
 HORIZON_FIELD = "horizon"
 """The optional request field and batch column that chooses a horizon, such as ``"3d"``."""
 MAX_HORIZONS = 400
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def forecast_time() -> Expr:
@@ -177,7 +177,7 @@ class Horizon:
         if not self._has_months and (self.zone is None or length % DAY):
             return (time.cast(int) - start) // length
         local = time.in_zone(self.zone) if self.zone else time
-        first = _EPOCH + timedelta(microseconds=local_time(start, self.zone or "UTC"))
+        first = from_epoch_micros(local_time(start, self.zone or "UTC"))
         if first.hour or first.minute or first.second or (self._has_months and first.day > 1):
             raise DefinitionError(
                 "Horizon: period() needs calendar periods that start with a day or a month",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from datetime import UTC, date, datetime, timedelta
+from datetime import UTC, date, datetime
 from typing import Any
 
 import numpy as np
@@ -16,6 +16,7 @@ from tondo.features.errors import DefinitionError
 from tondo.features.language.offsets import Offset, shift, shift_local_times
 from tondo.features.language.zones import check_zone, utc_time
 from tondo.features.values.checks import check_type, validate_duration
+from tondo.features.values.timestamps import to_epoch_micros
 
 Times = npt.NDArray[np.int64]
 _MONTHS_BY_UNIT = {"mo": 1, "q": 3, "y": 12}
@@ -107,8 +108,7 @@ def validate_time(context: str, name: str, value: Any, zone: str | None) -> int 
         time = datetime.fromisoformat(value.isoformat() if isinstance(value, date) else value)
     except (TypeError, ValueError):
         raise DefinitionError(f"{context}: {name}={value!r} is not a time", hint) from None
-    since_epoch = time.replace(tzinfo=time.tzinfo or UTC) - datetime(1970, 1, 1, tzinfo=UTC)
-    micros = since_epoch // timedelta(microseconds=1)
+    micros = to_epoch_micros(time.replace(tzinfo=time.tzinfo or UTC))
     if time.tzinfo is not None:
         return micros
     if zone is None:

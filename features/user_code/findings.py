@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from tondo.features.findings import Finding
@@ -14,6 +13,7 @@ from tondo.features.user_code.messages import RowResult
 from tondo.features.user_code.process import Observations
 from tondo.features.user_code.specs import FunctionSpec
 from tondo.features.values.dtypes import DType
+from tondo.features.values.timestamps import from_epoch_micros
 
 _MAX_VALUE_LENGTH = 120
 _STATE_HINT = (
@@ -164,7 +164,7 @@ def _format_result(spec: FunctionSpec, result: RowResult) -> str:
 def _format_value(value: Any, dtype: DType) -> str:
     if "time" in dtype and isinstance(value, int):
         with suppress(OverflowError):
-            value = (datetime.fromtimestamp(0, UTC) + timedelta(microseconds=value)).isoformat()
+            value = from_epoch_micros(value).isoformat()
     if isinstance(value, str):  # keeps the quotes, by which the audit log redacts it
         return repr(value[:_MAX_VALUE_LENGTH] + "…" * (len(value) > _MAX_VALUE_LENGTH))
     if isinstance(value, list):

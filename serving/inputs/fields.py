@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
-from difflib import get_close_matches
+from datetime import UTC, datetime
 
 from tondo.features.errors import BadInput
 from tondo.features.values.integers import convert_whole_number
+from tondo.features.values.naming import close_matches
+from tondo.features.values.timestamps import from_epoch_micros, to_epoch_micros
 
 INT64_LIMIT = 1 << 63
-EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_MICROS_PER_SECOND = 1_000_000
 
 ValueConverter = Callable[[object], object]
 
@@ -100,15 +99,12 @@ def parse_time(text: object, label: str = "time") -> int:
         timestamp.astimezone(UTC)
     except OverflowError:
         raise BadInput(f"{label} {text!r} must be within the years 1 to 9999 in UTC") from None
-    since_epoch = timestamp - EPOCH
-    return (
-        since_epoch.days * 86_400 + since_epoch.seconds
-    ) * _MICROS_PER_SECOND + since_epoch.microseconds
+    return to_epoch_micros(timestamp)
 
 
 def format_rfc3339(timestamp: int) -> str:
     """Formats UTC µs as RFC 3339."""
-    return (EPOCH + timedelta(microseconds=timestamp)).isoformat()
+    return from_epoch_micros(timestamp).isoformat()
 
 
 _MAX_CANDIDATES = 200
@@ -119,7 +115,7 @@ def suggest_names(name: str, valid_names: Sequence[str]) -> str:
     """Returns a hint that suggests similar names, or lists valid names if none are close."""
     if len(valid_names) > _MAX_CANDIDATES:
         return f"Check the spelling. There are too many valid names to list ({len(valid_names):,})."
-    matches = get_close_matches(name, valid_names, n=3, cutoff=0.5)
+    matches = close_matches(name, valid_names, cutoff=0.5)
     if matches:
         return "Did you mean " + " or ".join(matches) + "?"
     if not valid_names:
@@ -213,7 +209,7 @@ def _wrong_type_error(spec: Field, value: object, label: str) -> BadInput:
 
 def _missing_field_error(spec: Field, row: Mapping[str, object], label: str) -> BadInput:
     names = list(row) if len(row) <= _MAX_CANDIDATES else []
-    matches = get_close_matches(spec.name, names, n=1, cutoff=0.6)
+    matches = close_matches(spec.name, names, 1)
     suggestion = f" The request has {matches[0]!r} instead." if matches else ""
     suggestion = f" {spec.alternative}" if spec.alternative else suggestion
     return BadInput(f"{label} {spec.name!r} is missing", _type_hint(spec) + suggestion)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 
 import numpy as np
@@ -14,6 +13,7 @@ from tondo.features.definitions.periods import Period, format_period
 from tondo.features.durations import Duration
 from tondo.features.errors import BadInput
 from tondo.features.labels.schedule import Schedule
+from tondo.features.values.timestamps import from_epoch_micros
 from tondo.training.backtest.results import BacktestRows
 from tondo.training.package.arrays import Ints
 
@@ -68,7 +68,7 @@ class Calendar:
 
 def format_timestamp(micros: int) -> str:
     """Formats a time as RFC 3339."""
-    timestamp = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=int(micros))
+    timestamp = from_epoch_micros(int(micros))
     return timestamp.isoformat().replace("+00:00", "Z")
 
 

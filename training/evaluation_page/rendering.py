@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import UTC, datetime
 from functools import cache
 from pathlib import Path
 from typing import Final
 
 import jinja2
 
+from tondo.features.values.timestamps import from_epoch_micros
 from tondo.training.evaluation_page.drawing import describe_metric, learning_charts, output_charts
 from tondo.training.evaluation_page.numbers import check_format, sort_by_importance
 from tondo.training.evaluation_page.results import FeatureImportance, PageNumbers
@@ -117,7 +117,7 @@ def _feature_context(features: Sequence[FeatureImportance]) -> dict[str, object]
 
 def _lineage_fields(page_data: PageNumbers, version: ModelVersion) -> dict[str, str]:
     lineage = version.lineage
-    created_at = datetime.fromtimestamp(version.created_at / 1e6, UTC)
+    created_at = from_epoch_micros(version.created_at)
     periods = {
         f"{name} rows": f"{page_data['rows'].get(name, 0):,}"
         + (f", {start} to {end}" if start else "")

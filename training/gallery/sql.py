@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import difflib
 import hashlib
 import re
 import sqlite3
@@ -19,6 +18,7 @@ import orjson
 
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.system.clock import Clock
+from tondo.features.values.naming import close_matches
 from tondo.training.gallery import index
 from tondo.training.gallery.audit import AuditEntry, next_entry, recorded_state, verify_chain
 from tondo.training.gallery.database import NO_LIMIT, Database, SqlConnection, copy_store
@@ -420,7 +420,7 @@ class SqlGallery(Gallery, Audit):
                 f"{family} has no {subject}", f"See its {count} version(s) with tondo models list."
             )
         families = self.families()
-        suggestions = difflib.get_close_matches(family, families, 3) or families[:3]
+        suggestions = close_matches(family, families) or families[:3]
         hint = (
             f"Did you mean {', '.join(suggestions)}?"
             if suggestions

@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.findings import Finding
+from tondo.features.values.timestamps import from_epoch_micros
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset
 from tondo.training.gallery import ModelVersion
 
 IMPORTED_KEY, CUTOFF_KEY = "imported", "learned_until"
 """The lineage parameters for an imported version's file name and training cutoff."""
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def training_cutoff(parameters: Mapping[str, Any], default: datetime) -> datetime | None:
@@ -28,7 +28,7 @@ def training_cutoff(parameters: Mapping[str, Any], default: datetime) -> datetim
 
 def version_training_cutoff(version: ModelVersion) -> datetime | None:
     """Returns an imported version's training cutoff, which defaults to its import time."""
-    imported_at = _EPOCH + timedelta(microseconds=version.created_at)
+    imported_at = from_epoch_micros(version.created_at)
     return training_cutoff(version.lineage.parameters, imported_at)
 
 

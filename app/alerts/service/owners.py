@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime, timedelta
+from datetime import datetime
 from itertools import dropwhile
 
 from tondo.app.alerts.results import ListedAlert
 from tondo.app.catalog.history import CHANGE_ACTIONS, DELETE
 from tondo.app.catalog.store import Catalog
-
-_EPOCH = datetime.fromtimestamp(0, UTC)
+from tondo.features.values.timestamps import to_epoch_micros
 
 
 def former_projects(catalog: Catalog, alert: ListedAlert) -> list[str]:
@@ -33,4 +32,4 @@ def former_projects(catalog: Catalog, alert: ListedAlert) -> list[str]:
 
 
 def _parse_timestamp_us(timestamp: str) -> int:
-    return (datetime.fromisoformat(timestamp) - _EPOCH) // timedelta(microseconds=1)
+    return to_epoch_micros(datetime.fromisoformat(timestamp))

@@ -7,7 +7,6 @@ import secrets
 import shlex
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
-from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
@@ -58,6 +57,7 @@ from tondo.features.definitions.subject import Subject
 from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import did_you_mean
+from tondo.features.values.timestamps import from_epoch_micros
 
 _OUT_OF_SCOPE_NOTES = (
     "external copies, such as backups, exports and ingested files: not tracked by Tondo",
@@ -484,7 +484,7 @@ def _load_proofs(scope: ErasureScope) -> tuple[ErasureRecord | None, ErasureReco
 def new_proof(clock: Clock, subject: Subject, hashed_key: str) -> UnfinishedErasure:
     """Creates an unfinished proof with a new ID."""
     now = clock.now()
-    started_at = datetime.fromtimestamp(now / 1e6, UTC)
+    started_at = from_epoch_micros(now)
     return {
         "erasure": f"{started_at:%Y%m%d-%H%M%S}-{secrets.token_hex(3)}",
         "entity": subject.entity.name,
