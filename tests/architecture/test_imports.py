@@ -81,7 +81,7 @@ ONLY_HERE_MAY = {
     "training/trainers/lightgbm": {"lightgbm"},
     "training/trainers/sklearn": {"sklearn"},
     "training/trainers/estimators/": {
-        *("cloudpickle", "joblib", "onnx", "onnxmltools", "skl2onnx", "sklearn", "skops", "yaml"),
+        *("cloudpickle", "joblib", "onnx", "onnxmltools", "skl2onnx", "sklearn", "skops"),
     },
     "training/trainers/estimators/value_formats": {"pandas"},
     "training/package/own_code/": {"joblib", "mlflow", "pandas", "psutil"},
