@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from itertools import accumulate
 from typing import Any
 
 import orjson
@@ -20,8 +19,8 @@ _MISSING: Any = object()
 
 def parse_object(body: bytes) -> Json:
     """Parses a JSON body. Raises BadRequest if it is invalid, or TooLarge."""
-    if body.count(b"{") + body.count(b"[") > MAX_DEPTH or len(body) > MAX_VALUES:
-        _check_limits(_structure(body))
+    if len(body) > 2 * MAX_CONTAINERS:
+        _check_size(_structure(body))
     try:
         data = orjson.loads(body)
     except orjson.JSONDecodeError as error:
@@ -30,10 +29,28 @@ def parse_object(body: bytes) -> Json:
         ) from None
     if not isinstance(data, dict):
         raise BadRequest("the body must be a JSON object", "Send a JSON object as the body.")
+    if body.count(b"{") + body.count(b"[") > MAX_DEPTH and _exceeds_depth(data, MAX_DEPTH):
+        raise BadRequest(
+            f"the body is nested more than {MAX_DEPTH} levels deep", "Flatten the data."
+        )
     return data
 
 
-def _check_limits(structure: bytes) -> None:
+def _exceeds_depth(data: object, limit: int) -> bool:
+    nodes: list[Any] = [data]
+    for _ in range(limit):
+        nodes = [
+            child
+            for node in nodes
+            for child in (node.values() if isinstance(node, dict) else node)
+            if isinstance(child, (dict, list))
+        ]
+        if not nodes:
+            return False
+    return True
+
+
+def _check_size(structure: bytes) -> None:
     """Runs before the parser, for which ``{},`` would take thirty times its size in memory."""
     brackets = structure.replace(b",", b"")
     if len(brackets) > 2 * MAX_CONTAINERS or len(structure) - len(brackets) >= MAX_VALUES:
@@ -41,10 +58,6 @@ def _check_limits(structure: bytes) -> None:
             f"the body has more than {MAX_CONTAINERS:,} objects and arrays, "
             f"or more than {MAX_VALUES:,} values",
             "Split it into several requests.",
-        )
-    if max(accumulate(1 if byte in b"{[" else -1 for byte in brackets), default=0) > MAX_DEPTH:
-        raise BadRequest(
-            f"the body is nested more than {MAX_DEPTH} levels deep", "Flatten the data."
         )
 
 

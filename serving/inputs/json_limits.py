@@ -39,7 +39,8 @@ def check_json_depth(body: bytes) -> None:
 
 
 def _is_within(text: bytes, max_values: int) -> bool:
-    return text.count(b"{") + text.count(b"[") <= MAX_CONTAINERS and text.count(b",") < max_values
+    has_few_values = len(text) < max_values or text.count(b",") < max_values
+    return has_few_values and text.count(b"{") + text.count(b"[") <= MAX_CONTAINERS
 
 
 def _structure(body: bytes) -> bytes:

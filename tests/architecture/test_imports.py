@@ -141,6 +141,7 @@ ONLY_HERE_MAY = {
     "genai_gateway/operating_system": {"psutil"},
     "genai_gateway/on_ray": {"ray"},
     "genai_gateway/testing": {"uvloop"},
+    "genai_gateway/money/prices": {"genai_prices"},
     "genai_gateway/money/price_data": {"genai_prices"},
     "genai_gateway/records/spans": {"opentelemetry"},
     "app/": {"httpx", "ray"},
