@@ -10,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from tondo.app.client.arguments import to_json_row
 from tondo.app.client.python_wording import rewrite_errors_for_python
@@ -149,10 +150,19 @@ def _read_fields(
         )
         with rewrite_errors_for_python(is_in_memory=True), without_source_hints():
             values = cast_input(context, column.stored, field.dtype, grids.get(field.name))
-        for row, value in zip(json_rows, values.to_pylist(maps_as_pydicts="lossy"), strict=True):
+        for row, value in zip(json_rows, _to_json_values(values, field), strict=True):
             row[field.name] = value
     report_findings(remarks.messages())
-    return [to_json_row(_TABLE, row) for row in json_rows]
+    return json_rows
+
+
+def _to_json_values(values: pa.Array, field: Field) -> list[Any]:
+    if field.dtype == "time":
+        values = pc.strftime(values, "%Y-%m-%dT%H:%M:%SZ")
+    items: list[Any] = values.to_pylist(maps_as_pydicts="lossy" if "map<" in field.dtype else None)
+    if field.dtype.endswith("time>"):
+        return [to_json_row(_TABLE, {field.name: item})[field.name] for item in items]
+    return items
 
 
 def merge_responses(responses: Sequence[Mapping[str, Any]]) -> PredictionResponse:
