@@ -26,6 +26,7 @@ from pyiceberg.io.pyarrow import ArrowScan, _dataframe_to_data_files
 from pyiceberg.manifest import DataFile
 from pyiceberg.table import FileScanTask, Table
 from sqlalchemy import delete, insert, select
+from sqlalchemy.exc import IntegrityError
 
 from tondo.features.offline.iceberg.damage import check_readable
 from tondo.features.offline.iceberg.documents import read_document, write_document
@@ -178,7 +179,8 @@ class IcebergLake:
             if not self._metadata_store.exists(table.name):
                 self.place.check_writable()
                 namespace = table.name.rpartition(".")[0]
-                self._catalog.create_namespace_if_not_exists(namespace)
+                with suppress(IntegrityError):  # another process was creating it
+                    self._catalog.create_namespace_if_not_exists(namespace)
                 schema = iceberg_schema(table)
                 with suppress(TableAlreadyExistsError):  # another process was creating it
                     self._catalog.create_table(

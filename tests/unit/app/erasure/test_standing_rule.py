@@ -302,7 +302,8 @@ def test_an_undeclared_column_of_another_project_is_not_the_entitys(erased):
 
 def test_an_old_export_leaves_no_trace_not_even_as_a_dead_letter(erased):
     rows = [*old_rows(), {"cid": ANN, "ts": None}, {"cid": BOB, "ts": None}]
-    ran = erased.command("features", "ingest", "orders", erased.export("all", rows))
+    file = erased.export("all", rows)
+    ran = erased.command("features", "ingest", "orders", file, "--allow-duplicates")
     assert "left out 3 rows of erased entities" in ran.out
     assert erased.platform.lake().describe("lake.orders_dead_letters").rows == 1
     assert held(erased.folder / "home", ANN) == []
