@@ -9,6 +9,7 @@ import pandas as pd
 import pytest
 
 from tests.support.app.starter.structure import ROWS, Drafter, draft, loans, random
+from tondo.app.errors import BadInput
 from tondo.features.durations import DAY
 
 __all__ = ["draft", "random"]
@@ -67,12 +68,13 @@ def test_placeholder_times_are_named(draft: Drafter, random: Random, day: str, c
     assert "9999" not in (project.folder / "models/y/model.py").read_text()
 
 
-def test_rounded_ids_are_named(draft: Drafter, random: Random) -> None:
-    """With the warning that a load gives."""
+def test_rounded_ids_are_refused(draft: Drafter, random: Random) -> None:
+    """As a load would refuse them."""
     ids = [f"{4e12 + n % 90 * 1e7:.5E}" for n in range(ROWS)]
-    project = draft({"loans": loans(random, member_id=ids)})
-    assert "key-spelling" in project.questions
-    project.load()
+    tables = {"loans": loans(random, member_id=ids)}
+    with pytest.raises(BadInput, match="member_id is in scientific notation"):
+        draft(tables)
+    draft(tables, drop="member_id").load()
 
 
 def test_a_placeholder_date_does_not_decide_the_half_life(draft: Drafter, random: Random) -> None:

@@ -14,6 +14,7 @@ from tondo.app.starter.service.draft.profile.periods import drop_placeholder_tim
 from tondo.app.starter.service.draft.tables import FLOAT32_MAX
 from tondo.features.durations import DAY
 from tondo.features.findings import Finding
+from tondo.features.offline.checks.key_spellings import key_spelling_remarks
 from tondo.features.system.clock import SystemClock
 from tondo.features.values.timestamps import FUTURE_TOLERANCE
 
@@ -174,6 +175,15 @@ def _incomplete_rows(draft: Draft) -> Iterator[Finding]:
             )
 
 
+def _rounded_keys(draft: Draft) -> Iterator[Finding]:
+    """Yields the proofs with which a load would refuse the keys of views."""
+    for view in draft.features.views:
+        columns = view.table.select(view.join.other_columns)
+        keys = pa.table({c.name: c.values for c in columns if c.dtype == "str"})
+        findings = key_spelling_remarks([keys], view.table.name, can_refuse=True)
+        yield from (finding for finding in findings if finding.severity == "error")
+
+
 def _time_zones(draft: Draft) -> Iterator[Finding]:
     hint = "For local time, add your time zone, as in --times Europe/Berlin."
     tables = [table for table, _ in draft.sources().values()]
@@ -194,5 +204,6 @@ TABLE_CHECKS = (
     _odd_times,
     _short_histories,
     _incomplete_rows,
+    _rounded_keys,
     _time_zones,
 )

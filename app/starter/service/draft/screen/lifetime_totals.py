@@ -193,8 +193,10 @@ class _Events:
         """Yields the count and the latest time. ``is_later`` must not depend on the count."""
         # Rows that come in one burst differ between periods, so random halves are a reference too.
         # An entity is often only listed because it has a first row, so that one is not chance.
-        halves = np.random.default_rng(0).choice([-1.0, 1.0], len(is_later)) * (self.positions > 0)
-        differences = [self._reduce("sum", signs) for signs in (1.0 - 2 * is_later, halves)]
+        signs = np.random.default_rng(0).choice([-1.0, 1.0], len(is_later))
+        halves = np.where(self.positions > 0, signs, 0.0)
+        periods = np.where(is_later, -1.0, 1.0)
+        differences = [self._reduce("sum", each) for each in (periods, halves)]
         name, nothing = f"the count of {self._name}", np.zeros(self._count)
         yield _Total(name, None, self.sizes, differences, nothing, _MIN_GAIN)
         name = f"the latest timestamp across {self._name}"

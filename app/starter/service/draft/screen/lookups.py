@@ -179,7 +179,7 @@ def _screen_label_factors(join: SampledJoin) -> None:
     for a, b in itertools.combinations(factors if evidence.outcome.answer == "value" else (), 2):
         sums = np.bincount(
             codes + 1, np.nan_to_num(a.floats * b.floats), count_groups(main_codes) + 1
-        )
+        ).astype(np.float64)
         errors = prediction_errors(sums[main_codes + 1], label, np.sign(main_codes + 1))
         if gives_away(np.where(main_codes < 0, np.nan, errors), spread, NEAR_PERFECT_FIT):
             reason = f"the sum of {a.name} times {b.name} determines {evidence.outcome.column.name}"
