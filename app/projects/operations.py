@@ -225,8 +225,8 @@ def _rate_findings(
     if not (findings := read_findings(result)):
         return result
     with platform.catalog() as catalog:
-        applied = catalog.resources("Project")
-    specs = {each.name: each.spec for each in (*applied, *resources) if each.kind == "Project"}
+        specs = {each.name: each.spec for each in catalog.resources("Project")}
+    specs |= {each.name: each.spec for each in resources if each.kind == "Project"}
     for project in sorted({each.project for each in resources} & specs.keys()):
         findings = with_severities(findings, specs[project])
     if not caller.may(Role.VIEWER, ALL_PROJECTS):

@@ -21,7 +21,7 @@ import tondo.features as f
 from tests.conftest import Tondo
 from tests.support.app.unapplied import MODEL, MONITOR, add, resource
 from tests.support.loopback import on_port
-from tests.unit.conftest import DEPLOYMENT, times
+from tests.unit.conftest import DEPLOYMENT, PROJECT, times
 from tondo.app.api.application import build_app
 from tondo.app.installation.compose import open_platform
 from tondo.app.projects.service.loading.lost_units import lost_unit_warnings
@@ -58,9 +58,8 @@ def test_every_caller_gets_every_warning(shop: Path, tondo: Tondo, reported) -> 
     columns = "columns={'x': ref('spending:count_3h') / days(1)}"
     imports = MODEL.partition("\n")[0] + "\nfrom tondo.features import col, days, ref"
     add(shop, "models/slow/model.py", f"{imports}\nMODEL = {SLOW.format(f'{spine}, {columns}')}")
-    proofs = "[duplicate-deployment, unit-mismatch]"
-    project = f"{{name: shop}}, spec: {{findings: {{acknowledge: {proofs}}}}}"
-    add(shop, "project.yaml", f"{{apiVersion: tondo/v1, kind: Project, metadata: {project}}}")
+    acknowledged = "{findings: {acknowledge: [duplicate-deployment, unit-mismatch]}}"
+    (shop / "project.yaml").write_text(PROJECT.replace("{tier: 2}", acknowledged))
     platform = open_platform()
     with on_port(build_app(platform)) as port:
         key = platform.keys().create("me", role="operator")
