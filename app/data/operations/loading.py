@@ -35,6 +35,10 @@ class Preview(BaseModel):
     definitions: DefinitionsField = []
 
 
+class InputFinding(FindingData):
+    """A finding that the client has made about its files or frames."""
+
+
 class Ingest(BaseModel):
     """A request to load files into the lake.
 
@@ -52,7 +56,7 @@ class Ingest(BaseModel):
     allow_duplicates: bool = False
     replace: str | None = None
     sync: list[str] = []
-    findings: list[FindingData] = []
+    findings: list[InputFinding] = []
     definitions: DefinitionsField = []
 
 
