@@ -98,7 +98,7 @@ def test_loads_and_replacements_agree_with_pandas(
                 report = ingest(lake, sales, paths)
             broken = unexpected([*stored.elements()], new, key, keep)
             stored += Counter(new) if keep else Counter(new) - broken
-            letters += broken
+            letters |= broken  # those of an earlier load are not stored again
             assert report.refused == (0 if keep else broken.total())
         assert rows_of(lake, "lake.sales") == stored
         assert rows_of(lake, "lake.sales_dead_letters") == letters

@@ -238,8 +238,11 @@ class IcebergLake:
         where: Sequence[Condition] = (),
     ) -> PendingFiles:
         """Returns a view of staged files. ``where`` selects the new rows in a replacement."""
+        table = self._table(name)
         files = [_to_lake_file(name, 0, file) for group in staged for file in group.files]
-        return PendingFiles(self, name, self._table(name).schema(), files, instead_of, where)
+        for file in files:
+            file.data.spec_id = table.metadata.default_spec_id  # otherwise set by its manifest
+        return PendingFiles(self, name, table.schema(), files, instead_of, where)
 
     def check_staged(
         self,

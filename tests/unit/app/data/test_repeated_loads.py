@@ -272,6 +272,14 @@ def test_a_table_without_times_or_views_refuses_its_own_rows(shop):
     assert shop.rows(columns=["x"]) == Counter([(1,), (2,), (3,)])
 
 
+def test_rows_with_lists_are_compared_too(shop):
+    rows = [event(0, tags=["a", "b"]), event(1, tags=[], x=-1)]
+    shop.apply(columns="tags=list[str]").store.ingest("s", rows)
+    shop.refusal(rows[::-1])
+    assert shop.store.ingest("s", [event(0, tags=["a"]), rows[1]])["rows"] == 1
+    assert shop.rows("lake.s_dead_letters").total() == 1
+
+
 def test_a_load_names_only_a_few_of_the_columns_that_it_skips(shop):
     extra = {f"{n}{'c' * 300}": 1 for n in range(200)}
     result = shop.apply().store.ingest("s", [event(0, **extra)])
