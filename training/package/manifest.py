@@ -29,7 +29,7 @@ SUPPORTED_FORMATS = (1, 2, 3, 4, 6, 7, 8)
 Format 2 adds multi-value outputs, categories and text, which earlier releases would misread. Format
 3 adds custom code and the catch-all category. Format 4 adds columns that read the keys of a map.
 Format 6 adds the grid of a forecast. Format 7 adds a ranker's candidates. Format 8 adds a plan's
-delay and horizon, and float64 inputs.
+delay and horizon, and float64 or exact integer inputs.
 """
 ADAPTER_FORMAT = 5
 """The format of a fine-tuned language model's package, which ``training.language`` reads."""
@@ -68,6 +68,8 @@ class Manifest:
     tzdata: str = TZDATA_VERSION
     """The version of the time zone database in training; stored only if ``in_zone`` is used."""
     candidates: CandidatePlan | None = None
+    has_exact_integers: bool = False
+    """Whether custom code gets a column of the kind ``integer``."""
 
     @property
     def full_plan(self) -> ServicePlan:
@@ -118,6 +120,8 @@ class Manifest:
             data["candidates"] = self.candidates.data()
         if (dtype := matrix_dtype(self.columns)) != "float32":
             data |= {"format": 8, "dtype": dtype}
+        if self.has_exact_integers:
+            data |= {"format": 8, "exact_integers": True}
         return data | ({"tzdata": self.tzdata} if uses_zones(data) else {})
 
 
@@ -170,6 +174,7 @@ def parse_manifest(data: Mapping[str, Any]) -> Manifest:
     except (KeyError, TypeError, ValueError) as error:
         raise DamagedData(f"the package manifest is incomplete: {error}") from error
     attributes["tzdata"] = data.get("tzdata", TZDATA_VERSION)
+    attributes["has_exact_integers"] = data.get("exact_integers", False)
     warn_on_tzdata_mismatch(attributes["family"], attributes["tzdata"])
     return Manifest(plan=plan, columns=columns, answer=answer, parity=parity, **attributes)
 

@@ -19,11 +19,13 @@ from tondo.training.package.child import with_retries
 from tondo.training.package.columns import MatrixColumn, category_sizes
 from tondo.training.package.digest import tree_digest
 from tondo.training.package.manifest import Manifest, Parity
+from tondo.training.package.own_code.archive import read_metadata
 from tondo.training.package.own_code.checks import (
     reject_class_label_output,
     reject_unusable_results,
 )
 from tondo.training.package.own_code.independence import check_independence
+from tondo.training.package.own_code.main import INTEGER
 from tondo.training.package.package import (
     BASELINE_FILE,
     MANIFEST_FILE,
@@ -107,6 +109,8 @@ def write_package(folder: Path, content: PackageContent) -> Package:
         answer=content.answer,
         parity=parity,
         primary_metric=content.primary_metric,
+        has_exact_integers=content.framework == "python"
+        and INTEGER in read_metadata(folder / FILES["python"])["columns"].values(),
     )
     (folder / MANIFEST_FILE).write_bytes(orjson.dumps(manifest.data()))
     for name, tower_content in tower_contents(content, folder / FILES[content.framework]).items():

@@ -48,6 +48,7 @@ def test_code_can_ask_for_its_declared_types(tmp_path):
     rows = package.prepare_table(package.samples())
     assert {*package.open_runtime().predict(rows)} == {1}
     assert not [*declared_type_remarks(package, rows)]
+    assert package.manifest.data()["format"] == 8  # earlier releases would misread the integers
 
 
 @pytest.mark.thorough
