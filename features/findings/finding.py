@@ -7,6 +7,7 @@ from typing import Literal, Self, TypeVar
 
 from typing_extensions import TypedDict
 
+from tondo.features.errors import shorten
 from tondo.features.findings.codes import NOTES
 
 Severity = Literal["error", "warning", "note", "acknowledged"]
@@ -49,6 +50,7 @@ class Finding(str):
         subject: str = "",
         severity: Severity | None = None,
     ) -> Self:
+        message, hint = shorten(message), shorten(hint)
         self = super().__new__(cls, f"{message.removesuffix('.')}. {hint}" if hint else message)
         self.code, self.message, self.hint, self.subject = code, message, hint, subject
         self.severity = severity or ("note" if code in NOTES else "warning")

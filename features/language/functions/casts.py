@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 import zlib
-from datetime import UTC, datetime, timedelta
+from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -29,6 +29,7 @@ from tondo.features.language.functions.registry import (
 )
 from tondo.features.values.dtypes import DType, dtype_of, element_dtype
 from tondo.features.values.integers import check_int64
+from tondo.features.values.timestamps import from_epoch_micros, to_epoch_micros
 
 if TYPE_CHECKING:
     from tondo.features.language.expressions import Call, Expr
@@ -37,7 +38,6 @@ _INTEGER_PATTERN = re.compile(r"[+-]?[0-9]{1,4000}")
 _NUMBER_PATTERN = re.compile(
     r"(?i)[+-]?([0-9]+\.?[0-9]*(e[+-]?[0-9]+)?|\.[0-9]+(e[+-]?[0-9]+)?|inf|nan)"
 )
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def _parse_bool(value: str) -> bool:
@@ -66,7 +66,7 @@ def _parse_time(value: str) -> int:
         raise ValueStateError(f"{value!r} is not an ISO 8601 time") from None
     if timestamp.tzinfo is None:
         raise ValueStateError(f"{value!r} has no time zone")
-    return (timestamp - _EPOCH) // timedelta(microseconds=1)
+    return to_epoch_micros(timestamp)
 
 
 def _float_to_int(value: float) -> int:
@@ -83,7 +83,7 @@ def _int_to_bool(value: int) -> bool:
 
 def _format_time(value: int) -> str:
     try:
-        return (_EPOCH + timedelta(microseconds=value)).isoformat().replace("+00:00", "Z")
+        return from_epoch_micros(value).isoformat().replace("+00:00", "Z")
     except OverflowError:
         raise ValueStateError("the time is outside the years 1 to 9999") from None
 

@@ -50,6 +50,7 @@ from tondo.features.system.project_folders import (
     model_files,
 )
 from tondo.features.values.naming import did_you_mean
+from tondo.features.values.yaml_text import yaml_source
 from tondo.training.provenance import Checkout, read_checkout
 
 if TYPE_CHECKING:
@@ -365,7 +366,7 @@ def _project_name(resources: Iterable[Resource], directory: Path) -> str:
 
 def _read_yaml(file: Path) -> list[Resource]:
     try:
-        text = file.read_text(encoding="utf-8")
+        text = yaml_source(file)
     except UnicodeDecodeError as error:
         raise BadInput(f"{file} is not UTF-8: {error.reason}", "Save it as UTF-8.") from None
     return read_yaml(text, str(file))

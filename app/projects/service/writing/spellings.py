@@ -11,7 +11,7 @@ import operator
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from datetime import UTC, datetime, timedelta
+from datetime import datetime
 from functools import cache
 from typing import Any
 
@@ -25,6 +25,7 @@ from tondo.features.language.functions.registry import FUNCTIONS
 from tondo.features.language.previous import node_by, node_within
 from tondo.features.values.dtypes import DType, element_dtype
 from tondo.features.values.frozen import structural_key
+from tondo.features.values.timestamps import from_epoch_micros
 
 _TYPES = {"bool": bool, "float": float, "int": int, "str": str, "time": datetime}
 _signature = cache(inspect.signature)
@@ -61,7 +62,7 @@ def python_type(dtype: DType, *, maps: bool = False) -> Any:
 def python_time(micros: int) -> datetime | int:
     """Converts UTC µs to a datetime, unless it is outside the calendar."""
     with suppress(OverflowError):
-        return datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=micros)
+        return from_epoch_micros(micros)
     return micros
 
 
