@@ -62,6 +62,7 @@ ONLY_HERE_MAY = {
     "features/reading/pandas_periods": {"pandas"},
     "features/reading/table_formats": {"pyiceberg"},
     "features/reading/workbook": {"python_calamine"},
+    "features/reading/workbook_probe": {"python_calamine"},
     "features/language/patterns": {"re2"},
     "features/language/zones": {"tzdata"},
     "features/findings/finding": {"typing_extensions"},
@@ -252,6 +253,8 @@ def test_calls_that_macos_lacks_are_in_one_module_per_package(modules: list[Any]
         # These run in users' own environments, where they cannot import Tondo.
         "features/user_code/child/memory.py",
         "training/package/own_code/main.py",
+        # This script starts for every workbook, so it does not import Tondo.
+        "features/reading/workbook_probe.py",
     }
 
 
