@@ -60,6 +60,8 @@ class ImpactAnalyzer:
         if isinstance(view, Source) and view.derived is not None:
             inputs = ", ".join(source.name for source in view.inputs.values())
             return (f"run tondo features derive {view.name} (from {inputs})",)
+        if isinstance(view, Source) and view.has_facts and view.at is not None:
+            return ("no event time: its current rows apply to all past timestamps",)
         if isinstance(view, Source) and view.has_facts:
             return (
                 "no event time: rows in the first load apply to all past timestamps, and later "

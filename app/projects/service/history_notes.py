@@ -162,7 +162,7 @@ def _view_notes(platform: Platform, view: FeatureView) -> Iterator[str]:
 
     lake, table = platform.lake(), view.source.table
     yield from missing_history_remarks(view, lake)
-    if view.source.has_facts and (snapshot := lake.describe(table).snapshot):
+    if view.source.has_facts and not view.source.at and (snapshot := lake.describe(table).snapshot):
         stored_source = with_table_schema(replace(view.source, schema=None), lake)
         yield from review_facts(
             added_rows_reader(lake, table, None, snapshot), stored_source, [view]
