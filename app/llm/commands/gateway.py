@@ -64,7 +64,8 @@ def start() -> None:
     from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_failures
     from tondo.app.installation.service_switch import start_service
     from tondo.app.installation.services import GATEWAY
-    from tondo.app.llm.service.assembly import deploy_gateway, load_config
+    from tondo.app.llm.service.assembly import deploy_gateway
+    from tondo.app.llm.service.config_file import load_config
     from tondo.app.llm.service.trials import PolicyTester
 
     home = _gateway_home()
@@ -192,7 +193,7 @@ def try_on_file(
     output: OutputOption = Output.table,
 ) -> None:
     """Test a policy on each line of a file. Nothing is sent to a model."""
-    from tondo.app.llm.service.assembly import load_config
+    from tondo.app.llm.service.config_file import load_config
     from tondo.app.llm.service.trials import PolicyTester
 
     policies = load_config(_gateway_home().config).policies

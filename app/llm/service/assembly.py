@@ -12,14 +12,12 @@ from functools import partial
 from pathlib import Path
 from secrets import token_hex
 
-import yaml
-
 from tondo.app.access.provider_secrets import (
     load_provider_secrets,
     read_provider_secrets,
     save_provider_secrets,
 )
-from tondo.app.errors import NotFound, SettingsError, Unavailable
+from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import NAMESPACE, Cluster, require_connection
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.gateway_home import LlmHome
@@ -32,16 +30,15 @@ from tondo.app.installation.other_nodes import (
 from tondo.app.installation.settings import CONFIG_DIR
 from tondo.app.llm.results.gateway import LlmModel
 from tondo.app.llm.service.audit_spool import SEND_INTERVAL_S, AuditSpool
+from tondo.app.llm.service.config_file import load_config
 from tondo.app.llm.service.ledger import carry_over_spending, open_ledger, start_ledger
 from tondo.app.llm.service.prompt_rights import publish_service_readers
 from tondo.app.llm.service.propagation import FOLLOW_INTERVAL_S
 from tondo.app.llm.service.spending import restore_spending
 from tondo.features.system.files import write_private_file
-from tondo.features.values.yaml_text import read_yaml_text, yaml_source
 from tondo.genai_gateway.assembly import GatewayParts, open_gateway
 from tondo.genai_gateway.clock import SystemClock
-from tondo.genai_gateway.config import FeaturesConfig, GatewayConfig, read_config
-from tondo.genai_gateway.errors import ConfigurationError
+from tondo.genai_gateway.config import FeaturesConfig, GatewayConfig
 from tondo.genai_gateway.hosting.backend import Relay, no_relay
 from tondo.genai_gateway.hosting.routes import RouteTable
 from tondo.genai_gateway.http import GatewayApp
@@ -57,20 +54,6 @@ from tondo.genai_gateway.upstreams.routing import Route
 from tondo.serving.logs import log_as_json
 
 _DEFAULT_CONFIG_FILE = CONFIG_DIR / "llm.yaml"
-
-
-def load_config(path: Path) -> GatewayConfig:
-    """Loads the gateway configuration. Raises NotFound if missing or SettingsError if invalid."""
-    try:
-        data = read_yaml_text(yaml_source(path))
-        return read_config(data)
-    except FileNotFoundError:
-        raise NotFound(
-            f"gateway configuration {path} not found", "Run `tondo llm init` to create it."
-        ) from None
-    except (ConfigurationError, yaml.YAMLError) as error:
-        message = error.what if isinstance(error, ConfigurationError) else str(error)
-        raise SettingsError(f"{path}: {message}", getattr(error, "hint", "")) from None
 
 
 def write_default_config(home: LlmHome) -> bool:

@@ -89,7 +89,7 @@ def _read_budgets(platform: Platform) -> Callable[[str, Json], float]:
     keys = {entry["name"]: entry.get("usd_per_month") for entry in LlmKeyFile(home.keys).entries()}
     projects: Mapping[str, ProjectLimits] = {}
     if home.config.exists():
-        from tondo.app.llm.service.assembly import load_config
+        from tondo.app.llm.service.config_file import load_config
 
         projects = load_config(home.config).projects
 

@@ -13,7 +13,7 @@ from tondo.app.catalog.resources import read_yaml
 from tondo.app.errors import BadInput, TondoError
 from tondo.app.installation.current_project import detect_project
 from tondo.app.installation.settings import CONFIG_DIR, parse_saved_settings, reload_settings
-from tondo.app.llm.service.assembly import load_config
+from tondo.app.llm.service.config_file import load_config
 from tondo.app.llm.service.evaluation import GraderConfig, read_cases
 from tondo.app.llm.service.prompt_files import read_prompt, read_schema
 from tondo.app.projects.service.training_settings import parse_training_settings
