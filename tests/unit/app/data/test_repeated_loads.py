@@ -249,6 +249,14 @@ def test_a_streamed_file_is_checked_for_late_rows_before_it_is_appended(shop):
     shop.refusal([event(0)], "rejected-rows", stream=True)
 
 
+def test_a_before_image_without_its_row_is_refused(shop):
+    shop.apply("stream='s', before_image='old'", columns="old=bool", feature="f.sum(f.col('x'))")
+    shop.store.ingest("s", [event(0, old=False)])
+    with pytest.raises(FindingError, match="before-images"):
+        shop.store.ingest("s", [event(1, old=True)])
+    assert shop.store.ingest("s", [event(0, old=True)])["rows"] == 1
+
+
 def test_an_acknowledged_proof_lets_the_load_through(shop):
     rows = [event(0, k="1.2E+11")]
     setting = shop.apply().refusal(rows, "key-spelling").rpartition("apply that: ")[2]
