@@ -103,7 +103,7 @@ def test_steps_on_a_worker_give_the_same_version(tmp_path: Path) -> None:
         result = run_model(model, run_inputs, ports, execute)
         assert result.version.digest == expected.version.digest
         assert result.version.metrics == expected.version.metrics
-        assert {step.cached for step in result.steps} == {is_cached}
+        assert {step.cached for step in result.steps[1:]} == {is_cached}  # prepare reads a file
     assert (tmp_path / "first" / "note").read_text() == "from the project"
     with pytest.raises(TrainingError, match=r"^model.py:11: AssertionError: wrong rounds"):
         run_model(replace(model, rounds=4), inputs, ports, execute)
