@@ -67,7 +67,10 @@ def _convert(column: ColumnContext, values: Any, dtype: DType) -> pa.Array:
     if cast is None:
         hint = "Cast the column to the declared type, or correct the source's schema."
         if (kind, dtype) == ("float", "str"):
-            hint = "If these are ids that pandas turned into floats, declare them as int."
+            hint = (
+                "If these are ids that became floats, read them as strings, or declare them as "
+                "int if they have at most 15 digits."
+            )
         if pa.types.is_duration(values.type):
             hint = "Convert the column to seconds. In pandas, use .dt.total_seconds()."
         raise column.column_error(f" has type {values.type}, but the source declares {dtype}", hint)
@@ -138,7 +141,9 @@ def _floats_as_ints(column: ColumnContext, numbers: pa.Array) -> pa.Array:
     is_rounded = pc.greater_equal(pc.abs(numbers), float(_MAX_EXACT_INT_BY_BITS[bit_width]))
     if (bad_row := pc.index(is_rounded, True).as_py()) >= 0:
         reason = f"is too large to be an exact integer in a {bit_width}-bit float"
-        hint = "Load the column as integers (in pandas, pass dtype='Int64')."
+        hint = (
+            "Load the column as integers or strings (in pandas, pass dtype='Int64' or dtype=str)."
+        )
         raise column.value_error(bad_row, numbers[bad_row].as_py(), reason, hint)
     bad_row = pc.index(pc.equal(pc.floor(numbers), numbers), False).as_py()
     if bad_row >= 0:

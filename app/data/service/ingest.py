@@ -117,8 +117,9 @@ def ingest_source(
     request = LoadRequest(span, stream, again, allow_duplicates, format or Format(), sync)
     review = _Review(platform, library, source, request, [*findings])
     with project_ingest_lock(quota), review.locks:
-        if source.event_id or source.unique_columns or span or stream or sync:
-            review.lock_table()  # these consult the table while they read their files
+        consults_table = source.event_id or source.unique_columns or span or stream or sync
+        if consults_table and source.has_lake_table:  # which it does while it reads its files
+            review.lock_table()
         if stream:
             result = ingest_stream(
                 platform, source, files, again, advance, format, required_columns, review

@@ -13,7 +13,7 @@ from tondo.features.findings import Finding
 _LOST_DIGITS = "is in scientific notation (like 1.2E+11), so digits were lost"
 _SUSPICIOUS_FORMATS = {
     r"^\d+\.0$": "is formatted as a float (7.0 does not match 7)",
-    r"^\d\.\d+E\+\d+$": _LOST_DIGITS,
+    r"^\d\.\d+[Ee]\+\d+$": _LOST_DIGITS,
     r"^[\s\x{A0}]|[\s\x{A0}]$": "has leading or trailing whitespace",
 }
 _SUSPICIOUS_PATTERN = "|".join(_SUSPICIOUS_FORMATS)

@@ -257,8 +257,9 @@ def test_a_before_image_without_its_row_is_refused(shop):
     assert shop.store.ingest("s", [event(0, old=True)])["rows"] == 1
 
 
-def test_an_acknowledged_proof_lets_the_load_through(shop):
-    rows = [event(0, k="1.2E+11")]
+@pytest.mark.parametrize("key", ["1.2E+11", "5.176205486270769e+18"])  # a workbook's large number
+def test_an_acknowledged_proof_lets_the_load_through(shop, key):
+    rows = [event(0, k=key)]
     setting = shop.apply().refusal(rows, "key-spelling").rpartition("apply that: ")[2]
     assert shop.apply(spec=setting).store.ingest("s", rows)["rows"] == 1
 
