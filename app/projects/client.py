@@ -18,6 +18,7 @@ from tondo.features.findings import Finding
 from tondo.features.findings.reporting import raise_errors
 from tondo.features.findings.results import read_findings, set_findings, with_findings
 from tondo.features.findings.severities import with_local_severities
+from tondo.features.values.naming import short_name
 
 if TYPE_CHECKING:
     from tondo.app.catalog.results import (
@@ -221,11 +222,14 @@ def _with_warnings(
 
     A proof about something that is already applied only warns.
     """
-    changed = {f"{c['kind']}/{c['name']}" for c in changes["changes"] if c["action"] != "unchanged"}
+    changed = [change for change in changes["changes"] if change["action"] != "unchanged"]
     findings = read_findings(changes)
     for each in warnings:
-        is_about_resource = each.subject.partition("/")[0] in KINDS
-        is_new = each.subject in changed if is_about_resource else bool(changed)
+        kind, _, name = each.subject.partition("/")
+        is_new = any(
+            kind not in KINDS or (c["kind"], short_name(c["name"])) == (kind, short_name(name))
+            for c in changed
+        )
         findings.append(each if is_new else each.as_warning())
     for path in _paths(paths):
         findings = with_local_severities(findings, path)

@@ -76,7 +76,7 @@ class World:
         times = pa.array([NOON - hours(1)] * 2, pa.timestamp("us", "UTC"))
         spine = self.folder / "spine.parquet"
         pq.write_table(pa.table({"card": [KEY, "c1"], "shop": [1, 1], "t": times}), spine)
-        label = Label(ANNS if table == ANNS.table else BOBS, "note", hours(9), ("card",))
+        label = Label(ANNS if table == ANNS.table else BOBS, "note", hours(1), ("card",))
         plan, options = (
             resolve(self.platform.library(), service),
             JoinOptions(spine, "t", label=label),
