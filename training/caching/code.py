@@ -77,7 +77,7 @@ class _Statement:
         self.imports = [n for n in nodes if isinstance(n, ast.Import | ast.ImportFrom)]
         self.reads = {n.id for n in nodes if isinstance(n, ast.Name)}
         self.names = self.reads | {n.attr for n in nodes if isinstance(n, ast.Attribute)}
-        self.reads_outside = any(map(reads_outside, nodes))
+        self.reads_outside = reads_outside(node)
         self.binds = set(_bound_names(node))
         self.acts = not self.binds or not isinstance(node, _BINDING_NODES)
 

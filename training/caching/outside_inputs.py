@@ -21,8 +21,17 @@ _GATEWAYS = frozenset(
 """Whatever is done with these reaches outside the process."""
 
 
-def reads_outside(node: ast.AST) -> bool:
-    """Whether a node of a syntax tree reads files, variables, the network or the date."""
+def reads_outside(statement: ast.stmt) -> bool:
+    """Whether a statement reads files, variables, the network or the date.
+
+    A class with ``predict`` is a model. It reads its package's files, whose changes are tracked.
+    """
+    members = statement.body if isinstance(statement, ast.ClassDef) else ()
+    is_model = any(getattr(each, "name", "") == "predict" for each in members)
+    return not is_model and any(map(_is_reader, ast.walk(statement)))
+
+
+def _is_reader(node: ast.AST) -> bool:
     match node:
         case ast.Call(ast.Name("open") | ast.Attribute(attr="open"), args, keywords):
             modes = (*args, *(each.value for each in keywords if each.arg == "mode"))

@@ -36,7 +36,7 @@ from tondo.training.stepping import CacheContext, Stepper
 from tondo.training.steps import RunContext, prepare
 from tondo.training.trainers.xgboost import LocalTrainer
 
-ROWS = 1_000
+ROWS, FOLDERS = 1_000, {}
 MODEL = flights_model(ROWS, rounds=3, segments=("origin",))
 
 
@@ -113,6 +113,7 @@ def test_a_step_that_reads_outside_runs_again_and_only_new_output_repeats_others
         ("def get(): return requests.get(URL)\ndef step(c): return get()", True),
         ("def step(c): return date.today()", True),
         ("RATES = pd.read_csv(PATH)\ndef step(c): return prepare(c)", False),
+        ("class M:\n def predict(s): return s.file.read_text()\ndef step(c): return M", False),
         ("def step(c): print(c.model.parameters.get('x'), file=open(LOG, 'a'))", False),
     ],
 )
@@ -246,8 +247,8 @@ class Constant:
 
 
 def with_files(context, dataset):
-    """A ``train`` step that packs the folder named in the environment."""
-    return custom_model(Constant, dataset, os.environ["MODEL_FILES"])
+    """A ``train`` step that packs the folder that the test names."""
+    return custom_model(Constant, dataset, str(FOLDERS["files"]))
 
 
 def test_a_change_of_a_models_files_repeats_its_training(runner, tmp_path, monkeypatch):
@@ -256,7 +257,7 @@ def test_a_change_of_a_models_files_repeats_its_training(runner, tmp_path, monke
         "tondo.training.trainers.own_code._collect_code_files", lambda own, project: []
     )
     (folder := tmp_path / "files").mkdir()
-    monkeypatch.setenv("MODEL_FILES", str(folder))
+    monkeypatch.setitem(FOLDERS, "files", folder)
     model = replace(MODEL, train=with_files)
     (folder / "a.txt").write_text("1")
     assert runner.steps_run(model) == ["prepare", "train"]
