@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from tondo.app.catalog.chains import chain_uses_deployment
 from tondo.app.catalog.definitions import referenced_view_names, service_view_names
@@ -26,6 +26,19 @@ def find_dependents(resource: Resource, others: Iterable[Resource]) -> list[str]
         or chain_uses_deployment(other, resource)
         or (other.kind == "Adapter" and resource.address == f"LanguageModel/{other.spec['base']}")
     )
+
+
+def find_dependencies(resources: Sequence[Resource], others: Iterable[Resource]) -> list[Resource]:
+    """Returns those of ``others`` that the resources need, directly or not, and do not replace."""
+    remaining = {each.address: each for each in others}
+    for each in resources:
+        remaining.pop(each.address, None)
+    found, pending = [], list(resources)
+    while pending:
+        for address in sorted(direct_dependencies(pending.pop()) & remaining.keys()):
+            found.append(remaining.pop(address))
+            pending.append(found[-1])
+    return found
 
 
 def direct_dependencies(resource: Resource) -> set[str]:

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app.catalog.definitions import build_library, extract_views, refresh_nested_definitions
+from tondo.app.catalog.dependents import find_dependencies
 from tondo.app.catalog.differences import diff_planned_changes
 from tondo.app.catalog.history import find_earlier_generation, undo_reason
 from tondo.app.catalog.names import assign_stored_names
@@ -279,11 +280,18 @@ def _plan_locally(
     return _with_local_warnings(platform, resources, data), current_resources
 
 
-def preview_library(platform: Platform, path: Path) -> Library:
-    """Loads a project's definitions with the names and schemas they would have once applied."""
+def preview_library(platform: Platform, path: Path, *, with_dependencies: bool = False) -> Library:
+    """Loads a project's definitions with the names and schemas they would have once applied.
+
+    ``with_dependencies`` adds the applied definitions that they name, such as another project's
+    views. Whoever reads their data must check the right to.
+    """
     resources = load_path(path, platform.all_view_versions()).resources
     with platform.catalog() as catalog:
-        qualified_resources = assign_stored_names(resources, catalog.resources())
+        applied = catalog.resources()
+        qualified_resources = assign_stored_names(resources, applied)
+        if with_dependencies:
+            qualified_resources += find_dependencies(qualified_resources, applied)
         library = build_library(qualified_resources, catalog.replaced("FeatureView"))
     return platform.with_table_schemas(library)
 

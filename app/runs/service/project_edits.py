@@ -122,7 +122,7 @@ def _feature_edits(platform: Platform, model: CanvasModel, file: Path) -> Projec
     if not (folder / DEFINITIONS_FILE).exists():
         return ProjectEdits()
     try:
-        edited = preview_library(platform, folder)
+        edited = preview_library(platform, folder, with_dependencies=True)
     except TondoError as error:
         return ProjectEdits(problem=error.what)
     options = {

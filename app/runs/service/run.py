@@ -233,6 +233,8 @@ class Run:
         run = replace(
             self, edits=find_project_edits(self.platform, self.model, self.file, self.code)
         )
+        if run.edits.plan is not None:
+            check_run_rights(self.request, self._row_source, run.edits.plan)
         if warnings := run._edit_warnings():
             project = run_objections(self.platform, self.model.family, self.file).project
             rated = with_local_severities(with_severities(warnings, project), self.file.parent)

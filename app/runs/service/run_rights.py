@@ -10,18 +10,22 @@ from tondo.app.operations.data_access import DataAccess
 from tondo.app.operations.project_lookup import family_project
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.rows import RowSource
+from tondo.features.definitions.plan import ServicePlan
 
 
-def check_run_rights(request: RunRequest, source: RowSource) -> None:
+def check_run_rights(
+    request: RunRequest, source: RowSource, edited: ServicePlan | None = None
+) -> None:
     """Raises Forbidden unless the run may read its rows, labels, features and baselines.
 
     The catalog does not know them all, since they come from the model's code and from settings.
+    ``edited`` is the model's service as the project's files define it.
     """
     identity = _run_identity(source.platform, request)
     if identity is None or identity.may(Role.VIEWER, ALL_PROJECTS):
         return
     access, plans = DataAccess(source.platform, identity), source.resolve_plans()
-    all_plans = filter(None, (*plans.values(), source.resolve_segment_plan(plans)))
+    all_plans = filter(None, (*plans.values(), source.resolve_segment_plan(plans), edited))
     can_read_rows = all(map(access.rights.can_read_table, source.model.spine.tables()))
     can_read_features = all(map(access.rights.can_read_plan, all_plans))
     access.require(can_read_rows and can_read_features, f"model {request.family}")
