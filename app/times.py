@@ -1,4 +1,4 @@
-"""Parses and formats times and durations, represented as UTC microseconds."""
+"""Parses and formats times, represented as UTC microseconds."""
 
 from __future__ import annotations
 
@@ -8,19 +8,16 @@ from zoneinfo import ZoneInfo
 
 from tondo.app.errors import BadInput
 from tondo.features.durations import (
-    CALENDAR_SPAN,
     DAY,
     MILLISECOND,
     SECOND,
     is_duration,
-    parse_length,
 )
-from tondo.features.values.timestamps import from_epoch_micros, to_epoch_micros
+from tondo.features.values.timestamps import format_timestamp, to_epoch_micros
 
 _DATE_PATTERN = re.compile(r"([0-9]{4}-[0-9]{2}-[0-9]{2})Z?")
 _UTC_DATE_PATTERN = re.compile(r"^([0-9]{4}-[0-9]{2}-[0-9]{2})Z$")
 _INTEGER_PATTERN = re.compile(r"-?[0-9]{1,20}")
-_DURATION_HINT = "Use a duration such as 7d, 6h, 30min, 90s or 250ms."
 _PLAUSIBLE_TIMESTAMPS = range(10**15, 4 * 10**15)
 """The years 2001 to 2096, in µs."""
 
@@ -28,15 +25,11 @@ _PLAUSIBLE_TIMESTAMPS = range(10**15, 4 * 10**15)
 def format_time(timestamp: int) -> str:
     """Formats UTC µs as RFC 3339. Raises BadInput outside the years 1 to 9999."""
     try:
-        return _to_rfc3339(timestamp)
+        return format_timestamp(timestamp)
     except OverflowError:
         raise BadInput(
             f"timestamp {timestamp} (µs since 1970) is outside the years 1 to 9999"
         ) from None
-
-
-def _to_rfc3339(timestamp: int) -> str:
-    return from_epoch_micros(timestamp).isoformat().replace("+00:00", "Z")
 
 
 def parse_time(text: str, zone: str | None = None) -> int:
@@ -133,20 +126,3 @@ def _validate_year(timestamp: int) -> int:
     """Returns the timestamp unchanged. Raises BadInput outside the years 1 to 9999."""
     format_time(timestamp)
     return timestamp
-
-
-def parse_duration(text: str) -> int:
-    """Parses a duration such as ``7d`` into µs. Raises BadInput if invalid or zero."""
-    micros = parse_duration_or_zero(text)
-    if not micros:
-        raise BadInput(f"invalid duration {text!r}: must be greater than zero", _DURATION_HINT)
-    return micros
-
-
-def parse_duration_or_zero(text: str) -> int:
-    """Parses a duration such as ``7d`` into µs, allowing zero (``0s``)."""
-    if (micros := parse_length(text)) is None:
-        raise BadInput(f"invalid duration {text!r}", _DURATION_HINT)
-    if micros > CALENDAR_SPAN:
-        raise BadInput(f"invalid duration {text!r}: must not exceed 10,000 years", _DURATION_HINT)
-    return micros

@@ -11,7 +11,7 @@ from functools import cache
 from numbers import Integral, Real
 from typing import TYPE_CHECKING, Any
 
-from tondo.features.errors import DefinitionError
+from tondo.features.errors import BadInput, DefinitionError
 
 MILLISECOND = 1_000
 SECOND = 1_000_000
@@ -24,6 +24,7 @@ CALENDAR_SPAN = 3_652_059 * DAY
 _MIN_TIMESTAMP = 10**14
 """A number at least this large (1973 in µs) is treated as a timestamp in sums."""
 _LENGTH_PATTERN = re.compile(r"([0-9]{1,18})\s*(ms|s|m|min|h|d)")
+_DURATION_HINT = "Use a duration such as 7d, 6h, 30min, 90s or 250ms."
 _UNITS = {"ms": MILLISECOND, "s": SECOND, "m": MINUTE, "min": MINUTE, "h": HOUR, "d": DAY}
 
 _Operation = Callable[[Any, Any], Any]
@@ -373,3 +374,20 @@ def duration(us: int) -> str:
         if us % size == 0:
             return f"{us // size}{unit}"
     return f"{us}µs"
+
+
+def parse_duration(text: str) -> int:
+    """Parses a duration such as ``7d`` into µs. Raises BadInput if invalid or zero."""
+    micros = parse_duration_or_zero(text)
+    if not micros:
+        raise BadInput(f"invalid duration {text!r}: must be greater than zero", _DURATION_HINT)
+    return micros
+
+
+def parse_duration_or_zero(text: str) -> int:
+    """Parses a duration such as ``7d`` into µs, allowing zero (``0s``)."""
+    if (micros := parse_length(text)) is None:
+        raise BadInput(f"invalid duration {text!r}", _DURATION_HINT)
+    if micros > CALENDAR_SPAN:
+        raise BadInput(f"invalid duration {text!r}: must not exceed 10,000 years", _DURATION_HINT)
+    return micros

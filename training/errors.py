@@ -15,3 +15,7 @@ class WorkerDidNotStart(TrainingError, Transient):
 
 class NoRows(BadInput):
     """A model's table has no labeled rows, or none for one of its splits."""
+
+
+class Incomparable(BadInput):
+    """Two sets of predictions cannot be compared, or not with the requested settings."""

@@ -17,7 +17,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import require_role, require_visible, scope_to_caller
 from tondo.app.operations.project_lookup import resource_project
-from tondo.app.times import parse_duration_or_zero
+from tondo.features.durations import parse_duration_or_zero
 
 
 class Silence(BaseModel):

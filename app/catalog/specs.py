@@ -28,8 +28,16 @@ from tondo.app.catalog.cron import check_cron, check_time_zone
 from tondo.app.catalog.validation import Refused, validate_model
 from tondo.app.catalog.version_facts import ALLOWED_VALUES, example_variables, referenced_variables
 from tondo.app.errors import BadInput
-from tondo.app.times import format_time, parse_duration_or_zero, parse_time
-from tondo.features.durations import DAY, SECOND, days, duration, hours, minutes
+from tondo.app.times import format_time, parse_time
+from tondo.features.durations import (
+    DAY,
+    SECOND,
+    days,
+    duration,
+    hours,
+    minutes,
+    parse_duration_or_zero,
+)
 from tondo.features.findings.codes import CODES
 from tondo.features.findings.severities import ALL_WARNINGS
 from tondo.features.values.naming import did_you_mean

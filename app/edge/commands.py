@@ -13,8 +13,8 @@ import typer
 from tondo.app.errors import Usage, usage
 from tondo.app.installation import entry_point
 from tondo.app.terminal.output import print_note
-from tondo.app.times import parse_duration
 from tondo.app.version import current_version
+from tondo.features.durations import parse_duration
 
 _SIZE_UNITS = {"kb": 10**3, "mb": 10**6, "gb": 10**9}
 _FOLLOWER_DEFAULTS = {"--poll": "500ms", "--alert-after": "5m", "--log-limit": "1GB"}

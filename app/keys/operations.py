@@ -17,7 +17,7 @@ from tondo.app.keys.service.api_keys import create_key as make_key
 from tondo.app.keys.service.api_keys import revoke_key as revoke
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.route import ESCAPED_SLASH
-from tondo.app.times import parse_duration
+from tondo.features.durations import parse_duration
 from tondo.features.findings import Finding
 from tondo.features.findings.reporting import stop_on_errors
 from tondo.features.findings.results import with_findings

@@ -53,7 +53,8 @@ from tondo.app.operations.requests import OutputType, Written
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service.code_uploads import unpack_project
 from tondo.app.runs.service.request import RunRequest, new_run_id
-from tondo.app.times import parse_as_of, parse_duration, parse_time
+from tondo.app.times import parse_as_of, parse_time
+from tondo.features.durations import parse_duration
 from tondo.features.system.progress import ProgressCallback
 from tondo.training.evaluation_page import Costs
 from tondo.training.gallery import ModelVersion

@@ -19,7 +19,8 @@ from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import filter_visible, require_visible
 from tondo.app.operations.project_lookup import projects_by_family
 from tondo.app.operations.requests import Until, parse_cutoff
-from tondo.app.times import parse_duration, parse_time
+from tondo.app.times import parse_time
+from tondo.features.durations import parse_duration
 from tondo.features.system.progress import ProgressCallback
 
 

@@ -23,7 +23,7 @@ from tondo.features.findings import Finding
 
 if TYPE_CHECKING:
     from tondo.app.replay import operations
-    from tondo.app.replay.results.replay import ReplayReport
+    from tondo.app.replay.results import ReplayReport
 else:
     operations = lazy_operations("tondo.app.replay.operations")
 

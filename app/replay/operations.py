@@ -21,10 +21,10 @@ from tondo.app.operations.reading import (
     returns_data,
 )
 from tondo.app.operations.requests import DefinitionsField
-from tondo.app.replay.results.replay import ReplayReport
+from tondo.app.replay.results import ReplayReport
 from tondo.app.replay.service.model_summary import ModelFileSummary
 from tondo.app.replay.service.project_data import DataFileSummary
-from tondo.app.times import parse_duration
+from tondo.features.durations import parse_duration
 from tondo.features.system.progress import ProgressCallback
 
 _COMPARISON_FIELDS = (
@@ -75,13 +75,13 @@ def replay(
 ) -> ReplayReport:
     """Reproduces logged predictions, and compares them with another version or project."""
     # Servers import every operation, but only a worker needs the engine.
-    from tondo.app.replay.policy.comparison.batch import ComparisonSettings
-    from tondo.app.replay.policy.verdict import Limits, parse_limit
+    from tondo.app.replay.policy import Limits, parse_limit
     from tondo.app.replay.service.candidate import Candidate, version_candidate
     from tondo.app.replay.service.log_scan import parse_period
     from tondo.app.replay.service.project_candidate import ProjectChange, ProjectComparison
     from tondo.app.replay.service.replaying import ReplayOptions, run_replay
     from tondo.app.replay.service.traffic import Traffic
+    from tondo.training.comparison.batch import ComparisonSettings
 
     _check_options(request)
     max_changed, max_decisions = (

@@ -46,8 +46,8 @@ from tondo.app.runs.service.request import (
 from tondo.app.runs.service.request import TuningOptions as SearchPlan
 from tondo.app.runs.service.run_ids import allocate_run_id
 from tondo.app.runs.service.training_quota import check_training_quota
-from tondo.app.times import parse_duration
 from tondo.app.user_code.service.access import prepare_unapplied_code
+from tondo.features.durations import parse_duration
 from tondo.serving.errors import Forbidden
 from tondo.training.tuning.space import read_space
 

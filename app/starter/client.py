@@ -19,7 +19,6 @@ from tondo.app.client.python_wording import init_options_to_kwargs, reword_error
 from tondo.app.errors import BadInput, TondoError
 from tondo.app.projects.service.loading.paths import load_library, load_model
 from tondo.app.starter.service.creating import init_project
-from tondo.app.starter.service.draft.options.arguments import skip_prompt
 from tondo.app.starter.service.updating import read_digests, update_project
 from tondo.features.findings.results import with_findings
 from tondo.features.frames.files import write_frame
@@ -29,11 +28,12 @@ from tondo.features.reading.names import normalize_name
 from tondo.features.system.boundary import boundary
 from tondo.features.system.project_folders import model_files
 from tondo.features.values.naming import did_you_mean
+from tondo.training.drafting.options.arguments import skip_prompt
 
 if TYPE_CHECKING:
-    from tondo.app.starter.service.draft.read.table_files import TablePaths
-    from tondo.app.starter.service.draft.write.report import DraftReport
     from tondo.features.definitions.views import FeatureView, RequestView
+    from tondo.training.drafting.read.table_files import TablePaths
+    from tondo.training.drafting.write.report import DraftReport
 
 
 class DraftProject(Result):

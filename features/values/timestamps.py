@@ -23,3 +23,8 @@ def to_epoch_micros(timestamp: datetime) -> int:
 def from_epoch_micros(micros: int) -> datetime:
     """Returns a datetime in UTC. Raises OverflowError outside the years 1 to 9999."""
     return _EPOCH + timedelta(microseconds=micros)
+
+
+def format_timestamp(micros: int) -> str:
+    """Formats a time as RFC 3339. Raises OverflowError outside the years 1 to 9999."""
+    return from_epoch_micros(int(micros)).isoformat().replace("+00:00", "Z")

@@ -109,6 +109,7 @@ ONLY_HERE_MAY = {
     "training/evaluation_page/rendering": {"jinja2"},
     "training/scoring/plots": {"matplotlib"},
     "training/backtest/results": {"typing_extensions"},
+    "training/comparison/results": {"typing_extensions"},
     "training/results": {"typing_extensions"},
     "training/tuning/on_ray": {"optuna", "ray"},
     "training/tuning/search": {"optuna"},

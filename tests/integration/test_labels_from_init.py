@@ -12,7 +12,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import tondo
-from tests.support.app.starter.events import (
+from tests.support.training.drafting.events import (
     assert_same_labels,
     load_project,
     purchases,

@@ -14,12 +14,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.support.app.comparisons import build_batch, compare
-from tondo.app.replay.policy.comparison.accumulator import Comparison
-from tondo.app.replay.policy.comparison.auc import PairedAuc
-from tondo.app.replay.policy.comparison.batch import ComparisonSettings
-from tondo.app.replay.policy.comparison.features import differs
+from tests.support.training.comparisons import build_batch, compare
 from tondo.app.times import parse_time
+from tondo.training.comparison.accumulator import Comparison
+from tondo.training.comparison.auc import PairedAuc
+from tondo.training.comparison.batch import ComparisonSettings
+from tondo.training.comparison.features import differs
 from tondo.training.package.answer import Answer
 from tondo.training.scoring import scores
 from tondo.training.scoring.metrics import Outcomes, measure

@@ -13,7 +13,7 @@ from tondo.features.definitions.periods import Period, format_period
 from tondo.features.durations import Duration
 from tondo.features.errors import BadInput
 from tondo.features.labels.schedule import Schedule
-from tondo.features.values.timestamps import from_epoch_micros
+from tondo.features.values.timestamps import format_timestamp
 from tondo.training.backtest.results import BacktestRows
 from tondo.training.package.arrays import Ints
 
@@ -64,12 +64,6 @@ class Calendar:
                 "Choose a longer --every, or a later --from.",
             )
         return list(pairwise([*dates, end]))
-
-
-def format_timestamp(micros: int) -> str:
-    """Formats a time as RFC 3339."""
-    timestamp = from_epoch_micros(int(micros))
-    return timestamp.isoformat().replace("+00:00", "Z")
 
 
 def format_date(micros: int) -> str:

@@ -8,9 +8,10 @@ from contextlib import ExitStack
 
 from tondo.features.definitions.periods import format_period
 from tondo.features.findings.results import with_findings
+from tondo.features.values.timestamps import format_timestamp
 from tondo.training.backtest import summary
 from tondo.training.backtest.baseline import NaiveBaseline, choose_baseline
-from tondo.training.backtest.dates import format_date, format_timestamp, read_times
+from tondo.training.backtest.dates import format_date, read_times
 from tondo.training.backtest.fitting import FoldFitter
 from tondo.training.backtest.fold_model import FoldModel, Scorer, open_scorer
 from tondo.training.backtest.folds import Fold, FoldPlan

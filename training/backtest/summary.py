@@ -13,7 +13,8 @@ from tondo.features.definitions.periods import format_period
 from tondo.features.durations import duration
 from tondo.features.findings import Finding
 from tondo.features.values.number_text import format_score
-from tondo.training.backtest.dates import format_date, format_timestamp, read_times
+from tondo.features.values.timestamps import format_timestamp
+from tondo.training.backtest.dates import format_date, read_times
 from tondo.training.backtest.folds import MIN_HISTORY_FRACTION, Fold, FoldPlan
 from tondo.training.backtest.intervals import assign_groups, to_estimate, weighted_mean
 from tondo.training.backtest.results import (

@@ -48,7 +48,8 @@ from tondo.app.installation.home import Home
 from tondo.app.operations.reading import (
     flush_reads,
 )
-from tondo.app.times import format_time, parse_duration_or_zero, parse_time
+from tondo.app.times import format_time, parse_time
+from tondo.features.durations import parse_duration_or_zero
 from tondo.genai_gateway.records.chain import last_line, verify_audit
 from tondo.training.gallery import Audit, AuditEntry
 

@@ -83,7 +83,7 @@ def capacity(
     from tondo.app.capacity.service.serving import BENCHMARK_FEATURES, BENCHMARK_VIEWS
     from tondo.app.capacity.service.workload import Workload
     from tondo.app.installation.settings import load_settings
-    from tondo.app.times import parse_duration
+    from tondo.features.durations import parse_duration
 
     settings = load_settings()
     with usage():

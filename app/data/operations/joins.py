@@ -39,11 +39,12 @@ from tondo.app.operations.reading import (
     returns_data,
 )
 from tondo.app.operations.requests import DefinitionsField, OutputType, Written, parse_optional_time
-from tondo.app.times import parse_as_of, parse_duration, parse_time
+from tondo.app.times import parse_as_of, parse_time
 from tondo.app.user_code.service.storing import store_plan_functions
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
+from tondo.features.durations import parse_duration
 from tondo.features.findings.reporting import stop_on_errors
 from tondo.features.findings.results import read_findings, set_findings
 from tondo.features.offline.joining.dated_spine import DateRange

@@ -16,7 +16,7 @@ from tondo.app.operations.reading import (
     name_data,
     returns_data,
 )
-from tondo.app.times import parse_duration
+from tondo.features.durations import parse_duration
 
 
 @operation("GET", "/status", Role.VIEWER, Scope.CHOSEN)

@@ -23,8 +23,8 @@ from tondo.app.client.arguments import (
 )
 from tondo.app.edge.service.model_file import ModelFile
 from tondo.app.errors import BadInput, Usage
-from tondo.app.times import format_time, parse_duration
-from tondo.features.durations import FOREVER
+from tondo.app.times import format_time
+from tondo.features.durations import FOREVER, parse_duration
 from tondo.features.online.memory import MemoryStore
 from tondo.features.reading.format import Format
 from tondo.features.system.boundary import boundary, wrap_error

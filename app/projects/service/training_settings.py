@@ -8,8 +8,7 @@ from typing import Any
 import yaml
 
 from tondo.app.errors import BadInput
-from tondo.app.times import parse_duration_or_zero
-from tondo.features.durations import SECOND, Duration, duration
+from tondo.features.durations import SECOND, Duration, duration, parse_duration_or_zero
 from tondo.features.values.checks import duration_hint, is_round_in_another_unit
 from tondo.features.values.yaml_text import parse_unquoted, read_yaml_text, unquoted_to_strings
 

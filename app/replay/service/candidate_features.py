@@ -11,7 +11,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.app.errors import BadInput
-from tondo.app.replay.results.replay import ReplayedFeature
+from tondo.app.replay.results import ReplayedFeature
 from tondo.app.replay.service.candidate import Candidate
 from tondo.app.replay.service.feature_changes import position_roles
 from tondo.app.replay.service.history_changes import HistoryChanges

@@ -11,11 +11,9 @@ from functools import partial
 import numpy as np
 import pyarrow as pa
 
+from tondo.app.errors import usage
 from tondo.app.installation.compose import Platform
-from tondo.app.replay.policy.comparison.accumulator import Comparison
-from tondo.app.replay.policy.comparison.batch import ComparedBatch, ComparisonSettings
-from tondo.app.replay.policy.comparison.segments import check_segment
-from tondo.app.replay.results.comparison import ReplayCheck, ReplayComparison
+from tondo.app.replay.results import ReplayCheck
 from tondo.app.replay.service.candidate import Candidate
 from tondo.app.replay.service.candidate_features import CandidateFeatures
 from tondo.app.replay.service.feature_changes import model_inputs
@@ -29,6 +27,11 @@ from tondo.app.reports.numbers import format_share
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.queries import Mask, to_contiguous
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN
+from tondo.training.comparison.accumulator import Comparison
+from tondo.training.comparison.batch import ComparedBatch, ComparisonSettings
+from tondo.training.comparison.results import ReplayComparison
+from tondo.training.comparison.segments import check_segment
+from tondo.training.errors import Incomparable
 from tondo.training.package import Package, Runtime
 from tondo.training.package.answer import PREDICTION
 from tondo.training.package.arrays import Floats
@@ -58,7 +61,8 @@ class CandidateRun:
             keys.update(package.plan.key_columns)
             columns.update(package.plan.request_columns, (o.ref for o in package.plan.outputs))
         for segment in settings.segments if groups else ():
-            check_segment(segment, sorted(keys | columns))
+            with usage(Incomparable):
+                check_segment(segment, sorted(keys | columns))
         settings = replace(settings, entity_columns=sorted(keys))
         self._comparison = Comparison(outcomes.with_model_settings(settings))
 
@@ -90,7 +94,8 @@ class CandidateRun:
                         self._rows_without_store += int(
                             (group.lacked_store(index) & ~is_skipped).sum()
                         )
-                        self._comparison.add(_without_rows(labeled, is_skipped))
+                        with usage(Incomparable):
+                            self._comparison.add(_without_rows(labeled, is_skipped))
                         on_part(parts[index])
 
     def _is_relevant(self, part: LogPart) -> bool:
@@ -120,7 +125,8 @@ class CandidateRun:
                 f"In {self._rows_without_store:,} predictions, the changed features could not be "
                 "tested, because the store had failed or was too stale."
             )
-        return self._comparison.result(), notes
+        with usage(Incomparable):
+            return self._comparison.result(), notes
 
     def failures(self, rows: int) -> Iterator[ReplayCheck]:
         """Yields a failed check if too few of the period's ``rows`` could show the change."""

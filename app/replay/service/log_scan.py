@@ -11,7 +11,8 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from tondo.app.errors import BadInput, Usage
-from tondo.app.times import parse_duration, parse_time
+from tondo.app.times import parse_time
+from tondo.features.durations import parse_duration
 from tondo.features.offline.events import match_stored_names
 from tondo.features.offline.lake import Condition, Lake, filter_rows
 from tondo.features.system.lake_files import resolve_file_system

@@ -15,7 +15,7 @@ from tondo.app.data.service.online import flush_to_lake, land_stream
 from tondo.app.data.service.prediction_table import prediction_tables
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
-from tondo.app.replay.results.replay import ReplayedVersion
+from tondo.app.replay.results import ReplayedVersion
 from tondo.app.replay.service.log_scan import ReplayPeriod, scan_log
 from tondo.app.replay.service.parts import LogPart, group_by_version, thread_mapper, write_part
 from tondo.app.replay.service.reasons import Reason, ReasonCounts

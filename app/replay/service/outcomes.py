@@ -22,10 +22,10 @@ from tondo.app.monitoring.service.outcomes import (
     load_live_model,
     resolve_within,
 )
-from tondo.app.replay.policy.comparison.batch import ComparisonSettings
 from tondo.app.replay.service.candidate import Candidate
 from tondo.app.replay.service.parts import LogPart
 from tondo.training.canvas import CanvasModel
+from tondo.training.comparison.batch import ComparisonSettings
 
 _OUTCOME_ERRORS = (BadInput, Conflict, DefinitionError, NotFound)
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import numpy as np
 import pyarrow as pa
 
-from tondo.app.replay.policy.comparison.batch import Answers
+from tondo.training.comparison.batch import Answers
 from tondo.training.package import Package
 from tondo.training.package.arrays import Floats
 from tondo.training.package.contributions import (

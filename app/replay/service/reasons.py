@@ -8,7 +8,7 @@ from enum import Enum
 import pyarrow as pa
 
 from tondo.app.data.service.served_log import request_ids
-from tondo.app.replay.results.replay import ReplayReproduction, UnreproducedRows
+from tondo.app.replay.results import ReplayReproduction, UnreproducedRows
 
 _MAX_EXAMPLES = 5
 

@@ -9,10 +9,14 @@ from pathlib import Path
 
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.erasable_folders import erasable_folder
-from tondo.app.replay.policy.comparison.batch import ComparisonSettings
-from tondo.app.replay.policy.verdict import Limits, check_possible_leak, check_unjudged, judge
-from tondo.app.replay.results.comparison import ReplayCheck, ReplayComparison, ReplayVerdict
-from tondo.app.replay.results.replay import ReplayCandidate, ReplayReport, ReplayReproduction
+from tondo.app.replay.policy import Limits, check_possible_leak, check_unjudged, judge
+from tondo.app.replay.results import (
+    ReplayCandidate,
+    ReplayCheck,
+    ReplayReport,
+    ReplayReproduction,
+    ReplayVerdict,
+)
 from tondo.app.replay.service.candidate import Candidate
 from tondo.app.replay.service.candidate_features import CandidateFeatures
 from tondo.app.replay.service.comparing import CandidateRun
@@ -26,6 +30,8 @@ from tondo.app.replay.service.traffic import Traffic
 from tondo.app.terminal.text import format_count
 from tondo.app.times import format_time
 from tondo.features.system.progress import ProgressCallback
+from tondo.training.comparison.batch import ComparisonSettings
+from tondo.training.comparison.results import ReplayComparison
 
 CandidateFactory = Callable[[Path], Candidate | None]
 """Loads or trains the candidate, given a folder that lasts as long as the replay."""

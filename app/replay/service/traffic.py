@@ -18,7 +18,7 @@ from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.catalog.store import PHASE_ACTION
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
-from tondo.app.replay.results.replay import LOG_GAPS_NOTE
+from tondo.app.replay.results import LOG_GAPS_NOTE
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.queries import Mask
 from tondo.features.durations import MINUTE

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any
 from tondo.app.errors import BadInput
 from tondo.app.starter.service.rollback import undone_on_error
 from tondo.app.starter.service.templates import create_project, project_name
-from tondo.app.times import parse_duration
+from tondo.features.durations import parse_duration
 
 if TYPE_CHECKING:
-    from tondo.app.starter.service.draft.read.table_files import TablePaths
-    from tondo.app.starter.service.draft.write.report import DraftReport
+    from tondo.training.drafting.read.table_files import TablePaths
+    from tondo.training.drafting.write.report import DraftReport
 
 
 def init_project(
@@ -38,7 +38,7 @@ def init_project(
         with undone_on_error(folder):
             create_project(folder, template, now)
         return None
-    from tondo.app.starter.service.draft.project import draft_project
+    from tondo.app.starter.service.from_tables import create_from_tables
     from tondo.features.reading.format import Format
 
     if "horizon" in options:
@@ -47,4 +47,5 @@ def init_project(
         *shortest, options["ahead"] = sorted(map(parse_duration, options["ahead"].split("..", 1)))
         options["shortest"] = min(shortest, default=0)
     options |= {"format": Format(**written), "ask": ask}
-    return draft_project(folder, project_name(folder), data, options.pop("predict", ""), **options)
+    predict = options.pop("predict", "")
+    return create_from_tables(folder, project_name(folder), data, predict, **options)

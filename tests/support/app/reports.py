@@ -6,15 +6,15 @@ from typing import Any
 
 import numpy as np
 
-from tests.support.app.comparisons import START, build_batch, compare
+from tests.support.training.comparisons import START, build_batch, compare
 from tondo.app.backtests.service import reports as backtest_reports
-from tondo.app.replay.policy.verdict import Limits, judge, parse_limit
-from tondo.app.replay.results.comparison import ReplayComparison
-from tondo.app.replay.results.replay import ReplayReport
+from tondo.app.replay.policy import Limits, judge, parse_limit
+from tondo.app.replay.results import ReplayReport
 from tondo.app.replay.service import reports as replay_reports
 from tondo.app.times import format_time
 from tondo.features.durations import DAY
 from tondo.training.backtest.results import BacktestResult
+from tondo.training.comparison.results import ReplayComparison
 from tondo.training.package.answer import Answer
 
 MARKUP = "<b>x</b>|`@team #12\n# *y* [z](w) \\| www.shop.test \x1b[2J"

@@ -2,9 +2,9 @@
 
 import numpy as np
 
-from tests.support.app.starter.structure import ROWS, loans, write
 from tests.support.findings.cases import case
-from tondo.app.starter.service.draft.project import draft_project
+from tests.support.training.drafting.structure import ROWS, loans, write
+from tondo.app.starter.service.from_tables import create_from_tables
 from tondo.features.reading.format import Format
 
 
@@ -14,7 +14,7 @@ def rows(**columns):
 
 def draft(lab, tables, **options):
     files = write(lab.folder, tables)
-    return draft_project(lab.project, "p", files, "y", format=Format(), **options).findings
+    return create_from_tables(lab.project, "p", files, "y", format=Format(), **options).findings
 
 
 @case
@@ -29,7 +29,7 @@ def not_read(lab):
     write(folder, {"loans": rows()})
     for name in lab(["notes.docx"], []):
         (folder / name).write_text("about the loans")
-    return draft_project(lab.project, "p", [folder], "y", format=Format()).findings
+    return create_from_tables(lab.project, "p", [folder], "y", format=Format()).findings
 
 
 @case

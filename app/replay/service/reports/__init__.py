@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tondo.app.replay.results.replay import ReplayReport
+from tondo.app.replay.results import ReplayReport
 from tondo.app.replay.service.reports.page import render_html, summarize
 from tondo.app.replay.service.reports.text import format_markdown, format_report
 from tondo.app.reports.files import write_report_file

@@ -8,8 +8,7 @@ from itertools import groupby
 from pathlib import Path
 from typing import Literal
 
-from tondo.app.replay.results.comparison import ReplayComparison
-from tondo.app.replay.results.replay import LOG_GAPS_NOTE, ReplayReport
+from tondo.app.replay.results import LOG_GAPS_NOTE, ReplayReport
 from tondo.app.replay.service.reports import sentences
 from tondo.app.replay.service.reports.text import summarize_verdict
 from tondo.app.reports.numbers import format_times
@@ -18,6 +17,7 @@ from tondo.app.reports.summary import Summary
 from tondo.app.reports.time_chart import Estimate, TimeChart, TimeSeries
 from tondo.app.terminal.text import format_count
 from tondo.app.times import format_time, parse_time
+from tondo.training.comparison.results import ReplayComparison
 from tondo.training.evaluation_page.charts import fit_axis
 
 

@@ -6,15 +6,7 @@ from typing import Any
 
 import orjson
 
-from tondo.app.replay.results.comparison import (
-    ReplayChangedRow,
-    ReplayComparison,
-    ReplayFeature,
-    ReplayFeatureEffect,
-    ReplayOutcomes,
-    ReplayTransition,
-)
-from tondo.app.replay.results.replay import LOG_GAPS_NOTE, ReplayReport
+from tondo.app.replay.results import LOG_GAPS_NOTE, ReplayReport
 from tondo.app.reports.numbers import (
     format_interval,
     format_number,
@@ -24,6 +16,14 @@ from tondo.app.reports.numbers import (
 )
 from tondo.app.reports.text import shorten
 from tondo.app.terminal.text import format_count
+from tondo.training.comparison.results import (
+    ReplayChangedRow,
+    ReplayComparison,
+    ReplayFeature,
+    ReplayFeatureEffect,
+    ReplayOutcomes,
+    ReplayTransition,
+)
 from tondo.training.evaluation_page.drawing import describe_metric
 
 _DECISION_METRICS = {

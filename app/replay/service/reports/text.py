@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 
-from tondo.app.replay.results.comparison import ReplayCheck, ReplayComparison, ReplaySegment
-from tondo.app.replay.results.replay import LOG_GAPS_NOTE, ReplayReport
+from tondo.app.replay.results import LOG_GAPS_NOTE, ReplayCheck, ReplayReport
 from tondo.app.replay.service.reports import sentences
 from tondo.app.reports.numbers import MISSING, format_interval, format_number, format_share
 from tondo.app.reports.summary import Summary
 from tondo.app.reports.text import Block, Table, to_markdown, to_terminal
+from tondo.training.comparison.results import ReplayComparison, ReplaySegment
 
 _MAX_ROWS = 12
 

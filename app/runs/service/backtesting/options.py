@@ -10,8 +10,9 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.errors import BadInput
 from tondo.app.runs.service.request import BacktestOptions
-from tondo.app.times import parse_duration, parse_duration_or_zero, parse_time_or_date
+from tondo.app.times import parse_time_or_date
 from tondo.features.definitions.periods import parse_months
+from tondo.features.durations import parse_duration, parse_duration_or_zero
 from tondo.training.splits import SPLIT_END_SETTINGS
 
 

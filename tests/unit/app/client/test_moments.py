@@ -13,8 +13,8 @@ from tondo.app.client.arguments import format_duration_arg, format_time_arg
 from tondo.app.client.session import parse_pairs
 from tondo.app.data.service.ingest import parse_typed_value
 from tondo.app.errors import BadInput, Usage, usage
-from tondo.app.times import format_time, parse_as_of, parse_duration, parse_time, parse_time_range
-from tondo.features.durations import DAY, MINUTE
+from tondo.app.times import format_time, parse_as_of, parse_time, parse_time_range
+from tondo.features.durations import DAY, MINUTE, parse_duration
 from tondo.features.errors import TondoError
 from tondo.features.language.zones import check_zone
 from tondo.features.reading.format import Format

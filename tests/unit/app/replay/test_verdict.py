@@ -6,11 +6,11 @@ import math
 
 import pytest
 
-from tests.support.app.comparisons import build_batch, compare
 from tests.support.app.reports import compare_one_city
+from tests.support.training.comparisons import build_batch, compare
 from tondo.app.errors import Usage
-from tondo.app.replay.policy.verdict import Limits, judge, parse_limit
-from tondo.app.replay.results.comparison import ReplayComparison
+from tondo.app.replay.policy import Limits, judge, parse_limit
+from tondo.training.comparison.results import ReplayComparison
 from tondo.training.package.answer import Answer
 
 

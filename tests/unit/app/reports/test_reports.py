@@ -9,7 +9,6 @@ import orjson
 import pytest
 from markdown_it import MarkdownIt
 
-from tests.support.app.comparisons import build_batch, compare
 from tests.support.app.reports import (
     MARKUP,
     build_backtest,
@@ -18,6 +17,7 @@ from tests.support.app.reports import (
     compare_one_city,
     render_pages,
 )
+from tests.support.training.comparisons import build_batch, compare
 from tondo.app.backtests.service import reports as backtests
 from tondo.app.errors import Usage
 from tondo.app.replay.service import reports as replays

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from tondo.app.starter.service.draft.read.stage import read_tables
 from tondo.features.reading.files import data_file
 from tondo.features.reading.format import Format
 from tondo.features.reading.preview import preview
 from tondo.features.reading.table import TypedRows
+from tondo.training.drafting.read.stage import read_tables
 
 NAMES = [
     *("Total", "Total Gym", "Total knee revision", "Sum 41", "Sum", "SUM", "All", "Average"),

@@ -11,11 +11,11 @@ from zoneinfo import ZoneInfo
 import pyarrow as pa
 import pytest
 
-from tondo.app.starter.service.draft.read.stage import read_tables
 from tondo.features.errors import BadInput
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import ColumnContext
 from tondo.features.reading.format import Format
+from tondo.training.drafting.read.stage import read_tables
 
 START = datetime(2023, 1, 1, tzinfo=UTC)
 
