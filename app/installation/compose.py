@@ -32,10 +32,8 @@ from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import home_placement, sync_home
 from tondo.app.installation.private_files import protect_installation
 from tondo.app.installation.settings import (
-    OnlineSettings,
     Settings,
     StateSettings,
-    StreamSettings,
     config_file,
     load_settings,
     parse_saved_settings,
@@ -45,11 +43,14 @@ from tondo.features.definitions.fingerprint import derivation_digest
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import MILLISECOND, SECOND
-from tondo.features.errors import Conflict, DamagedData, Unavailable
+from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.offline.tables.lake_location import LakeLocation, previous_locations
+from tondo.features.online.backends import ONLINE_STORES
+from tondo.features.stream.backends import pin_log_backend
 from tondo.features.system.clock import Clock, SystemClock
 from tondo.features.system.keyring import Keyring
 from tondo.features.system.ray_internals import refresh_auth_mode
+from tondo.features.system.settings_types import EMBEDDED
 from tondo.features.user_code.locations import register_store
 from tondo.features.values.timestamps import from_epoch_micros
 from tondo.serving.models.desired import load_state, save_state
@@ -60,16 +61,12 @@ if TYPE_CHECKING:
     from tondo.features.offline.iceberg import IcebergLake
     from tondo.features.offline.iceberg.publishing import CatalogPublisher
     from tondo.features.offline.tables.maintenance import MaintainedLake
-    from tondo.features.online.cassandra import Database
     from tondo.features.online.placement import PlacedStore, Placement
     from tondo.features.online.reads.invalidation import ChangeFeed
     from tondo.features.online.redis import RedisTier
     from tondo.features.online.store import OnlineReads, OnlineStore
-    from tondo.features.stream.kafka import Access
     from tondo.features.stream.log import EventLog
     from tondo.features.stream.snapshots import CheckpointSnapshots
-    from tondo.features.stream.topics.place import TopicAddress
-    from tondo.features.stream.topics.reader import TopicReader
     from tondo.features.system.storage import Storage
     from tondo.features.user_code.store import CodeStore
     from tondo.serving.tracing.tracer import RequestTracer
@@ -133,7 +130,7 @@ class Platform:
             self.home.lake.absolute(),
             storage_url and f"{storage_url}/lake",
             state_uri,
-            functools.partial(_require_primary, self.settings.online),
+            self.settings.online.require_primary,
             Keyring(self.home.erasure_secrets.absolute()),
         )
 
@@ -167,7 +164,7 @@ class Platform:
         return bool(self.settings.online.servers) or self.home.online.exists()
 
     def online(self) -> PlacedStore:
-        """Opens the online store, which routes each view to LMDB, Redis or Cassandra."""
+        """Opens the online store, which routes each view to one of the configured stores."""
         from tondo.features.online.placement import PlacedStore
 
         # Even a single store is wrapped, because it may contain redirects for views that moved.
@@ -181,16 +178,7 @@ class Platform:
 
     def online_backend(self, name: str) -> OnlineStore:
         """Opens a single store, for health checks. Use ``online()`` to access views."""
-        settings = self.settings.online
-        if name == "redis":
-            return redis_store(settings)
-        if name == "cassandra":
-            from tondo.features.online.cassandra import CassandraStore
-
-            return CassandraStore(cassandra_database(settings), clock=self.clock)
-        from tondo.features.online.lmdb import LmdbStore
-
-        return LmdbStore(self.home.online)
+        return ONLINE_STORES[name].open(self.settings.online, self.home.online, self.clock)
 
     def outage_store(self) -> OnlineStore | None:
         """Opens the outage snapshot store, or returns None if the online store is embedded."""
@@ -282,10 +270,11 @@ class Platform:
 
     def _backend_reads(self, name: str) -> OnlineReads:
         from tondo.features.online.tiers import BatchedReads, Breaker, DeadlineReads, GuardedReads
+        from tondo.features.online.tiers.breaker import MAX_WAIT_US
 
-        if name == "embedded":
+        settings, backend = self.settings.online, ONLINE_STORES[name]
+        if backend.server is None:
             return self.online_backend(name)
-        settings = self.settings.online
         slow_threshold_us = int(settings.deadline_s * SECOND) // 4
         breaker = Breaker(
             self.clock,
@@ -294,37 +283,18 @@ class Platform:
             patience_us=_BREAKER_GRACE_US,
             probes=2,
         )
-        clients = [_redis_request_reader(settings)] if name == "redis" else []
+        clients = []
+        if backend.enforces_deadline:  # a second client, which times out before a request must
+            timeout_s = min(settings.deadline_s, MAX_WAIT_US / SECOND)
+            hurried = settings.model_copy(update={"deadline_s": timeout_s})
+            clients.append((MAX_WAIT_US, backend.open(hurried, self.home.online, self.clock)))
         return BatchedReads(
             GuardedReads(DeadlineReads(self.online_backend(name), clients), breaker)
         )
 
     def require_primary(self) -> None:
         """Raises Conflict or Unavailable if another region may be the primary."""
-        _require_primary(self.settings.online)
-
-    def missed_writes_by_data_center(self) -> dict[str, tuple[str, ...]]:
-        """Returns the views with missed writes in each Cassandra data center.
-
-        The result is empty unless multiple data centers are configured.
-        """
-        settings = self.settings.online
-        if "cassandra" not in settings.stores or not settings.cassandra_other_data_centres:
-            return {}
-        from tondo.features.online.cassandra import CassandraStore
-        from tondo.features.online.placement.markers import RESERVATION_SUFFIX
-
-        store = CassandraStore(cassandra_database(settings), clock=self.clock)
-        # Materializing a view that is in another store would not rewrite its markers here.
-        locate = self.online().locate
-        return {
-            name: tuple(
-                view
-                for view in views
-                if not view.endswith(RESERVATION_SUFFIX) and locate(view).store == "cassandra"
-            )
-            for name, views in store.incomplete_views().items()
-        }
+        self.settings.online.require_primary()
 
     def event_log(self, stream: str, partitions: int) -> EventLog:
         """Opens a stream's event log. The caller must close it if it has a ``close`` method.
@@ -333,14 +303,8 @@ class Platform:
         """
         settings = self.settings.stream
         self.home.make()
-        _pin_log_backend(self.home.log / stream, settings)
-        if settings.log == "kafka":
-            return open_kafka_log(settings, stream, partitions, self.clock)
-        if settings.log == "redis":
-            return open_redis_log(settings, stream, partitions, self.clock)
-        from tondo.features.stream.embedded import EmbeddedLog
-
-        return EmbeddedLog(self.home.log / stream, partitions, clock=self.clock)
+        pin_log_backend(self.home.log / stream, settings)
+        return settings.backend.open(settings, stream, partitions, self.clock, self.home.log)
 
     def snapshots(self, stream: str, partition: int) -> CheckpointSnapshots:
         """Opens the checkpoint snapshot store for a stream partition."""
@@ -583,7 +547,7 @@ class Platform:
         if self._has_table(source):
             self.lake().describe(source.table).spec.missing_columns(source_table_spec(source))
         stream = source.stream
-        if stream and self.settings.stream.log == "embedded" and (self.home.log / stream).exists():
+        if stream and not self.settings.stream.is_on_server and (self.home.log / stream).exists():
             self.event_log(stream, source.partitions)
 
     def widen_table(self, source: Source) -> None:
@@ -626,148 +590,6 @@ def state_schema(settings: StateSettings, name: str) -> StateDatabase:
     return PostgresSchema(settings.url, name, settings.password_file)
 
 
-@functools.cache
-def redis_store(settings: OnlineSettings) -> OnlineStore:
-    """Returns the Redis online store, cached so that each process has one connection pool."""
-    from tondo.features.online.redis import RedisOptions, RedisStore, connect
-
-    options = RedisOptions(settings.redis_url, settings.deadline_s, settings.redis_password_file)
-    return RedisStore(connect(options), prefix=settings.redis_prefix)
-
-
-def _redis_request_reader(settings: OnlineSettings) -> tuple[int, OnlineReads]:
-    """Returns the longest time (µs) that a request waits, and a reader that times out by then."""
-    from tondo.features.online.tiers.breaker import MAX_WAIT_US
-
-    timeout_s = min(settings.deadline_s, MAX_WAIT_US / SECOND)
-    return MAX_WAIT_US, redis_store(settings.model_copy(update={"deadline_s": timeout_s}))
-
-
-def copy_online_file(path: Path, destination: Path) -> None:
-    """Copies a file of the embedded online store, even while this process has it open."""
-    from tondo.features.online.lmdb.files import copy_file
-
-    copy_file(path, destination)
-
-
-def _require_primary(settings: OnlineSettings) -> None:
-    if settings.is_fenced:
-        cassandra_database(settings).require_primary()
-
-
-@functools.cache
-def cassandra_database(settings: OnlineSettings) -> Database:
-    """Returns the Cassandra session, cached per process."""
-    from tondo.features.online.cassandra import CassandraOptions, Database
-
-    contact_points = settings.cassandra_contact_points.split(",")
-    other_data_centers = settings.cassandra_other_data_centres.split(",")
-    return Database(
-        CassandraOptions(
-            contact_points=tuple(point.strip() for point in contact_points),
-            data_centre=settings.cassandra_data_centre,
-            keyspace=settings.cassandra_keyspace,
-            port=settings.cassandra_port,
-            replication=settings.cassandra_replication,
-            deadline_s=settings.deadline_s,
-            user=settings.cassandra_user,
-            password_file=settings.cassandra_password_file,
-            ca_file=settings.cassandra_ca_file,
-            other_data_centres=tuple(other.strip() for other in other_data_centers),
-            writes_fail_over=settings.cassandra_writes_fail_over,
-            fencing=settings.is_fenced,
-        )
-    )
-
-
-def _pin_log_backend(folder: Path, settings: StreamSettings) -> None:
-    """Pins a stream to its log backend, since offsets are only valid within one log.
-
-    Raises Conflict if the backend has changed: workers would resume at their old offsets and
-    silently skip events in the new log.
-    """
-    from tondo.features.system.files import read_or_create
-
-    is_embedded = settings.log == "embedded"
-    backend = "embedded" if is_embedded else f"{settings.log}, {settings.log_prefix}{folder.name}"
-    was_embedded = (folder / "partitions").exists()  # earlier versions kept no record
-    old_backend = read_or_create(folder / "kept-by", "embedded" if was_embedded else backend)
-    if old_backend != backend:
-        raise Conflict(
-            f"stream {folder.name!r} has its events in another log: {old_backend}, not {backend}",
-            "Restore stream.log and stream.log_prefix, or give the source a new stream "
-            f"and table. If the stream has never received events, remove {folder}.",
-        )
-
-
-def kafka_topic(settings: StreamSettings, address: TopicAddress, group: str) -> TopicReader:
-    """Returns a reader for an external Kafka topic, using consumer group ``group``."""
-    from tondo.features.stream.kafka.connection import KafkaConnection
-    from tondo.features.stream.topics.reader import TopicReader
-
-    connection = KafkaConnection(address.servers, settings.log_timeout_s, _kafka_access(settings))
-    return TopicReader(connection, address.topic, group)
-
-
-def _kafka_access(settings: StreamSettings) -> Access:
-    """Returns the TLS and SASL options for the Kafka brokers."""
-    from tondo.features.stream.kafka import Access
-
-    return Access(
-        tls=settings.kafka_tls,
-        user=settings.kafka_user,
-        password_file=settings.kafka_password_file,
-        mechanism=settings.kafka_mechanism,
-        ca_file=settings.kafka_ca_file,
-        certificate_file=settings.kafka_certificate_file,
-        key_file=settings.kafka_key_file,
-    )
-
-
-def open_kafka_log(
-    settings: StreamSettings, stream: str, partitions: int, clock: Clock
-) -> EventLog:
-    """Opens a stream's event log in Kafka."""
-    from tondo.features.stream.kafka import KafkaLog
-
-    return KafkaLog(
-        settings.kafka_servers,
-        f"{settings.log_prefix}{stream}",
-        partitions,
-        clock,
-        timeout_s=settings.log_timeout_s,
-        replication=settings.kafka_replication,
-        access=_kafka_access(settings),
-    )
-
-
-def locate_online_redis(settings: OnlineSettings) -> tuple[str, Callable[[], str] | None]:
-    """Returns a plain URL for the online Redis and, with Sentinel, a lookup of the primary's."""
-    from tondo.features.online.redis import RedisOptions, Sentinels
-
-    options = RedisOptions(settings.redis_url, password_file=settings.redis_password_file)
-    return options.client_url(), Sentinels(options).primary_url if options.sentinel_name else None
-
-
-def open_redis_log(
-    settings: StreamSettings, stream: str, partitions: int, clock: Clock
-) -> EventLog:
-    """Opens a stream's event log in Redis."""
-    from tondo.features.stream.redis import RedisLog
-
-    password_file = settings.redis_password_file
-    return RedisLog(
-        settings.redis_url,
-        f"{settings.log_prefix}{stream}",
-        partitions,
-        clock,
-        timeout_s=settings.log_timeout_s,
-        replicas=None if settings.redis_replicas == "auto" else settings.redis_replicas,
-        must_fsync=settings.redis_must_fsync,
-        password_file=Path(password_file) if password_file else None,
-    )
-
-
 def open_platform(config: Path | None = None, home: Path | None = None) -> Platform:
     """Opens the current installation, or the one at ``home``.
 
@@ -807,7 +629,7 @@ def platform_for_copy(platform: Platform, home: Path) -> Platform:
     if Home(home).catalog.exists():  # the original may have moved to servers since
         settings = settings.with_local_state()
     if any(Home(home).log.glob("*/partitions")):  # only an embedded log has this file
-        stream = settings.stream.model_copy(update={"log": "embedded"})
+        stream = settings.stream.model_copy(update={"log": EMBEDDED})
         settings = settings.model_copy(update={"stream": stream})
     return _relocate_if_moved(Platform(settings))
 

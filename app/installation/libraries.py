@@ -8,13 +8,6 @@ from tondo.app.errors import SettingsError
 from tondo.app.installation.settings import Settings
 from tondo.features.system.extras import EXTRA_BY_MODULE, is_module_missing, module_install_hint
 
-_CLIENT_MODULES = {
-    "cassandra": "cassandra",
-    "kafka": "confluent_kafka",
-    "redis": "redis",
-}
-"""The client module for each kind of server."""
-
 
 def missing_client_errors(settings: Settings) -> Iterator[SettingsError]:
     """Yields an error for each setting whose client library is not installed."""
@@ -31,11 +24,9 @@ def required_extras(settings: Settings) -> frozenset[str]:
 
 
 def _required_modules(settings: Settings) -> Iterator[tuple[str, str]]:
-    stores = {"online.store": settings.online.store, "stream.log": settings.stream.log}
-    other_stores = [("online.other_stores", name) for name in settings.online.stores[1:]]
-    for setting, value in (*stores.items(), *other_stores):
-        if value in _CLIENT_MODULES:
-            yield f"{setting}: {value}", _CLIENT_MODULES[value]
+    for setting, name, server in settings.stores():
+        if server is not None:
+            yield f"{setting}: {name}", server.client
     if settings.state.url:
         yield "state.url", "psycopg"
     if settings.online.cache_redis_url:

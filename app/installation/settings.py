@@ -9,17 +9,16 @@ import copy
 import logging
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from functools import cache
 from pathlib import Path
-from typing import Annotated, Any, Literal, get_args
+from typing import Annotated, Any, Literal
 from urllib.parse import quote, urlsplit
 
 import yaml
 from pydantic import (
     BaseModel,
     BeforeValidator,
-    ConfigDict,
     Field,
     ValidationError,
     model_validator,
@@ -34,6 +33,19 @@ from tondo.app.installation.variables import (
     ENV_PREFIX,
     NON_SETTING_VARIABLES,
 )
+from tondo.features.online.backends import ONLINE_STORES, OnlineSettings
+from tondo.features.stream.backends import StreamSettings
+from tondo.features.system.settings_types import (
+    AbsolutePath,
+    CommaSeparated,
+    Port,
+    Seconds,
+    Server,
+    SettingsGroup,
+    has_password,
+    split_commas,
+    to_comma_separated,
+)
 from tondo.features.values.naming import did_you_mean
 from tondo.features.values.yaml_text import read_yaml_text, yaml_source
 
@@ -41,13 +53,7 @@ _log = logging.getLogger("tondo.settings")
 CONFIG_DIR = Path(__file__).resolve().parents[2] / "configs"
 _DEFAULTS_FILE = CONFIG_DIR / "base.yaml"
 
-Port = Annotated[int, Field(ge=1, le=65535)]
 _HttpUrl = Annotated[str, Field(pattern=r"^https?://[^\s/]+\S*$")]
-_PLACEHOLDER = re.compile("<[a-z]+>")
-"""Matches the placeholders in ``configs`` files that the user must fill in."""
-_AbsolutePath = Annotated[str, Field(pattern=r"^(/.*)?$")]
-Seconds = Annotated[float, Field(gt=0, allow_inf_nan=False)]
-_StoreName = Literal["embedded", "redis", "cassandra"]
 
 
 def _bool_to_on_off(value: Any) -> Any:
@@ -62,42 +68,7 @@ def _reject_blank(value: Any) -> Any:
     return value
 
 
-def _to_comma_separated(value: Any) -> Any:
-    """Converts a YAML list or integer to a comma-separated string."""
-    if isinstance(value, list):
-        return ",".join(map(str, value))
-    return str(value) if type(value) is int else value
-
-
-def _to_pairs(value: Any) -> Any:
-    """Converts a YAML mapping or list to comma-separated ``key=value`` pairs."""
-    if isinstance(value, Mapping):
-        value = [f"{key}={item}" for key, item in value.items()]
-    return _to_comma_separated(value)
-
-
-def _split_commas(text: str) -> list[str]:
-    return [item.strip() for item in text.split(",") if item.strip()]
-
-
-def _has_password(url: str) -> bool:
-    userinfo, separator, _ = url.partition("://")[2].partition("@")
-    return bool(separator and ":" in userinfo) or "password=" in url
-
-
-class _SettingsGroup(BaseModel):
-    model_config = ConfigDict(extra="forbid", frozen=True)
-
-    @model_validator(mode="before")
-    @classmethod
-    def _reject_placeholders(cls, data: Any) -> Any:
-        for name, value in data.items() if isinstance(data, Mapping) else ():
-            if isinstance(value, str) and (match := _PLACEHOLDER.search(value)):
-                raise ValueError(f"replace the placeholder {match[0]} in {name}")
-        return data
-
-
-class HttpSettings(_SettingsGroup):
+class HttpSettings(SettingsGroup):
     """Settings for the HTTP server that serves predictions, features and the control API."""
 
     host: str
@@ -117,21 +88,21 @@ class HttpSettings(_SettingsGroup):
         return self
 
 
-class TlsSettings(_SettingsGroup):
+class TlsSettings(SettingsGroup):
     """The certificate that clients see, and the authority that the nodes trust."""
 
-    certificate_file: _AbsolutePath
-    key_file: _AbsolutePath
-    names: Annotated[str, BeforeValidator(_to_comma_separated)] = ""
+    certificate_file: AbsolutePath
+    key_file: AbsolutePath
+    names: CommaSeparated = ""
     proxy: bool = False
     local_port: Port
-    node_ca_file: _AbsolutePath
-    node_ca_key_file: _AbsolutePath
+    node_ca_file: AbsolutePath
+    node_ca_key_file: AbsolutePath
 
     @property
     def host_names(self) -> list[str]:
         """The parsed ``names``."""
-        return _split_commas(self.names)
+        return split_commas(self.names)
 
     @model_validator(mode="after")
     def _require_pairs(self) -> TlsSettings:
@@ -142,24 +113,24 @@ class TlsSettings(_SettingsGroup):
         return self
 
 
-class AuditSettings(_SettingsGroup):
+class AuditSettings(SettingsGroup):
     """Settings for the audit log."""
 
     reads: bool
 
 
-class SignOnSettings(_SettingsGroup):
+class SignOnSettings(SettingsGroup):
     """Settings for single sign-on with OpenID Connect. An empty ``issuer`` disables it."""
 
     issuer: str
     client_id: str
     public_client_secret: str
-    audiences: Annotated[str, BeforeValidator(_to_comma_separated)]
+    audiences: CommaSeparated
     name_claim: str
     groups_claim: str
     scopes: Annotated[str, Field(pattern=r"(^|\s)openid(\s|$)")]
-    operators: Annotated[str, BeforeValidator(_to_comma_separated)]
-    viewers: Annotated[str, BeforeValidator(_to_comma_separated)]
+    operators: CommaSeparated
+    viewers: CommaSeparated
 
     @model_validator(mode="after")
     def _validate_issuer(self) -> SignOnSettings:
@@ -170,7 +141,7 @@ class SignOnSettings(_SettingsGroup):
         return self
 
 
-class RaySettings(_SettingsGroup):
+class RaySettings(SettingsGroup):
     """Settings for the Ray cluster that ``tondo up`` starts or joins."""
 
     port: Port
@@ -178,11 +149,11 @@ class RaySettings(_SettingsGroup):
     num_cpus: Annotated[int, Field(ge=1)]
     object_store_bytes: Annotated[int, Field(ge=80_000_000)]
     redis_url: Annotated[str, Field(pattern=r"^(rediss?://[^\s/]+\S*)?$")]
-    redis_password_file: _AbsolutePath
+    redis_password_file: AbsolutePath
 
     @model_validator(mode="after")
     def _validate_redis(self) -> RaySettings:
-        if _has_password(self.redis_url):
+        if has_password(self.redis_url):
             raise ValueError("redis_url contains a password: put it in redis_password_file")
         url = urlsplit(self.redis_url)
         if url.query or url.path not in ("", "/", "/0"):
@@ -190,7 +161,7 @@ class RaySettings(_SettingsGroup):
         return self
 
 
-class PortSettings(_SettingsGroup):
+class PortSettings(SettingsGroup):
     """The port setting for a Ray service."""
 
     port: Port
@@ -203,7 +174,7 @@ class MetricsSettings(PortSettings):
     grafana_url: _HttpUrl
 
 
-class ServingSettings(_SettingsGroup):
+class ServingSettings(SettingsGroup):
     """Settings for predictor replicas, prediction logging and HAProxy."""
 
     replicas: Annotated[int, Field(ge=1)] | Literal["auto"]
@@ -211,7 +182,7 @@ class ServingSettings(_SettingsGroup):
     replica_cpus: Annotated[float, Field(gt=0)]
     max_in_flight: Annotated[int, Field(ge=1)]
     own_tiers: Annotated[
-        str, BeforeValidator(_to_comma_separated), Field(pattern=r"^([1-4](,[1-4])*)?$")
+        str, BeforeValidator(to_comma_separated), Field(pattern=r"^([1-4](,[1-4])*)?$")
     ]
     reserved_nodes: bool
     log_rate: Annotated[float, Field(ge=0, le=1)]
@@ -251,15 +222,15 @@ class ServingSettings(_SettingsGroup):
         return self
 
 
-class StateSettings(_SettingsGroup):
+class StateSettings(SettingsGroup):
     """The database for resources, model versions and tables. Defaults to files in the home."""
 
     url: Annotated[str, Field(pattern=r"^(postgresql://.*)?$")]
-    password_file: _AbsolutePath
+    password_file: AbsolutePath
 
     @model_validator(mode="after")
     def _reject_inline_password(self) -> StateSettings:
-        if _has_password(self.url):
+        if has_password(self.url):
             raise ValueError("url contains a password: put it in password_file")
         return self
 
@@ -276,7 +247,7 @@ class StateSettings(_SettingsGroup):
         return f"postgresql+psycopg://{address}"
 
 
-class StorageSettings(_SettingsGroup):
+class StorageSettings(SettingsGroup):
     """Object storage for tables and model packages. Defaults to folders in the home.
 
     ``cache_bytes`` limits the size of each node's local cache.
@@ -286,7 +257,7 @@ class StorageSettings(_SettingsGroup):
     cache_bytes: Annotated[int, Field(ge=0)]
 
 
-class ControlSettings(_SettingsGroup):
+class ControlSettings(SettingsGroup):
     """The control loop's interval and timeouts."""
 
     interval_s: Seconds
@@ -295,18 +266,18 @@ class ControlSettings(_SettingsGroup):
     keep_logs_s: Annotated[int, Field(ge=0)]
 
 
-class FollowerSettings(_SettingsGroup):
+class FollowerSettings(SettingsGroup):
     """Settings for followers, such as the length of their lease."""
 
     lease_s: Annotated[int, Field(ge=10, le=10 * 365 * 86_400)]
 
 
-class AlertSettings(_SettingsGroup):
+class AlertSettings(SettingsGroup):
     """Alert receivers. The webhook signing secret is stored in a separate file."""
 
     webhook_url: Annotated[str, Field(pattern=r"^(https?://[^\s/]+\S*)?$")]
-    webhook_secret_file: _AbsolutePath
-    receivers_file: _AbsolutePath
+    webhook_secret_file: AbsolutePath
+    receivers_file: AbsolutePath
 
     @property
     def has_receiver(self) -> bool:
@@ -314,42 +285,14 @@ class AlertSettings(_SettingsGroup):
         return bool(self.webhook_url or self.receivers_file)
 
 
-class TraceSettings(_SettingsGroup):
+class TraceSettings(SettingsGroup):
     """Settings for OpenTelemetry tracing: the collector URL and the sampling rate."""
 
     url: Annotated[str, Field(pattern=r"^(https?://[^\s/]+\S*)?$")]
     rate: Annotated[float, Field(ge=0, le=1)]
 
 
-class StreamSettings(_SettingsGroup):
-    """Settings for stream workers and the event log backend."""
-
-    flush_s: Seconds
-    land_s: Seconds
-    snapshot_s: Seconds
-    checkpoint_dir: _AbsolutePath
-    log: Literal["embedded", "kafka", "redis"]
-    log_prefix: Annotated[str, Field(pattern=r"^[A-Za-z0-9._-]{1,100}$")]
-    log_timeout_s: Seconds
-    kafka_servers: Annotated[str, Field(min_length=1)]
-    kafka_replication: Annotated[int, Field(ge=1)]
-    kafka_tls: bool
-    kafka_ca_file: _AbsolutePath
-    kafka_certificate_file: _AbsolutePath
-    kafka_key_file: _AbsolutePath
-    kafka_user: str
-    kafka_password_file: _AbsolutePath
-    kafka_mechanism: Literal["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]
-    registry_url: Annotated[str, Field(pattern=r"^(https?://[^\s/]+\S*)?$")]
-    registry_user: str
-    registry_password_file: _AbsolutePath
-    redis_url: Annotated[str, Field(pattern=r"^(redis|rediss|unix)://")]
-    redis_password_file: str
-    redis_replicas: Annotated[int, Field(ge=0)] | Literal["auto"]
-    redis_must_fsync: bool
-
-
-class LakeSettings(_SettingsGroup):
+class LakeSettings(SettingsGroup):
     """The lake's ingestion limits, history retention and external catalog."""
 
     future_tolerance_s: Annotated[int, Field(ge=0)]
@@ -362,108 +305,23 @@ class LakeSettings(_SettingsGroup):
     outside: str
 
 
-class OnlineSettings(_SettingsGroup):
-    """Settings for the online store and its caches."""
-
-    cache_s: Annotated[float, Field(ge=0, allow_inf_nan=False)]
-    cache_bytes: Annotated[int, Field(ge=0)]
-    cache_redis_url: Annotated[str, Field(pattern=r"^((redis|rediss|unix)://.*)?$")]
-    cache_redis_password_file: _AbsolutePath
-    cache_deadline_s: Seconds
-    cache_actors: Annotated[int, Field(ge=0, le=1_000)]
-    shared_cache_s: Annotated[float, Field(gt=0, le=300, allow_inf_nan=False)]
-    store: _StoreName
-    other_stores: Annotated[str, BeforeValidator(_to_comma_separated)]
-    placement: Annotated[str, BeforeValidator(_to_pairs)]
-    concurrent_loads: Annotated[int, Field(ge=1)]
-    deadline_s: Seconds
-    redis_url: Annotated[str, Field(pattern=r"^(redis|rediss|unix)://")]
-    redis_prefix: Annotated[str, Field(min_length=1)]
-    redis_password_file: _AbsolutePath
-    cassandra_contact_points: Annotated[str, Field(min_length=1)]
-    cassandra_port: Port
-    cassandra_data_centre: Annotated[str, Field(min_length=1)]
-    cassandra_other_data_centres: str
-    cassandra_writes_fail_over: bool
-    cassandra_fencing: bool | Literal["auto"]
-    cassandra_keyspace: Annotated[str, Field(pattern=r"^[a-z][a-z0-9_]{0,47}$")]
-    cassandra_replication: Annotated[int, Field(ge=1)]
-    cassandra_user: str
-    cassandra_password_file: _AbsolutePath
-    cassandra_ca_file: _AbsolutePath
-
-    @property
-    def stores(self) -> tuple[str, ...]:
-        """The names of all stores in use, starting with the default."""
-        return tuple(dict.fromkeys((self.store, *_split_commas(self.other_stores))))
-
-    @property
-    def servers(self) -> tuple[str, ...]:
-        """The names of the stores in use that are not embedded."""
-        return tuple(name for name in self.stores if name != "embedded")
-
-    @property
-    def store_by_view(self) -> dict[str, str]:
-        """The parsed ``placement``."""
-        pairs = (pair.partition("=") for pair in _split_commas(self.placement))
-        return {view.strip(): store.strip() for view, _, store in pairs}
-
-    @property
-    def is_fenced(self) -> bool:
-        """Whether only the primary region may write. Writes that fail over have no such region."""
-        if self.cassandra_fencing == "auto":
-            return self._has_regions and not self.cassandra_writes_fail_over
-        return self.cassandra_fencing
-
-    @property
-    def _has_regions(self) -> bool:
-        return "cassandra" in self.stores and bool(self.cassandra_other_data_centres.strip())
-
-    @model_validator(mode="after")
-    def _validate_fencing(self) -> OnlineSettings:
-        if self.is_fenced and not self._has_regions:
-            raise ValueError("cassandra_fencing needs Cassandra and cassandra_other_data_centres")
-        return self
-
-    @model_validator(mode="after")
-    def _validate_placement(self) -> OnlineSettings:
-        store_by_view = self.store_by_view
-        if len(store_by_view) < len(_split_commas(self.placement)):
-            raise ValueError("placement lists a view twice")
-        if not all((*store_by_view, *store_by_view.values())):
-            raise ValueError("placement must consist of view=store pairs, such as clicks=redis")
-        for store in (*self.stores, *store_by_view.values()):
-            if store not in get_args(_StoreName):
-                raise ValueError(f"unknown store {store!r}: use embedded, redis or cassandra")
-            if store not in self.stores:
-                raise ValueError(f"placement uses {store}: add it to other_stores")
-        return self
-
-    @model_validator(mode="after")
-    def _reject_inline_password(self) -> OnlineSettings:
-        for name in ("redis", "cache_redis"):
-            if _has_password(getattr(self, f"{name}_url")):
-                raise ValueError(f"{name}_url contains a password: put it in {name}_password_file")
-        return self
-
-
-class TrainingSettings(_SettingsGroup):
+class TrainingSettings(SettingsGroup):
     """Settings for training runs. Prices can be in any currency; 0 means unknown."""
 
     sent_code: Annotated[Literal["on", "developers", "off"], BeforeValidator(_bool_to_on_off)]
-    variables: Annotated[str, BeforeValidator(_to_comma_separated)]
+    variables: CommaSeparated
     max_loss: Annotated[float, Field(ge=0)]
     cache_bytes: Annotated[int, Field(ge=0)]
     cpu_hour_price: Annotated[float, Field(ge=0, allow_inf_nan=False)]
     gpu_hour_price: Annotated[float, Field(ge=0, allow_inf_nan=False)]
 
 
-class ModelSettings(_SettingsGroup):
+class ModelSettings(SettingsGroup):
     """Settings for model imports. ``trusted_keys`` lists the trusted public signing keys."""
 
     trusted_keys: Annotated[
         str,
-        BeforeValidator(_to_comma_separated),
+        BeforeValidator(to_comma_separated),
         Field(pattern=r"^(ed25519:[0-9a-f]{64}(, *ed25519:[0-9a-f]{64})*)?$"),
     ]
 
@@ -473,14 +331,14 @@ class ModelSettings(_SettingsGroup):
         return tuple(key.strip() for key in self.trusted_keys.split(",") if key)
 
 
-class LlmSettings(_SettingsGroup):
+class LlmSettings(SettingsGroup):
     """The programs that serve hosted language models, as names on the PATH or as paths."""
 
     llama_server: Annotated[str, Field(min_length=1)]
     vllm: Annotated[str, Field(min_length=1)]
 
 
-class BenchSettings(_SettingsGroup):
+class BenchSettings(SettingsGroup):
     """Python interpreter paths for benchmark baselines that run in separate environments."""
 
     feast_python: str
@@ -489,7 +347,7 @@ class BenchSettings(_SettingsGroup):
     mlserver_python: str
 
 
-class Settings(_SettingsGroup):
+class Settings(SettingsGroup):
     """All of an installation's settings. ``load_settings`` makes ``home`` an absolute path."""
 
     home: Annotated[Path, BeforeValidator(_reject_blank)]
@@ -532,6 +390,13 @@ class Settings(_SettingsGroup):
         """Whether the HTTP and gRPC ports use TLS, with a given or a generated certificate."""
         return self.requires_tls or bool(self.tls.certificate_file)
 
+    def stores(self) -> Iterator[tuple[str, str, Server | None]]:
+        """Yields the setting, name and server of each online store in use, and of the event log."""
+        yield "online.store", self.online.store, self.online.backend.server
+        yield "stream.log", self.stream.log, self.stream.backend.server
+        for name in self.online.stores[1:]:
+            yield "online.other_stores", name, ONLINE_STORES[name].server
+
     def with_local_state(self) -> Settings:
         """Returns these settings with resources, models and tables in the home, not on servers."""
         sections = {"state": self.state, "storage": self.storage}
@@ -571,7 +436,7 @@ class Settings(_SettingsGroup):
 
 def deprecation_warnings(settings: Settings) -> list[tuple[str, str]]:
     """Returns a (message, hint) pair for each deprecated setting in use."""
-    if not _has_password(settings.stream.redis_url):  # the only option in release 0.1
+    if not has_password(settings.stream.redis_url):  # the only option in release 0.1
         return []
     hint = "Move the password to a file, and set stream.redis_password_file to its path."
     return [("stream.redis_url contains a password", hint)]
@@ -579,10 +444,7 @@ def deprecation_warnings(settings: Settings) -> list[tuple[str, str]]:
 
 def single_node_settings(settings: Settings) -> list[str]:
     """Returns the names of the settings that restrict the platform to a single node."""
-    stores = {"online.store": settings.online.store, "stream.log": settings.stream.log}
-    embedded_stores = [name for name, value in stores.items() if value == "embedded"]
-    if "embedded" in settings.online.stores[1:]:
-        embedded_stores.append("online.other_stores")
+    embedded_stores = [setting for setting, _, server in settings.stores() if server is None]
     has_separate_disks = bool(settings.storage.url) and not is_shared(settings.home)
     has_local_checkpoints = settings.stream.checkpoint_dir or has_separate_disks
     return embedded_stores if has_local_checkpoints else [*embedded_stores, "stream.checkpoint_dir"]
@@ -728,7 +590,7 @@ def variables() -> dict[str, str]:
     names = {f"{ENV_PREFIX}HOME": "home"}
     for group, field in Settings.model_fields.items():
         kind = field.annotation
-        if isinstance(kind, type) and issubclass(kind, _SettingsGroup):
+        if isinstance(kind, type) and issubclass(kind, SettingsGroup):
             names |= {f"{ENV_PREFIX}{group}_{n}".upper(): f"{group}.{n}" for n in kind.model_fields}
     return names
 

@@ -12,19 +12,17 @@ from tondo.features.online.placement import markers
 from tondo.features.system.file_locks import file_lock
 from tondo.features.system.files import read_or_create
 
-_SETTINGS = {"cassandra": "online.cassandra_keyspace", "redis": "online.redis_prefix"}
-
 
 def check_online_stores(platform: Platform) -> None:
     """Raises Conflict if a server's online store belongs to another installation."""
-    for name in platform.settings.online.servers:
+    for name, server in platform.settings.online.servers.items():
         with suppress(Unavailable, DamagedData):  # reads and loads report that themselves
             owner = markers.read_owner(platform.online_backend(name))
             if owner not in (None, _installation_id(platform)):
                 raise Conflict(
                     f"the {name} online store belongs to another installation",
-                    f"Give this one its own {_SETTINGS[name]}. If it replaces the other, run: "
-                    "tondo features materialize --all --full",
+                    f"Give this one its own online.{server.namespace}. If it replaces the other, "
+                    "run: tondo features materialize --all --full",
                 )
 
 

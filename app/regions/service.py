@@ -6,10 +6,10 @@ import threading
 from collections.abc import Collection
 
 from tondo.app.errors import Conflict, SettingsError, Unavailable, Usage
-from tondo.app.installation.compose import Platform, cassandra_database
-from tondo.app.installation.settings import OnlineSettings
+from tondo.app.installation.compose import Platform
 from tondo.app.regions.results import RegionStatus
 from tondo.features.durations import SECOND
+from tondo.features.online.backends import OnlineSettings, cassandra_database
 from tondo.features.online.fence import (
     TAKEOVER_DELAY,
     PrimaryRecord,

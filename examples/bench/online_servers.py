@@ -17,8 +17,6 @@ from uuid import uuid4
 import numpy as np
 import psutil
 
-from tondo.app.installation.compose import cassandra_database
-from tondo.app.installation.settings import OnlineSettings
 from tondo.examples.bench.cpu import total_cpu_seconds
 from tondo.examples.bench.report import Json
 from tondo.examples.bench.synthetic_features import (
@@ -28,6 +26,7 @@ from tondo.examples.bench.synthetic_features import (
     request_rows,
 )
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.online.backends import OnlineSettings, cassandra_database
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import Head, OnlineReads, OnlineStore

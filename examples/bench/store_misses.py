@@ -12,7 +12,6 @@ from statistics import median
 import orjson
 import psutil
 
-from tondo.app.installation.settings import OnlineSettings
 from tondo.examples.bench.cpu import measure_cpu
 from tondo.examples.bench.load import (
     LoadTarget,
@@ -24,6 +23,7 @@ from tondo.examples.bench.load import (
 from tondo.examples.bench.report import Json
 from tondo.examples.bench.synthetic_replicas import run_replica, write_installation
 from tondo.examples.bench.temporary_stores import Variables, open_installation, temporary_stores
+from tondo.features.online.backends import OnlineSettings
 
 Rows = Sequence[Mapping[str, object]]
 _VIEWS, _CONNECTIONS, _ROUNDS = 4, 32, 5

@@ -30,7 +30,7 @@ import orjson
 import pyarrow as pa
 
 from tondo.app.errors import Unavailable
-from tondo.app.installation.compose import Platform, open_kafka_log
+from tondo.app.installation.compose import Platform
 from tondo.examples.bench.report import Json, ResourceUsage, build_report, measure, resolve_size
 from tondo.examples.bench.synthetic_payments import (
     SEED,
@@ -49,6 +49,7 @@ from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
+from tondo.features.stream.backends import open_kafka_log
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.embedded import EmbeddedLog
 from tondo.features.stream.flush_throttle import JOIN_DELAY, FlushThrottle
@@ -318,7 +319,8 @@ def _temporary_log(platform: Platform, root: Path) -> Iterator[tuple[str, EventL
         with open_log() as log:
             yield "embedded (for Kafka: TONDO_STREAM_LOG=kafka)", log, open_log
         return
-    open_log = partial(open_kafka_log, settings, f"bench-{uuid4().hex[:12]}", 1, SystemClock())
+    stream = f"bench-{uuid4().hex[:12]}"
+    open_log = partial(open_kafka_log, settings, stream, 1, SystemClock(), root)
     kafka: Any = open_log()
     try:
         yield "kafka", kafka, open_log

@@ -9,9 +9,10 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from uuid import uuid4
 
-from tondo.app.installation.compose import Platform, cassandra_database
-from tondo.app.installation.settings import OnlineSettings, load_settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.examples.bench.local_servers import run_redis
+from tondo.features.online.backends import OnlineSettings, cassandra_database
 
 Variables = Mapping[str, str]
 """The environment variables that configure an installation."""

@@ -24,9 +24,9 @@ from tests.contracts.event_log_servers import *  # noqa: F403
 from tests.contracts.event_log_servers import TIMEOUT_S, Mortal, OpenLog
 from tests.servers.kafka import PASSWORD, USER, KafkaServer, kafka_server
 from tests.support.app.installation import assert_eventually
-from tondo.app.installation.compose import open_kafka_log
 from tondo.app.installation.settings import load_settings
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Unavailable
+from tondo.features.stream.backends import open_kafka_log
 from tondo.features.stream.frames import encode_frames, new_append_id
 from tondo.features.stream.kafka import KafkaLog
 from tondo.features.stream.kafka.erasure import TopicErasure
@@ -103,7 +103,7 @@ def accesses(kafka: KafkaServer, folder: Path) -> dict[str, tuple[str, dict[str,
 def log_with(servers: str, name: str, given: dict[str, Any]) -> EventLog:
     """A log as an installation with these settings opens it."""
     known = load_settings().stream.model_copy(update={"kafka_servers": servers, **given})
-    return open_kafka_log(known, name, 1, SystemClock())
+    return open_kafka_log(known, name, 1, SystemClock(), Path())
 
 
 @pytest.mark.parametrize("way", ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN", "certificate"])

@@ -16,11 +16,11 @@ from tests.servers.kafka import kafka_server
 from tests.servers.redis import redis_server
 from tests.support.features.online_promises import FIRST, SECOND, THIRD, one, published
 from tests.support.features.online_redis import wait_for
-from tondo.app.installation.compose import open_kafka_log, open_redis_log
 from tondo.app.installation.settings import load_settings
 from tondo.features.errors import Conflict, DamagedData, Unavailable
 from tondo.features.online.cassandra import CassandraOptions, CassandraStore, Database
 from tondo.features.online.redis import RedisOptions, RedisStore, connect
+from tondo.features.stream.backends import open_kafka_log, open_redis_log
 from tondo.features.system.clock import SystemClock
 
 pytestmark = pytest.mark.thorough
@@ -44,7 +44,7 @@ def test_redis_acknowledges_only_what_its_replica_has(tmp_path: Path, has_info: 
         client = stack.enter_context(redis.Redis(port=primary.port))
         wait_for(lambda: client.wait(1, 100) == 1)
         stream = settings("stream", redis_url=primary.url, log_timeout_s=2)
-        log = stack.enter_context(closing(open_redis_log(stream, "s", 1, SystemClock())))
+        log = stack.enter_context(closing(open_redis_log(stream, "s", 1, SystemClock(), tmp_path)))
         store = RedisStore(stack.enter_context(connect(RedisOptions(primary.url, 1.0))))
         log.append(0, [{"n": 1}])
         published(store, FIRST)
@@ -85,7 +85,9 @@ def test_kafka_topics_have_as_many_copies_as_there_are_brokers(tmp_path: Path) -
 
         def log(name: str, **values: Any) -> Any:
             stream = settings("stream", kafka_servers=server.servers, log_timeout_s=60, **values)
-            return stack.enter_context(closing(open_kafka_log(stream, name, 2, SystemClock())))
+            return stack.enter_context(
+                closing(open_kafka_log(stream, name, 2, SystemClock(), tmp_path))
+            )
 
         assert log("old").append(0, [{"n": 1}]) == 1
         stack.callback((second := server.add_broker(2)).kill)

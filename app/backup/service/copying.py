@@ -9,7 +9,7 @@ import hashlib
 import os
 import shutil
 import sqlite3
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing, suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
@@ -19,8 +19,8 @@ import lmdb
 import orjson
 
 from tondo.app.errors import BadInput, DamagedData, NotFound
-from tondo.app.installation.compose import copy_online_file
 from tondo.app.times import format_time
+from tondo.features.online.backends import ONLINE_STORES
 
 HOME_FOLDER = "home"
 """The subfolder of a backup that holds the copied files."""
@@ -66,14 +66,14 @@ class BackupCopier:
         Files that are deleted during the copy are ignored.
         """
         for path in files_to_back_up(self.source, name):
-            if databases or not _is_database(path):
+            if databases or not _database_copier(path):
                 with suppress(FileNotFoundError):
                     self._copy(self.source / path, path)
 
     def _copy(self, file: Path, path: str) -> None:
         destination = self.target / path
         if path in self.copied:
-            if not _is_database(path) and _is_unchanged(file, destination):
+            if not _database_copier(path) and _is_unchanged(file, destination):
                 return
             destination.unlink()
         destination.parent.mkdir(parents=True, exist_ok=True)
@@ -83,7 +83,7 @@ class BackupCopier:
 
     def _link_unchanged(self, file: Path, path: str, destination: Path) -> CopiedFile | None:
         """Hard-links a file to its copy in the previous backup; returns None if not possible."""
-        if self.earlier is None or path not in self.digests or _is_database(path):
+        if self.earlier is None or path not in self.digests or _database_copier(path):
             return None
         previous_copy = self.earlier / path
         try:
@@ -98,9 +98,9 @@ class BackupCopier:
 def copy_consistently(file: Path, path: str, destination: Path) -> CopiedFile:
     """Takes a consistent copy of a file. ``path`` is relative to the home."""
     is_intact = True
-    if _is_database(path):
+    if copy_database := _database_copier(path):
         try:
-            (_copy_sqlite if path.endswith(".db") else _copy_lmdb)(file, destination)
+            copy_database(file, destination)
         except (sqlite3.DatabaseError, lmdb.Error) as error:
             if not file.exists():
                 raise FileNotFoundError(file) from error
@@ -137,11 +137,11 @@ def _is_unchanged(file: Path, destination: Path) -> bool:
     return (file_stat.st_size, file_stat.st_mtime_ns) == (copy_stat.st_size, copy_stat.st_mtime_ns)
 
 
-def _is_database(path: str) -> bool:
-    """Checks whether a path is a database file that other processes modify in place."""
-    return path.partition("/")[0] not in _CONTENT_ADDRESSED_FOLDERS and path.endswith(
-        (".db", "versions.lmdb", ".head", "data.mdb")
-    )
+def _database_copier(path: str) -> Callable[[Path, Path], None] | None:
+    """Returns how to copy a database that other processes modify in place, or None for a file."""
+    if path.partition("/")[0] in _CONTENT_ADDRESSED_FOLDERS:
+        return None
+    return next((copy for suffix, copy in _COPIERS.items() if path.endswith(suffix)), None)
 
 
 def _copy_sqlite(file: Path, destination: Path) -> None:
@@ -154,12 +154,14 @@ def _copy_sqlite(file: Path, destination: Path) -> None:
         target.execute("PRAGMA journal_mode = DELETE")  # one file, until the next write
 
 
-def _copy_lmdb(file: Path, destination: Path) -> None:
-    if file.name != "data.mdb":
-        copy_online_file(file, destination)
-        return
+def _copy_checkpoint(file: Path, destination: Path) -> None:
     with lmdb.open(str(file.parent), readonly=True, create=False) as source:
         source.copy(str(destination.parent))
+
+
+_COPIERS = {".db": _copy_sqlite, "data.mdb": _copy_checkpoint} | {
+    suffix: copy for store in ONLINE_STORES.values() for suffix, copy in store.live_files.items()
+}
 
 
 @dataclass(frozen=True, slots=True)

@@ -192,5 +192,5 @@ def _describe_external_data(settings: Settings) -> Iterator[str]:
         yield "resources, model versions and tables (stored in PostgreSQL and at storage.url)"
     for store in settings.online.servers:
         yield f"online features (stored in {store})"
-    if settings.stream.log != "embedded":
+    if settings.stream.is_on_server:
         yield f"events (stored in {settings.stream.log})"

@@ -268,7 +268,7 @@ def _row_counts(lake: Path) -> Mapping[str, int]:
 
 
 def _lost_events(live_platform: Platform, restored_platform: Platform) -> Iterator[LostChange]:
-    is_on_server = live_platform.settings.stream.log != "embedded"
+    is_on_server = live_platform.settings.stream.is_on_server
     if is_on_server and any(
         row["name"].startswith("Source/")
         for row in _lost_resources(live_platform, restored_platform)

@@ -108,8 +108,8 @@ def _damage(platform: Platform, view: FeatureView, version: Version) -> str:
     store, pending = platform.online(), read_pending(platform.home)
     try:
         probe(store, version.view)
-        if store.locate(version.view).store != "embedded":  # there, it would read every file
-            store.tail_summary(version)
+        if store.locate(version.view).store in platform.settings.online.servers:
+            store.tail_summary(version)  # the embedded store would read every file
     except DamagedData as error:
         return error.what
     # Earlier releases did not hide erased rows in external tables, so a load would restore them.

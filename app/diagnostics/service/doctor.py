@@ -46,6 +46,8 @@ from tondo.app.user_code.service.inspection import verify_bundles
 from tondo.features import compiled
 from tondo.features.durations import SECOND
 from tondo.features.errors import DamagedData
+from tondo.features.online.backends import ONLINE_STORES
+from tondo.features.online.placement.markers import RESERVATION_SUFFIX
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import base_view_id
 from tondo.features.system.extras import install_hint, is_module_missing, packages_install_hint
@@ -222,16 +224,16 @@ def _online_store(platform: Platform) -> Iterator[CheckOutcome]:
     for kind in platform.settings.online.stores:
         try:
             yield _probe_online_store(platform, kind)
-            if kind == "redis":
-                yield from _lost_redis_data(platform)
+            if ONLINE_STORES[kind].can_lose_data:
+                yield from _lost_data(platform, kind)
         except TondoError as error:
             yield CheckOutcome("online store", BROKEN, error.what, error.hint)
     yield from _foreign_versions(platform)
 
 
-def _lost_redis_data(platform: Platform) -> Iterator[CheckOutcome]:
+def _lost_data(platform: Platform, kind: str) -> Iterator[CheckOutcome]:
     """Reports the views that an eviction, flush or failover has left incomplete."""
-    store = platform.online_backend("redis")
+    store = platform.online_backend(kind)
     keys = [b"%d" % number for number in range(1_000)]  # enough to reach every shard
     for view in store.views():
         try:
@@ -260,11 +262,10 @@ def _placement(platform: Platform) -> Iterator[CheckOutcome]:
 def _probe_online_store(platform: Platform, kind: str) -> CheckOutcome:
     probe_version = Version("doctor@0", 1, 0)
     with tempfile.TemporaryDirectory(dir=platform.home.root) as folder:
-        temp_settings = platform.settings.model_copy(update={"home": Path(folder)})
-        store = Platform(temp_settings).online_backend(kind)
+        store = ONLINE_STORES[kind].open(platform.settings.online, Path(folder), platform.clock)
         store.write_tail(probe_version, [(b"k", b"v")])
         store.drop(probe_version)
-    backend = "the local disk" if kind == "embedded" else kind
+    backend = kind if kind in platform.settings.online.servers else "the local disk"
     return CheckOutcome("online store", OK, f"writes to {backend}")
 
 
@@ -312,7 +313,7 @@ def _head(platform: Platform) -> Iterator[CheckOutcome]:
 
 
 def _data_centres(platform: Platform) -> Iterator[CheckOutcome]:
-    for name, views in platform.missed_writes_by_data_center().items():
+    for name, views in _missed_writes(platform):
         if views:
             message = f"{name} was down and missed writes to {', '.join(views)}; reads are rerouted"
             names = dict.fromkeys(view.partition("@")[0] for view in views)
@@ -320,6 +321,18 @@ def _data_centres(platform: Platform) -> Iterator[CheckOutcome]:
             yield CheckOutcome("data centres", NOTICE, message, f"Run: {commands}")
         else:
             yield CheckOutcome("data centres", OK, f"{name} is up to date")
+
+
+def _missed_writes(platform: Platform) -> Iterator[tuple[str, list[str]]]:
+    """Yields each data center of the online stores, and the views that are incomplete there."""
+    settings = platform.settings.online
+    for kind in settings.stores:
+        if find_views := ONLINE_STORES[kind].missed_writes:
+            locate = platform.online().locate
+            for name, views in find_views(settings, platform.clock).items():
+                # Materializing a view that is in another store would not rewrite its markers here.
+                view_ids = (view for view in views if not view.endswith(RESERVATION_SUFFIX))
+                yield name, [view for view in view_ids if locate(view).store == kind]
 
 
 def _lake(platform: Platform) -> Iterator[CheckOutcome]:

@@ -44,7 +44,7 @@ class ServeOptions:
 
 def standalone_platform(settings: Settings, folder: Path) -> Platform:
     """Returns a platform whose home is ``folder``, and whose only server is an online store."""
-    online = settings.online.model_copy(update={"cache_actors": 0, "cassandra_fencing": False})
+    online = settings.online.without_fencing().model_copy(update={"cache_actors": 0})
     changes = {
         "home": folder,
         "online": online,

@@ -36,6 +36,7 @@ from tondo.features.offline.training_set import RECORD_FILE, load_training_set
 from tondo.features.online.placement.markers import RESERVATION_SUFFIX
 from tondo.features.online.store import OnlineStore
 from tondo.features.online.view_ids import is_index
+from tondo.features.system.settings_types import EMBEDDED
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, base_table_name, table_name
 from tondo.training.caching.cache import read_entry_family
@@ -70,7 +71,7 @@ class ErasureScope:
         """Opens the online store, if any. A copy leaves the original's servers alone."""
         platform = self.platform
         if self.is_copy and platform.settings.online.servers:
-            return platform.online_backend("embedded") if platform.home.online.exists() else None
+            return platform.online_backend(EMBEDDED) if platform.home.online.exists() else None
         return platform.online() if platform.has_online_store else None
 
     @property
@@ -86,15 +87,13 @@ class ErasureScope:
     @property
     def owns_log(self) -> bool:
         """False for a backup whose event log is on the original's servers."""
-        return not self.is_backup or self.platform.settings.stream.log == "embedded"
+        return not (self.is_backup and self.platform.settings.stream.is_on_server)
 
     @property
     def shares_servers(self) -> bool:
         """Whether this is a copy whose settings point to any of the original's servers."""
         settings = self.platform.settings
-        has_servers = (
-            settings.stream.log != "embedded" or settings.state.url or settings.storage.url
-        )
+        has_servers = settings.stream.is_on_server or settings.state.url or settings.storage.url
         return self.is_copy and bool(has_servers or settings.online.servers)
 
     @cached_property

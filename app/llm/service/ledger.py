@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING
 
 from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import NAMESPACE, connect
-from tondo.app.installation.compose import Platform, locate_online_redis
+from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome, uses_servers
+from tondo.features.online.backends import locate_online_redis
 from tondo.features.system.blocking import outside_event_loop
 from tondo.genai_gateway.errors import GatewayError
 from tondo.genai_gateway.money.ledger import Meter, book_missing, missing_spending
@@ -28,11 +29,11 @@ def redis_ledger_config(settings: Settings) -> RedisLedgerConfig | None:
     The event log's server is preferred because it persists every write.
     """
     stream, online = settings.stream, settings.online
-    if "redis" not in (stream.log, online.store):
+    if not (stream.backend.lends_redis or online.backend.lends_redis):
         return None
     from tondo.genai_gateway.money.redis import RedisLedgerConfig
 
-    if stream.log == "redis":
+    if stream.backend.lends_redis:
         return RedisLedgerConfig(stream.redis_url, online.redis_prefix, stream.redis_password_file)
     url, find_primary = locate_online_redis(online)
     return RedisLedgerConfig(

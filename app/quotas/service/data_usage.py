@@ -169,10 +169,8 @@ class UsageMeter:
 
         Other sources are skipped, because opening a missing log would create it.
         """
-        uses_external_log, log_dir = (
-            self._platform.settings.stream.log != "embedded",
-            self._platform.home.log,
-        )
+        uses_external_log = self._platform.settings.stream.is_on_server
+        log_dir = self._platform.home.log
         return [
             source
             for source in definitions.streams

@@ -8,11 +8,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 from tondo.app.errors import BadInput, Unavailable
-from tondo.app.installation.compose import kafka_topic, platform_at
+from tondo.app.installation.compose import platform_at
 from tondo.app.installation.pending_erasures import check_not_paused, read_pending
-from tondo.app.installation.settings import StreamSettings
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND
+from tondo.features.stream.backends import StreamSettings, kafka_topic
 from tondo.features.stream.topics.place import parse_topic_url
 from tondo.features.system.file_locks import open_locked
 

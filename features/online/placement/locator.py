@@ -8,10 +8,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from tondo.features.errors import DamagedData, Unavailable
-from tondo.features.online.placement.markers import STORE_NAMES, ViewCopy, read_copy
+from tondo.features.online.placement.markers import ViewCopy, read_copy, store_names
 from tondo.features.online.store import OnlineReads, Version
-
-_MAX_REDIRECTS = 2 * len(STORE_NAMES)  # a concurrent move can lead back to a store
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +37,7 @@ class Locator:
     def __init__(self, stores: Mapping[str, OnlineReads], placement: Placement) -> None:
         self._stores = stores
         self._placement = placement
+        self._max_redirects = 2 * len(store_names())  # a concurrent move can lead back to a store
         self.last_seen: dict[str, Location] = {}
 
     def locate(self, view: str) -> Location:
@@ -58,7 +57,7 @@ class Locator:
 
     def _follow(self, view: str, name: str) -> Location:
         default = self._placement.default
-        for _ in range(_MAX_REDIRECTS):
+        for _ in range(self._max_redirects):
             copy = self._read_copy(name, view)
             if copy.redirect is None:
                 if copy.is_claimed or name == default:

@@ -17,8 +17,6 @@ from typing import NamedTuple
 
 from tondo.features.online.store import OnlineReads, OnlineStore, Version
 
-STORE_NAMES = ("embedded", "redis", "cassandra")
-"""Markers refer to a store by its index here, so the order must not change."""
 RESERVATION_SUFFIX = "#move"
 _OWNER_VIEW = f"#owner{RESERVATION_SUFFIX}"  # listings of all releases skip this suffix
 _CLAIM_NUMBER = 2_000_000_000
@@ -42,11 +40,18 @@ class ViewCopy(NamedTuple):
     is_claimed: bool
 
 
+def store_names() -> list[str]:
+    """Returns the names of all kinds of store. Markers refer to one by its index here."""
+    from tondo.features.online.backends import ONLINE_STORES  # tondo.load must not import pydantic
+
+    return list(ONLINE_STORES)
+
+
 def read_copy(store: OnlineReads, view: str) -> ViewCopy:
     """Reads a view's versions and markers atomically."""
     versions = store.versions(view)
     redirects = (
-        Destination(STORE_NAMES[version.number - _FIRST_REDIRECT_NUMBER], version.snapshot)
+        Destination(store_names()[version.number - _FIRST_REDIRECT_NUMBER], version.snapshot)
         for version in versions
         if version.number >= _FIRST_REDIRECT_NUMBER
     )
@@ -64,7 +69,7 @@ def claim(store: OnlineStore, view: str) -> None:
 
 def redirect(store: OnlineStore, view: str, destination: Destination) -> None:
     """Atomically stops serving a view from this store."""
-    number = _FIRST_REDIRECT_NUMBER + STORE_NAMES.index(destination.store)
+    number = _FIRST_REDIRECT_NUMBER + store_names().index(destination.store)
     _publish(store, Version(view, number, _REDIRECT_CUT, snapshot=destination.number))
 
 
@@ -89,13 +94,13 @@ def vacate(store: OnlineStore, view: str, owner: str) -> None:
 def read_reservation(store: OnlineReads, view: str) -> Destination | None:
     """Returns a view's latest reservation in this store, if any."""
     versions = store.versions(view + RESERVATION_SUFFIX)
-    return Destination(STORE_NAMES[versions[0].cut], versions[0].number) if versions else None
+    return Destination(store_names()[versions[0].cut], versions[0].number) if versions else None
 
 
 def reserve(store: OnlineStore, view: str, destination: Destination) -> None:
     """Records where a new version will be written."""
     name = view + RESERVATION_SUFFIX
-    _publish(store, Version(name, destination.number, STORE_NAMES.index(destination.store)))
+    _publish(store, Version(name, destination.number, store_names().index(destination.store)))
     _drop_previous(store, name)
 
 

@@ -84,10 +84,9 @@ def head_redis(settings: Settings) -> HeadRedis | None:
     """Returns Ray's own Redis, or else the first that is not known to be a Cluster or Sentinel."""
     online, stream = settings.online, settings.stream
     servers = [HeadRedis(settings.ray.redis_url, settings.ray.redis_password_file)]
-    if stream.log == "redis":
-        servers.append(HeadRedis(stream.redis_url, stream.redis_password_file))
-    if online.store == "redis":
-        servers.append(HeadRedis(online.redis_url, online.redis_password_file))
+    for group in (stream, online):
+        if group.backend.lends_redis:
+            servers.append(HeadRedis(group.redis_url, group.redis_password_file))
     servers.append(
         HeadRedis(online.cache_redis_url, online.cache_redis_password_file, is_cache=True)
     )

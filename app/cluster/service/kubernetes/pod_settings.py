@@ -79,19 +79,12 @@ def _validate_for_pods(settings: Settings) -> None:
 
 def _server_addresses(settings: Settings) -> Iterator[tuple[str, str]]:
     """Yields the setting name and address of each server in use."""
-    online_settings, stream_settings = settings.online, settings.stream
-    if "cassandra" in online_settings.stores:
-        for contact_point in online_settings.cassandra_contact_points.split(","):
-            yield "online.cassandra_contact_points", contact_point.strip()
-    if "redis" in online_settings.stores:
-        yield "online.redis_url", online_settings.redis_url
-    for server in (
-        stream_settings.kafka_servers.split(",") if stream_settings.log == "kafka" else ()
-    ):
-        yield "stream.kafka_servers", server.strip()
-    if stream_settings.log == "redis":
-        yield "stream.redis_url", stream_settings.redis_url
-    yield "online.cache_redis_url", online_settings.cache_redis_url
+    for setting, _, server in settings.stores():
+        group = setting.partition(".")[0]
+        if server is not None:
+            for address in server.addresses(getattr(settings, group)):
+                yield f"{group}.{server.address}", address
+    yield "online.cache_redis_url", settings.online.cache_redis_url
     yield "ray.redis_url", settings.ray.redis_url
     yield "state.url", settings.state.url
     yield "traces.url", settings.traces.url
