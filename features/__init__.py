@@ -8,6 +8,7 @@ TYPE_CHECKING = False  # importing `typing` would take longer than this module
 if TYPE_CHECKING:
     from tondo.features.definitions.derivations import RayData, Select
     from tondo.features.definitions.expectations import Expect
+    from tondo.features.definitions.external_tables import Delta, Iceberg, Orc, Parquet, Query
     from tondo.features.definitions.horizon import Horizon, forecast_time
     from tondo.features.definitions.labels import Label
     from tondo.features.definitions.library import Library, resolve
@@ -68,7 +69,6 @@ if TYPE_CHECKING:
     from tondo.features.language.functions.numbers import atan2
     from tondo.features.language.previous import previous
     from tondo.features.language.python_functions import function
-    from tondo.features.outside.places import Delta, Iceberg, Orc, Parquet, Query
 
 __all__ = [
     "Aggregation",
@@ -178,7 +178,7 @@ if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
             "definitions.horizon": "Horizon forecast_time",
             "definitions.labels": "Label",
             "definitions.library": "Library resolve",
-            "outside.places": "Delta Iceberg Orc Parquet Query",
+            "definitions.external_tables": "Delta Iceberg Orc Parquet Query",
             "definitions.plan": "ServicePlan",
         },
         _reject_unknown_name,

@@ -16,7 +16,7 @@ import pyarrow.parquet as pq
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
-from tondo.features.offline.joining.splits import is_in_split
+from tondo.features.offline.retrieval.splits import is_in_split
 from tondo.features.values.naming import did_you_mean
 from tondo.training.canvas import CanvasModel
 from tondo.training.errors import NoRows

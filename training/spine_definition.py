@@ -12,10 +12,10 @@ from tondo.features.definitions.hints import reject_frame
 from tondo.features.definitions.horizon import Horizon
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.periods import Period, validate_time
+from tondo.features.definitions.schedule import Schedule
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import HOUR
 from tondo.features.errors import DefinitionError
-from tondo.features.labels.schedule import Schedule
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Expr, col

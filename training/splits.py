@@ -9,7 +9,7 @@ from typing import Any, ClassVar
 
 from tondo.features.durations import as_duration, is_duration
 from tondo.features.errors import DefinitionError
-from tondo.features.offline.joining.splits import SPLIT_BUCKETS, EntitySplit, entity_splits
+from tondo.features.offline.retrieval.splits import SPLIT_BUCKETS, EntitySplit, entity_splits
 from tondo.features.values.checks import lacks_unit, set_fields, validate_duration
 from tondo.features.values.timestamps import to_epoch_micros
 from tondo.training.definition.argument_types import check_fields

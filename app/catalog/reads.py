@@ -9,7 +9,7 @@ from typing import Any
 from tondo.app.catalog.resources import Resource
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureService, FeatureView, ViewRole
-from tondo.features.stream.topics.place import broker_urls
+from tondo.features.values.topic_urls import broker_urls
 
 
 def extract_sources(resource: Resource) -> list[Source]:

@@ -18,12 +18,12 @@ from tondo.app.installation.table_size import TableSize
 from tondo.features.definitions.expectations import Expect
 from tondo.features.definitions.fingerprint import derivation_digest
 from tondo.features.definitions.library import Library
-from tondo.features.definitions.output_changes import service_meaning
 from tondo.features.definitions.previous_columns import PreviousColumns, chain_lifetime
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import duration
 from tondo.features.findings import Finding
+from tondo.features.lineage.output_changes import service_meaning
 from tondo.features.values.frozen import structural_key
 from tondo.features.values.windows import resolve_hop
 

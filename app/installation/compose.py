@@ -510,7 +510,7 @@ class Platform:
         """Returns the library with missing source schemas filled in from existing tables."""
         if all(source.schema is not None for source in library.sources()):
             return library
-        from tondo.features.offline.lake import with_table_schema
+        from tondo.features.offline.tables.lake_events import with_table_schema
 
         lake = self.lake()
         tables = set(lake.tables())
@@ -527,7 +527,7 @@ class Platform:
         """False if a derived source's table is from other code, whose columns may differ."""
         if source.derived is None:
             return True
-        from tondo.features.derived.state import read_state
+        from tondo.features.offline.tables.derived_state import read_state
 
         state = read_state(self.lake(), source.table)
         return state is not None and state.digest == derivation_digest(source)
@@ -541,7 +541,7 @@ class Platform:
         from tondo.features.offline.lake import source_table_spec
 
         if source.at is not None:
-            from tondo.features.outside.table import open_external
+            from tondo.features.offline.external.opening import open_external
 
             open_external(source.external_part).check()
         if self._has_table(source):

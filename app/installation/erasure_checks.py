@@ -15,10 +15,10 @@ from tondo.features.definitions.sources import Source
 from tondo.features.erasures.erased_keys import ErasedKeys
 from tondo.features.erasures.ledger import ErasureLedger
 from tondo.features.erasures.rules import ErasureRule, KeyColumns
-from tondo.features.offline.events import EventTable, LakeEvents
-from tondo.features.offline.lake import with_table_schema
+from tondo.features.offline.external.opening import open_external
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.outside.table import open_external
+from tondo.features.offline.stored_events import EventTable
+from tondo.features.offline.tables.lake_events import LakeEvents, with_table_schema
 
 
 def sources_with_keys(

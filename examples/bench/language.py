@@ -28,7 +28,8 @@ from tondo.examples.bench.report import Json, ResourceUsage, build_report, measu
 from tondo.examples.bench.synthetic_events import SEED, JoinInput
 from tondo.features.durations import DAY, HOUR
 from tondo.features.offline.ingest import ingest
-from tondo.features.offline.join import MAX_THREADS, join_local
+from tondo.features.offline.join import join_local
+from tondo.features.offline.joining.engine import MAX_THREADS
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.online.materialize import materialize
 from tondo.features.online.reader import FeatureReader

@@ -28,7 +28,7 @@ from tondo import features as f
 from tondo.app.client.local import Store
 from tondo.examples.bench.temporary_stores import open_installation
 from tondo.examples.demo.plain import fit_booster
-from tondo.features.offline.joining.splits import select_split
+from tondo.features.offline.retrieval.splits import select_split
 from tondo.features.offline.training_set import TrainingSet, list_training_sets
 from tondo.features.system.telemetry import disable_telemetry
 from tondo.training import CanvasModel, Label, RollingSplit, Spine

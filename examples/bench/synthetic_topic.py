@@ -11,7 +11,7 @@ from uuid import UUID
 import orjson
 
 from tondo.examples.bench.synthetic_payments import Rows
-from tondo.features.stream.topics.conversion import KafkaMessage
+from tondo.features.stream.topics.decoding import KafkaMessage
 from tondo.features.stream.topics.feed import FeedReader
 from tondo.features.stream.topics.registry import RegisteredSchema, Registry
 

@@ -6,14 +6,13 @@ import hashlib
 from collections.abc import Mapping
 from typing import Any
 
-from tondo.features import FeatureService
 from tondo.features.definitions.derivations import Select
 from tondo.features.definitions.joined import joined_column, with_features
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import to_canonical_json, to_data
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.sql_text import sql_tokens
-from tondo.features.definitions.views import FeatureView, RequestView, ViewRole
+from tondo.features.definitions.views import FeatureService, FeatureView, RequestView, ViewRole
 from tondo.features.values.naming import declared_table
 
 METADATA_FIELDS = frozenset({"description", "owner", "tags", "deprecated"})

@@ -70,7 +70,7 @@ class Grid:
         return Period.of(self._every, zone=self.zone)
 
     def _times(self, first: int, last: int, extra_steps: int = 0) -> Times:
-        from tondo.features.labels.schedule import Schedule
+        from tondo.features.definitions.schedule import Schedule
 
         margin = (3 + extra_steps) * self._period.longest
         schedule = Schedule(self._every, None, self.anchor, self.zone)

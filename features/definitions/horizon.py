@@ -53,7 +53,7 @@ class Horizon:
 
     def __post_init__(self) -> None:
         from tondo.features.definitions.periods import validate_period
-        from tondo.features.labels.schedule import Schedule
+        from tondo.features.definitions.schedule import Schedule
 
         for name in ("ahead", "step", "shortest"):
             length = validate_period("Horizon", name, getattr(self, name))

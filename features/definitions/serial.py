@@ -15,6 +15,7 @@ import orjson
 
 from tondo.features.definitions.derivations import CapturedFunction, RayData, Select
 from tondo.features.definitions.expectations import Expect
+from tondo.features.definitions.external_tables import EXTERNAL_TYPES
 from tondo.features.definitions.grid import Grid
 from tondo.features.definitions.horizon import Horizon
 from tondo.features.definitions.labels import Label
@@ -39,7 +40,6 @@ from tondo.features.language.expressions import (
     QueryTime,
     Ref,
 )
-from tondo.features.outside.places import EXTERNAL_TYPES
 from tondo.features.user_code.specs import FunctionSpec, Parameter, ResultField
 from tondo.features.values.checks import BareNumber
 from tondo.features.values.frozen import FrozenMap

@@ -11,14 +11,13 @@ import pyarrow as pa
 from tondo.features.definitions.creations import collect_creations, record_creation
 from tondo.features.definitions.derivations import RayData, Select, check_derived_source
 from tondo.features.definitions.expectations import Expect
+from tondo.features.definitions.external_tables import ExternalLocation, Query
 from tondo.features.definitions.facts import ARRIVAL_COLUMN, VALID_FROM_COLUMN
 from tondo.features.definitions.hints import SuggestsAttributes, reject_frame
 from tondo.features.durations import DAY, MINUTE, duration
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.language.expressions import Expr
-from tondo.features.outside.places import ExternalLocation, Query
 from tondo.features.reading.format import PER_COLUMN_OPTIONS, SERIAL_DATES, Format
-from tondo.features.stream.topics.place import KAFKA_SCHEME, parse_topic_url
 from tondo.features.values.checks import (
     as_name_tuple,
     check_strings,
@@ -35,6 +34,7 @@ from tondo.features.values.naming import (
     validate_name,
     validate_table_name,
 )
+from tondo.features.values.topic_urls import KAFKA_SCHEME, parse_topic_url
 
 if TYPE_CHECKING:
     from tondo.features.definitions.views import FeatureView, ViewRole

@@ -6,9 +6,9 @@ import itertools
 from collections.abc import Mapping, Sequence
 
 from tondo.features.derived.database import column_list, open_database, quote
-from tondo.features.derived.ranges import Ranges, merge
 from tondo.features.derived.recomputation import RowFiles
 from tondo.features.durations import DAY
+from tondo.features.values.time_ranges import Ranges, merge
 
 _CHECKSUM_MODULUS = 1 << 63
 _AGE_PER_RANGE_LENGTH = 4

@@ -15,7 +15,6 @@ from tondo.features.derived.erased_rows import without_erased_rows
 from tondo.features.derived.inputs import PinnedInput
 from tondo.features.derived.output import Output, WrittenRows
 from tondo.features.derived.planning import lookback_of
-from tondo.features.derived.ranges import Ranges, TimeRange, since, widen
 from tondo.features.derived.ray_data import RayDataEngine
 from tondo.features.derived.recomputation import RowFiles
 from tondo.features.derived.sql import ClusterSqlEngine, SqlEngine
@@ -24,6 +23,7 @@ from tondo.features.erasures.erased_keys import ErasedKeys
 from tondo.features.offline.iceberg.files import remove_files
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.tables.data_files import FileLayout
+from tondo.features.values.time_ranges import Ranges, TimeRange, since, widen
 
 Result = TypeVar("Result")
 

@@ -9,10 +9,9 @@ from typing import Any, NamedTuple
 
 import duckdb
 
+from tondo.features.derived.remote_paths import REMOTE_PREFIX, encode_url
 from tondo.features.errors import Unavailable
 
-REMOTE_PREFIX = "lake://"
-"""Marks a URL that DuckDB reads through the lake's file systems, without its own extensions."""
 _SQL_TYPES = {
     "bool": "BOOLEAN",
     "float": "DOUBLE",
@@ -119,7 +118,7 @@ def in_ranges(column: str, ranges: Iterable[Sequence[int]] | None) -> str:
 
 def path_list(paths: Iterable[str]) -> str:
     """Formats paths and URLs as a SQL list."""
-    names = (REMOTE_PREFIX + path.encode().hex() if "://" in path else path for path in paths)
+    names = (encode_url(path) if "://" in path else path for path in paths)
     return f"[{', '.join(map(literal, names))}]"
 
 

@@ -6,6 +6,7 @@ from collections.abc import Collection
 from dataclasses import replace
 from functools import cached_property, partial
 
+from tondo.features.definitions.external_tables import Query
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.changes import (
     changed_days,
@@ -15,16 +16,16 @@ from tondo.features.derived.changes import (
 )
 from tondo.features.derived.duplicates import drop_duplicates
 from tondo.features.derived.planning import InputVersion
-from tondo.features.derived.ranges import END, START, Ranges, overlaps, since
 from tondo.features.derived.recomputation import RowFiles
 from tondo.features.derived.row_files import scratch_layout
-from tondo.features.derived.state import ExternalVersion, InputState
 from tondo.features.derived.workspace import Workspace
 from tondo.features.errors import NotFound
 from tondo.features.offline.events import open_event_table
-from tondo.features.outside.changes import ReadTables, UnknownChanges
-from tondo.features.outside.places import Query
-from tondo.features.outside.table import ExternalTable, open_external
+from tondo.features.offline.external.opening import open_external
+from tondo.features.offline.external.table import ExternalTable
+from tondo.features.offline.tables.changes import ReadTables, UnknownChanges
+from tondo.features.offline.tables.derived_state import ExternalVersion, InputState
+from tondo.features.values.time_ranges import END, START, Ranges, overlaps, since
 
 
 class PinnedInput:

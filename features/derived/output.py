@@ -13,13 +13,13 @@ import pyarrow.parquet as pq
 
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.columns import convert_rows
-from tondo.features.derived.ranges import END, START, Ranges, merge
 from tondo.features.derived.row_files import micros, range_mask, scratch_layout
 from tondo.features.durations import DAY
 from tondo.features.errors import BadInput
-from tondo.features.offline.events import escape_name
 from tondo.features.offline.tables.data_files import FileLayout, WrittenFile
+from tondo.features.offline.tables.event_files import escape_name
 from tondo.features.reading.column import ConversionWarnings
+from tondo.features.values.time_ranges import END, START, Ranges, merge
 
 VIOLATION_COLUMN = "__violation"
 

@@ -7,25 +7,26 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from tondo.features.definitions.derivations import map_inputs, with_columns
+from tondo.features.definitions.external_tables import Query
 from tondo.features.definitions.fingerprint import derivation_digest, strip_metadata
 from tondo.features.definitions.serial import to_canonical_json, to_data
 from tondo.features.definitions.sources import Source
-from tondo.features.derived.state import (
+from tondo.features.durations import DAY
+from tondo.features.errors import Conflict, NotFound
+from tondo.features.lineage.columns import columns_read
+from tondo.features.offline.events import open_event_table
+from tondo.features.offline.external.opening import open_external
+from tondo.features.offline.lake import Lake, source_table_spec
+from tondo.features.offline.stored_events import with_input_schema
+from tondo.features.offline.tables.added_rows import snapshot_rows
+from tondo.features.offline.tables.derived_state import (
     DerivedState,
     ExternalVersion,
     InputState,
     read_state,
     require_derived,
 )
-from tondo.features.durations import DAY
-from tondo.features.errors import Conflict, NotFound
-from tondo.features.lineage.columns import columns_read
-from tondo.features.offline.events import open_event_table
-from tondo.features.offline.lake import Lake, source_table_spec, with_table_schema
-from tondo.features.offline.tables.added_rows import snapshot_rows
 from tondo.features.offline.tables.maintenance import EXPIRED
-from tondo.features.outside.places import Query
-from tondo.features.outside.table import open_external
 
 _ROW_OPTIONS = ("event_time", "available_at", "identity_columns", "unique_columns", "keep")
 
@@ -57,14 +58,6 @@ def input_versions(lake: Lake, source: Source) -> dict[str, InputVersion]:
     """Returns the latest version of each input. Raises NotFound or Conflict if one is unusable."""
     by_source = {input.name: _input_version(lake, input) for input in source.inputs.values()}
     return {name: by_source[input.name] for name, input in source.inputs.items()}
-
-
-def with_input_schema(lake: Lake, source: Source) -> Source:
-    """Returns an input with its declared or stored columns, and without its joins."""
-    source = replace(source, joins=None) if source.joins else source
-    if source.at is not None and source.schema is None:
-        return source.with_schema(open_external(source.external_part).infer_columns())
-    return with_table_schema(source, lake)
 
 
 def _external_version(lake: Lake, source: Source) -> InputVersion:

@@ -13,13 +13,12 @@ from tondo.features.derived.computation import Computation
 from tondo.features.derived.database import open_database, query_batches, quote
 from tondo.features.derived.duplicates import check_unique
 from tondo.features.derived.output import VIOLATION_COLUMN
-from tondo.features.derived.ranges import END, START, Ranges, complement, overlaps
 from tondo.features.derived.recomputation import RowFiles
 from tondo.features.derived.row_files import micros, range_mask, read_row_groups
-from tondo.features.derived.state import read_state
 from tondo.features.derived.workspace import Workspace
 from tondo.features.errors import Conflict, NotFound
-from tondo.features.offline.iceberg.lake import IcebergLake, LakeFile
+from tondo.features.offline.iceberg.lake import IcebergLake
+from tondo.features.offline.iceberg.staging import LakeFile
 from tondo.features.offline.ingest import (
     REASON_COLUMN,
     REPLACED_AT_KEY,
@@ -34,7 +33,9 @@ from tondo.features.offline.lake import (
     source_table_spec,
 )
 from tondo.features.offline.tables.data_files import FileLayout, WrittenFile
+from tondo.features.offline.tables.derived_state import read_state
 from tondo.features.system.lake_files import fsync_files, resolve_file_system
+from tondo.features.values.time_ranges import END, START, Ranges, complement, overlaps
 
 
 @dataclass(frozen=True, slots=True)

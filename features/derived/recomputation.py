@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
 from tondo.features.definitions.sources import Source
-from tondo.features.derived.ranges import TimeRange
+from tondo.features.values.time_ranges import TimeRange
 
 __all__ = ["History", "Recomputation", "RowFiles", "TimeRange"]
 Result = TypeVar("Result")

@@ -11,30 +11,36 @@ from tondo.features.definitions.derivations import Select
 from tondo.features.definitions.fingerprint import derivation_digest
 from tondo.features.definitions.sources import Source
 from tondo.features.derived import planning, publishing
-from tondo.features.derived.check_state import CheckState
+from tondo.features.derived.check_state import state_after_run
 from tondo.features.derived.columns import result_schema
 from tondo.features.derived.computation import Computation, start_engine
 from tondo.features.derived.engines import Cluster
 from tondo.features.derived.inputs import PinnedInput
-from tondo.features.derived.ranges import complement, since
 from tondo.features.derived.recomputation import History, RowFiles
 from tondo.features.derived.scope import RunScope, affected_days, limit_to_retention
 from tondo.features.derived.sql import SqlEngine
 from tondo.features.derived.stages import Stages
-from tondo.features.derived.state import DerivedState, read_state, require_derived
 from tondo.features.derived.workspace import Workspace
 from tondo.features.durations import DAY
 from tondo.features.errors import BadInput, Conflict
 from tondo.features.findings import Finding
 from tondo.features.lineage.columns import signature
+from tondo.features.offline.external.opening import last_erasure
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.iceberg.files import translate_storage_errors
 from tondo.features.offline.lake import Lake
+from tondo.features.offline.stored_events import with_input_schema
 from tondo.features.offline.tables.added_rows import snapshot_rows
-from tondo.features.outside.table import last_erasure
+from tondo.features.offline.tables.derived_state import (
+    CheckState,
+    DerivedState,
+    read_state,
+    require_derived,
+)
 from tondo.features.system.clock import Clock, SystemClock
 from tondo.features.system.progress import ProgressCallback, ignore_progress
 from tondo.features.values.dtypes import DType
+from tondo.features.values.time_ranges import complement, since
 
 if TYPE_CHECKING:
     from tondo.features.derived.leaks.report import LeakReport
@@ -147,7 +153,7 @@ def infer_schema(lake: Lake, source: Source) -> dict[str, DType]:
     for name, input in source.inputs.items():
         needs_schema = input.derived is not None and input.schema is None
         typed_input = input.with_schema(infer_schema(lake, input)) if needs_schema else input
-        inputs[name] = RowFiles(planning.with_input_schema(lake, typed_input), ())
+        inputs[name] = RowFiles(with_input_schema(lake, typed_input), ())
     with closing(SqlEngine(source)) as engine:
         return result_schema(source, engine.describe(inputs))
 
@@ -285,7 +291,7 @@ class _Refresh:
             at=self.now,
             inputs={name: input.state() for name, input in self.inputs.items()},
             columns=run.source.columns,
-            check=check_state.after_run(report.check, scope.ranges, update.added_rows),
+            check=state_after_run(check_state, report.check, scope.ranges, update.added_rows),
             horizon=self._horizon,
             pending=written.pending,
             due=written.due if written.pending else None,

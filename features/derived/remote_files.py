@@ -9,12 +9,12 @@ from typing import Any
 
 from fsspec import AbstractFileSystem
 
-from tondo.features.derived.connection import REMOTE_PREFIX
+from tondo.features.derived.remote_paths import REMOTE_PREFIX, decode_url
 from tondo.features.system.lake_files import resolve_file_system
 
 
 class RemoteFiles(AbstractFileSystem):  # type: ignore[misc]
-    """A read-only file system. Its paths are URLs in hex, which DuckDB cannot normalize."""
+    """A read-only file system. Its paths come from ``encode_url``."""
 
     protocol = REMOTE_PREFIX.removesuffix("://")
 
@@ -28,8 +28,7 @@ class RemoteFiles(AbstractFileSystem):  # type: ignore[misc]
         return datetime.fromtimestamp(0, UTC)
 
     def _open(self, path: str, *args: Any, **options: Any) -> Any:
-        url = bytes.fromhex(path.removeprefix(REMOTE_PREFIX)).decode()
-        filesystem, name = resolve_file_system(url)
+        filesystem, name = resolve_file_system(decode_url(path))
         return SharedFile(filesystem.open_input_file(name))
 
 

@@ -10,12 +10,12 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.features.algebra.view import late_event_mask
-from tondo.features.derived.ranges import Ranges
 from tondo.features.derived.recomputation import RowFiles
-from tondo.features.offline.events import escape_name
 from tondo.features.offline.tables.data_files import FileLayout
+from tondo.features.offline.tables.event_files import escape_name
 from tondo.features.system.lake_files import resolve_file_system
 from tondo.features.values.dtypes import DType, to_arrow
+from tondo.features.values.time_ranges import Ranges
 
 
 def arrow_schema(columns: Mapping[str, DType]) -> pa.Schema:

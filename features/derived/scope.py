@@ -10,13 +10,21 @@ from tondo.features.definitions.sources import Source
 from tondo.features.derived.inputs import PinnedInput
 from tondo.features.derived.planning import lookback_of
 from tondo.features.derived.publishing import stored_files
-from tondo.features.derived.ranges import START, Ranges, TimeRange, merge, since, whole_days, widen
-from tondo.features.derived.state import DerivedState
 from tondo.features.durations import DAY
 from tondo.features.errors import Conflict
 from tondo.features.findings import Finding
 from tondo.features.offline.iceberg import IcebergLake
+from tondo.features.offline.tables.derived_state import DerivedState
 from tondo.features.offline.tables.maintenance import EXPIRED, format_day_tag
+from tondo.features.values.time_ranges import (
+    START,
+    Ranges,
+    TimeRange,
+    merge,
+    since,
+    whole_days,
+    widen,
+)
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,10 +15,10 @@ from tondo.features.definitions.fingerprint import derivation_digest
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Source
 from tondo.features.definitions.views import FeatureView
-from tondo.features.derived.state import DERIVED_KEY, read_state
 from tondo.features.lineage.columns import columns_read
-from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import MARK_PREFIX, Lake, source_table_spec
+from tondo.features.offline.tables.derived_state import DERIVED_KEY, read_state
+from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.values.naming import declared_table, side_table
 
 if TYPE_CHECKING:

@@ -23,7 +23,7 @@ from tondo.features.derived.output import Output, WrittenRows
 from tondo.features.derived.recomputation import RowFiles
 from tondo.features.derived.sql_rules import check_syntax_tree
 from tondo.features.errors import DefinitionError
-from tondo.features.offline.events import escape_name
+from tondo.features.offline.tables.event_files import escape_name
 from tondo.features.system.lake_files import is_local, prefetch_map
 
 _MAX_REWRITE_THREADS = 4

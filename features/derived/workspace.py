@@ -11,9 +11,9 @@ from pyarrow.fs import FileSelector
 
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.engines import Cluster
-from tondo.features.derived.state import read_state
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.iceberg.files import files_written_by, remove_files
+from tondo.features.offline.tables.derived_state import read_state
 from tondo.features.system.lake_files import resolve_file_system
 
 Result = TypeVar("Result")

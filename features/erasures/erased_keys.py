@@ -19,10 +19,9 @@ import pyarrow as pa
 
 from tondo.features.definitions.sources import Source
 from tondo.features.erasures.hashes import NO_TIME, KeyHashes, Times
-from tondo.features.erasures.ledger import ErasureLedger
+from tondo.features.erasures.ledger import DocumentStore, ErasureLedger
 from tondo.features.erasures.rules import KeyColumns
 from tondo.features.errors import Unavailable
-from tondo.features.offline.lake import Lake
 from tondo.features.reading.table import TypedRows
 from tondo.features.values.dtypes import DType
 
@@ -45,7 +44,7 @@ class ErasedKeys:
     def __init__(
         self,
         source: Source,
-        lake: Lake | ErasureLedger | None = None,
+        lake: DocumentStore | ErasureLedger | None = None,
         before: int | None = None,
         find_columns: ColumnFinder = lambda names: (),
     ) -> None:
@@ -53,7 +52,9 @@ class ErasedKeys:
         self._find_columns = find_columns
 
     @classmethod
-    def for_files(cls, source: Source, lake: Lake, files: Sequence[TypedRows]) -> ErasedKeys:
+    def for_files(
+        cls, source: Source, lake: DocumentStore, files: Sequence[TypedRows]
+    ) -> ErasedKeys:
         """Returns the erased keys that these files can have, in any of their columns."""
 
         def find_columns(names: Collection[str]) -> set[str]:
@@ -166,7 +167,7 @@ class ErasedKeys:
 class ErasureWatcher:
     """Gives a process that keeps running the erased keys as they are now."""
 
-    def __init__(self, lake: Lake, find_columns: ColumnFinder = lambda names: ()) -> None:
+    def __init__(self, lake: DocumentStore, find_columns: ColumnFinder = lambda names: ()) -> None:
         self._lake, self._find_columns, self._retry_at = lake, find_columns, 0.0
         self._ledger: ErasureLedger | None = None
         self._by_source: dict[str, tuple[Source, ErasureLedger, ErasedKeys]] = {}

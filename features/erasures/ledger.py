@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from functools import lru_cache
 from hashlib import sha256
-from typing import Any
+from typing import Any, Protocol
 
 import orjson
 
@@ -16,11 +16,24 @@ from tondo.features.definitions.sources import Entity
 from tondo.features.erasures.hashes import KeyHashes
 from tondo.features.erasures.rules import ErasureRule, KeyColumns
 from tondo.features.errors import DamagedData
-from tondo.features.offline.lake import Lake
-from tondo.features.system.keyring import secret_id
+from tondo.features.system.keyring import Keyring, secret_id
 
 _INDEX_NAME = "erased-keys"
 _FORMAT = 2
+
+
+class DocumentStore(Protocol):
+    """The part of the lake that holds the ledger."""
+
+    keyring: Keyring
+
+    def read_document(self, name: str) -> str:
+        """Returns a stored text, or "" if it does not exist."""
+        ...
+
+    def write_document(self, name: str, content: str) -> None:
+        """Atomically creates or replaces a text."""
+        ...
 
 
 class ErasureLedger:
@@ -30,7 +43,7 @@ class ErasureLedger:
         rules: The rules, by the name of the document that has their keys.
     """
 
-    def __init__(self, lake: Lake) -> None:
+    def __init__(self, lake: DocumentStore) -> None:
         self._lake, self._stored_index = lake, lake.read_document(_INDEX_NAME)
         index = orjson.loads(self._stored_index or "{}")
         if index.get("format", _FORMAT) > _FORMAT:
@@ -127,7 +140,7 @@ def _cache_slot(name: str, revision: str, secret: str) -> dict[str, KeyHashes]:
 
 
 def _read_format_1(
-    lake: Lake, address: str, table: dict[str, Any]
+    lake: DocumentStore, address: str, table: dict[str, Any]
 ) -> Iterator[tuple[str, ErasureRule, KeyHashes]]:
     """Converts the keys of an external table. Their salt becomes a secret."""
     addresses = [address, *(f"Source/{name}" for name in table["sources"])]

@@ -10,19 +10,20 @@ import pyarrow as pa
 
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.queries import Ints, Mask
+from tondo.features.batch.timeline import Timeline
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.periods import Period
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
 from tondo.features.labels.plan import label_plan
-from tondo.features.labels.timeline import Timeline
 from tondo.features.language.composition import aggregations_in
 from tondo.features.language.zones import local_times, zone_names
-from tondo.features.offline.events import LakeEvents, open_event_table
+from tondo.features.offline.events import open_event_table
+from tondo.features.offline.external.opening import open_external
 from tondo.features.offline.freshness import caught_up_at, complete_until
-from tondo.features.offline.join import pin_snapshots, resolve_snapshots
-from tondo.features.offline.lake import Condition, Lake, with_table_schema
-from tondo.features.outside.table import open_external
+from tondo.features.offline.joining.snapshots import pin_snapshots, resolve_snapshots
+from tondo.features.offline.lake import Condition, Lake
+from tondo.features.offline.tables.lake_events import LakeEvents, with_table_schema
 from tondo.features.system.clock import SystemClock
 
 

@@ -28,7 +28,8 @@ from tondo.features.labels.plan import (
 from tondo.features.labels.report import LabelReport
 from tondo.features.labels.windows import RowWindows
 from tondo.features.language.expressions import to_expr
-from tondo.features.offline.join import Join, create_local_join, pin_snapshots
+from tondo.features.offline.join import Join, create_local_join
+from tondo.features.offline.joining.snapshots import pin_snapshots
 from tondo.features.offline.joining.spine import PART_ROWS
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.outputs import nested_scratch_dir, write_tables

@@ -13,19 +13,19 @@ from tondo.features.batch.kernel import compute_derived_feature
 from tondo.features.batch.queries import Ints
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.periods import Period
+from tondo.features.definitions.schedule import Schedule
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import source_units
 from tondo.features.durations import Duration
 from tondo.features.errors import BadInput
 from tondo.features.labels.coverage import measure_coverage, with_lake_schema
-from tondo.features.labels.schedule import Schedule
 from tondo.features.language.aggregate_functions import count
 from tondo.features.language.expressions import Expr, walk
 from tondo.features.language.previous import reject_previous
-from tondo.features.offline.join import pin_snapshots
-from tondo.features.offline.joining.dated_spine import read_valid_events
+from tondo.features.offline.joining.snapshots import pin_snapshots
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.outputs import nested_scratch_dir
+from tondo.features.offline.retrieval.dated_spine import read_valid_events
 from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.offline.shuffle.exchange import read_partition, write_partitioned
 from tondo.features.values.dtypes import to_arrow

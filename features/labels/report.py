@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from tondo.features.batch.timeline import format_time
 from tondo.features.definitions.labels import Label
 from tondo.features.durations import duration
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
 from tondo.features.labels.coverage import Coverage
-from tondo.features.labels.timeline import format_time
 
 _TIES_TO_WARN, _TIES_TO_REFUSE = 0.25, 0.9
 """Shares of the rows that have an event at exactly their own time."""

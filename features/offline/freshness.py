@@ -14,25 +14,26 @@ from typing import Any, NamedTuple
 
 from tondo.features.algebra.state import NEVER
 from tondo.features.algebra.view import to_micros_array
+from tondo.features.batch.timeline import Timeline
 from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
-from tondo.features.derived.planning import with_input_schema
-from tondo.features.derived.state import ExternalVersion, InputState, read_state
 from tondo.features.durations import FOREVER
 from tondo.features.errors import NotFound
-from tondo.features.labels.timeline import Timeline
 from tondo.features.lineage.columns import event_inputs
-from tondo.features.offline.events import LakeEvents, open_event_table
+from tondo.features.offline.events import open_event_table
+from tondo.features.offline.external.opening import open_external
 from tondo.features.offline.lake import Condition, Lake, Snapshot
+from tondo.features.offline.stored_events import with_input_schema
 from tondo.features.offline.tables.added_rows import (
     AddedRows,
     NotAppendOnly,
     cancel_rewrites,
     snapshot_rows,
 )
-from tondo.features.outside.changes import has_rows
-from tondo.features.outside.table import open_external
+from tondo.features.offline.tables.changes import has_rows
+from tondo.features.offline.tables.derived_state import ExternalVersion, InputState, read_state
+from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.values.naming import declared_table
 
 _NEWEST_ROWS = 1_000_000

@@ -28,8 +28,6 @@ from tondo.features.erasures.erased_keys import ErasedKeys
 from tondo.features.errors import BadInput, Conflict
 from tondo.features.findings import Finding
 from tondo.features.findings.reporting import FindingError
-from tondo.features.offline.checks.load_review import LoadReader, format_row_count
-from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import (
     MARK_PREFIX,
     REPEATED_ROWS_KEY,
@@ -39,7 +37,12 @@ from tondo.features.offline.lake import (
     TableSpec,
     source_table_spec,
 )
-from tondo.features.offline.loading.known_rows import DuplicateChecker, Ints, open_duplicate_checker
+from tondo.features.offline.loading.known_rows import (
+    DuplicateChecker,
+    Ints,
+    LoadReader,
+    open_duplicate_checker,
+)
 from tondo.features.offline.loading.loaded_files import (
     SkippedFiles,
     files_to_skip,
@@ -63,6 +66,7 @@ from tondo.features.offline.loading.uniqueness import (
     duplicate_positions,
     uniqueness_rule_name,
 )
+from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.offline.tables.maintenance import MaintainedLake
 from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.files import file_digest, list_data_files
@@ -72,6 +76,7 @@ from tondo.features.system.clock import Clock, SystemClock
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.frozen import FrozenMap
 from tondo.features.values.naming import did_you_mean
+from tondo.features.values.number_text import format_row_count
 from tondo.features.values.timestamps import FUTURE_TOLERANCE
 
 Mask = npt.NDArray[np.bool_]

@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 from tondo.features.definitions.facts import VALID_FROM_COLUMN
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Source
 from tondo.features.errors import BadInput, Conflict, NotFound
-from tondo.features.offline.tables.null_counts import NullCounts
+from tondo.features.offline.null_counts import NullCounts
 from tondo.features.system.clock import Clock
 from tondo.features.system.keyring import Keyring
 from tondo.features.values.naming import did_you_mean
@@ -424,22 +424,6 @@ def add_lateness_columns(source: Source, lake: Lake) -> None:
         spec = lake.describe(source.table).spec
         for name in {*source.lateness_columns}.difference(spec.schema.names):
             lake.create(replace(spec, schema=spec.schema.append(pa.field(name, to_arrow("time")))))
-
-
-def with_table_schema(source: Source, lake: Lake) -> Source:
-    """Returns the source, using its table's schema if it does not declare one."""
-    if source.schema is not None:
-        return source
-    if source.derived is not None:
-        from tondo.features.derived.state import read_state
-
-        if state := read_state(lake, source.table):  # the table also has the dropped columns
-            return source.with_schema(state.columns)
-    from tondo.features.values.dtypes import from_arrow
-
-    stored_schema = lake.describe(source.table).schema
-    visible_fields = [f for f in stored_schema if f.name not in (PARTITION_COLUMN, OFFSET_COLUMN)]
-    return source.with_schema({f.name: from_arrow(f.type) for f in visible_fields})
 
 
 def table_not_found_error(name: str, tables: Iterable[str]) -> NotFound:

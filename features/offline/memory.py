@@ -35,6 +35,7 @@ from tondo.features.offline.lake import (
     summary_digests,
     table_not_found_error,
 )
+from tondo.features.offline.null_counts import NullCounts
 from tondo.features.offline.tables.footprint import Footprint
 from tondo.features.offline.tables.maintenance import (
     CleanupResult,
@@ -43,7 +44,6 @@ from tondo.features.offline.tables.maintenance import (
     ReplaceResult,
     RetentionPlan,
 )
-from tondo.features.offline.tables.null_counts import NullCounts
 from tondo.features.system.clock import Clock, SystemClock
 from tondo.features.system.keyring import Keyring
 

@@ -8,12 +8,12 @@ import numpy as np
 
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.queries import Ints
+from tondo.features.batch.timeline import Timeline
 from tondo.features.definitions.sources import Source
-from tondo.features.derived.planning import with_input_schema
 from tondo.features.durations import DAY, FOREVER, MINUTE
-from tondo.features.labels.timeline import Timeline
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.lake import Condition, Lake
+from tondo.features.offline.stored_events import with_input_schema
 
 _MIN_PERIOD, _DEFAULT_PERIOD = 35 * DAY, 366 * DAY
 """The shorter one has weekends and the turn of a month, even if a training period does not."""

@@ -28,7 +28,8 @@ from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import flatten, unflatten
 from tondo.features.language.derivation import time_dependent_features
 from tondo.features.offline.events import open_event_table
-from tondo.features.offline.join import join_local, pin_snapshots, resolve_snapshots
+from tondo.features.offline.join import join_local
+from tondo.features.offline.joining.snapshots import pin_snapshots, resolve_snapshots
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.values.dtypes import from_arrow
 from tondo.features.values.frozen import FrozenMap

@@ -27,25 +27,21 @@ from tondo.features.definitions.serial import from_data, to_canonical_json, to_d
 from tondo.features.definitions.subject import Subject
 from tondo.features.errors import Conflict, DamagedData, NotFound
 from tondo.features.language.zones import TZDATA_VERSION, uses_zones
-from tondo.features.offline.join import (
-    Join,
-    JoinReport,
-    columns_by_source,
-    create_local_join,
-    resolve_snapshots,
-)
-from tondo.features.offline.joining.partial_join import EarlierJoin, PartialJoin
+from tondo.features.offline.external.opening import last_erasure
+from tondo.features.offline.join import Join, create_local_join
+from tondo.features.offline.joining.engine import JoinReport
+from tondo.features.offline.joining.snapshots import columns_by_source, resolve_snapshots
 from tondo.features.offline.joining.spine import EVENT_TIME, spine_parts
-from tondo.features.offline.joining.splits import (
+from tondo.features.offline.lake import EraseResult, Lake
+from tondo.features.offline.outputs import write_tables
+from tondo.features.offline.retrieval.partial_join import EarlierJoin, PartialJoin
+from tondo.features.offline.retrieval.splits import (
     Split,
     parse_split,
     select_split,
     serialize_split,
     with_plain_keys,
 )
-from tondo.features.offline.lake import EraseResult, Lake
-from tondo.features.offline.outputs import write_tables
-from tondo.features.outside.table import last_erasure
 from tondo.features.reading.files import file_digest
 from tondo.features.system.boundary import boundary
 from tondo.features.system.clock import Clock, SystemClock

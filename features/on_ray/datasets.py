@@ -14,7 +14,7 @@ import ray.data
 from ray.data.block import BlockMetadata
 
 from tondo.features.offline.shuffle.buckets import assign_buckets
-from tondo.features.offline.tables.table_scans import ScanPart, TableScan
+from tondo.features.offline.table_scans import ScanPart, TableScan
 
 SHARD_ROWS = 1_000_000
 """The number of rows that one task deduplicates. Larger scans are shuffled by event id first."""

@@ -16,7 +16,8 @@ from ray import cloudpickle
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import TondoError
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.join import JoinReport, run_join
+from tondo.features.offline.join import run_join
+from tondo.features.offline.joining.engine import JoinReport
 from tondo.features.offline.joining.spine import EVENT_TIME
 from tondo.features.offline.tables.lake_location import LakeLocation
 from tondo.features.on_ray.capacity import read_capacity

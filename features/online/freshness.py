@@ -11,9 +11,9 @@ from dataclasses import dataclass, field, replace
 from typing import Literal, NamedTuple
 
 from tondo.features.algebra.state import NEVER
+from tondo.features.batch.timeline import format_time
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.durations import DAY, FOREVER, MINUTE, SECOND, duration
-from tondo.features.labels.timeline import format_time
 from tondo.features.language.derivation import time_dependent_features
 from tondo.features.online.view_ids import view_id
 

@@ -18,9 +18,11 @@ from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, TondoError
 from tondo.features.findings import Finding
 from tondo.features.offline.events import open_event_table
+from tondo.features.offline.external.metadata_cache import sharing_metadata
 from tondo.features.offline.hybrid.boundary import format_minute
 from tondo.features.offline.hybrid.events import HybridEvents
-from tondo.features.offline.join import pin_snapshots, thread_runner
+from tondo.features.offline.joining.engine import thread_runner
+from tondo.features.offline.joining.snapshots import pin_snapshots
 from tondo.features.offline.joining.staged_join import StageRunner, collecting_failures
 from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake
 from tondo.features.offline.outputs import nested_scratch_dir
@@ -41,7 +43,6 @@ from tondo.features.online.placement import PlacedStore
 from tondo.features.online.recomputing.boundaries import record_boundary
 from tondo.features.online.store import OnlineStore, TailSummary, Version
 from tondo.features.online.view_ids import first_version_number, view_id
-from tondo.features.outside.metadata_cache import sharing_metadata
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.user_code.call_counts import count_calls
 

@@ -26,8 +26,8 @@ from tondo.features.system.settings_types import (
 if TYPE_CHECKING:
     from tondo.features.stream.kafka import Access
     from tondo.features.stream.log import EventLog
-    from tondo.features.stream.topics.place import TopicAddress
     from tondo.features.stream.topics.reader import TopicReader
+    from tondo.features.values.topic_urls import TopicAddress
 
 
 class LogBackend(NamedTuple):

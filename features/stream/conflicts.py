@@ -24,7 +24,7 @@ from tondo.features.offline.lake import (
     Lake,
     source_table_spec,
 )
-from tondo.features.offline.loading.known_rows import Words, row_digests
+from tondo.features.offline.tables.row_digests import Words, row_digests
 from tondo.features.stream.classifier import ACCEPTED, EventBlock, EventClassifier
 from tondo.features.stream.log import EventLog, first_retained_offset
 

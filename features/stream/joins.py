@@ -28,7 +28,8 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.language.previous import uses_previous
 from tondo.features.offline.events import open_event_table
-from tondo.features.offline.join import pin_snapshots, thread_runner
+from tondo.features.offline.joining.engine import thread_runner
+from tondo.features.offline.joining.snapshots import pin_snapshots
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.outputs import nested_scratch_dir
 from tondo.features.online.entity_histories import all_histories

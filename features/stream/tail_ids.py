@@ -17,9 +17,10 @@ import pyarrow as pa
 
 from tondo.features.algebra.view import Mask, Times, event_ids, on_time_events, to_micros_array
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.events import group_files, open_event_table
+from tondo.features.offline.events import open_event_table
 from tondo.features.offline.hybrid.boundary import read_boundary
 from tondo.features.offline.lake import Condition, Lake, filter_rows
+from tondo.features.offline.tables.event_files import group_files
 from tondo.features.online.loading.tail_cells import rechunk_tables
 from tondo.features.online.store import Version
 from tondo.features.stream.id_index import IdIndex, IndexFork

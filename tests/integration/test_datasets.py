@@ -17,12 +17,12 @@ from tests.support.features.spark_rows import SCHEMA, START, comparable, make_ro
 from tondo.features import Source, hours
 from tondo.features.algebra.view import valid_events
 from tondo.features.frames.frame import read_rows
+from tondo.features.offline import table_scans
+from tondo.features.offline.external.opening import open_external
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import Condition, source_table_spec
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.offline.tables import table_scans
 from tondo.features.on_ray import datasets
-from tondo.features.outside.table import open_external
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("ray_session")]
 

@@ -28,8 +28,8 @@ from tondo.features.offline.memory import MemoryLake
 from tondo.features.stream.classifier import POSITIONS_FIELD, PROBLEM_FIELD
 from tondo.features.stream.embedded import EmbeddedLog
 from tondo.features.stream.kafka.connection import Access, KafkaConnection
-from tondo.features.stream.topics.conversion import KafkaMessage, MessageConverter
-from tondo.features.stream.topics.decoding import decoder
+from tondo.features.stream.topics.conversion import MessageConverter
+from tondo.features.stream.topics.decoding import KafkaMessage, decoder
 from tondo.features.stream.topics.feed import TopicFeed
 from tondo.features.stream.topics.history import TopicHistory
 from tondo.features.stream.topics.reader import TopicReader

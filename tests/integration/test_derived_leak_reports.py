@@ -12,8 +12,8 @@ import pytest
 import tondo.features as f
 from tests.support.features.leak_shop import START, Shop
 from tondo.features.derived.leaks.report import LeakFound, LookbackTooShort
-from tondo.features.derived.state import read_state
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
+from tondo.features.offline.tables.derived_state import read_state
 
 pytestmark = pytest.mark.thorough
 

@@ -28,9 +28,10 @@ from tondo.app.errors import Conflict, TondoError
 from tondo.app.installation.actor_names import stream_actor_name
 from tondo.app.operations.change_permissions import ChangePermissions
 from tondo.app.streams.service.held_views import report_held_views
-from tondo.features.derived.check_state import CheckState
+from tondo.features.derived.check_state import state_after_run
 from tondo.features.derived.leaks.report import LeakReport
 from tondo.features.durations import DAY, MINUTE
+from tondo.features.offline.tables.derived_state import CheckState
 from tondo.serving.errors import Forbidden
 
 pytestmark = pytest.mark.thorough
@@ -123,13 +124,13 @@ def test_an_inconclusive_full_run_is_reported(tmp_path: Path, tondo: Tondo) -> N
 def test_a_check_is_not_deferred_forever_or_after_a_failure() -> None:
     """A later pass counts only if it covers the unchecked days."""
     state, days = CheckState("passed"), ((0, DAY),)
-    assert state.after_run(LeakReport("inconclusive"), days, 0) == state
-    failed = state.after_run(LeakReport("inconclusive", has_failures=True), days, 1)
+    assert state_after_run(state, LeakReport("inconclusive"), days, 0) == state
+    failed = state_after_run(state, LeakReport("inconclusive", has_failures=True), days, 1)
     assert failed.status == "inconclusive"
-    assert failed.after_run(LeakReport("passed"), days, 1) == state
+    assert state_after_run(failed, LeakReport("passed"), days, 1) == state
     for _ in range(6):
-        state = state.after_run(LeakReport("inconclusive"), days, 1)
-    assert state.after_run(LeakReport("passed"), days, 1) == CheckState("inconclusive")
+        state = state_after_run(state, LeakReport("inconclusive"), days, 1)
+    assert state_after_run(state, LeakReport("passed"), days, 1) == CheckState("inconclusive")
 
 
 @pytest.fixture

@@ -21,8 +21,10 @@ from tondo.features.derived.database import open_database
 from tondo.features.derived.planning import refresh_reason
 from tondo.features.derived.refresh import infer_schema
 from tondo.features.durations import DAY
-from tondo.features.offline.events import EventFile, open_event_table, read_files
-from tondo.features.offline.lake import Condition, with_table_schema
+from tondo.features.offline.events import open_event_table
+from tondo.features.offline.lake import Condition
+from tondo.features.offline.tables.event_files import EventFile, read_files
+from tondo.features.offline.tables.lake_events import with_table_schema
 from tondo.features.offline.tables.lake_location import LakeLocation
 from tondo.features.offline.tables.maintenance import Retention, RetentionRules, maintain_table
 

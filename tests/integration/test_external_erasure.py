@@ -15,7 +15,7 @@ from tests.support.app.derived_shop import KEY, LATER, order_lines, revenue
 from tests.support.app.external_shop import ExternalShop
 from tondo.features.definitions.library import resolve
 from tondo.features.offline.events import open_event_table
-from tondo.features.offline.tables.table_scans import scan_source
+from tondo.features.offline.table_scans import scan_source
 from tondo.features.offline.training_set import build_training_set
 
 pytestmark = pytest.mark.thorough

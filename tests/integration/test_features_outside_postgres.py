@@ -13,11 +13,11 @@ from tests.servers.postgres import PostgresServer
 from tests.support.features.outside_tables import in_postgres, payments, plan, source, spine, views
 from tondo.features import Query, Source
 from tondo.features.errors import Conflict
+from tondo.features.offline.external.opening import open_external
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import join_table
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.outside.changes import UnknownChanges
-from tondo.features.outside.table import open_external
+from tondo.features.offline.tables.changes import UnknownChanges
 
 
 def test_a_table_in_postgresql_gives_the_same_values(

@@ -20,9 +20,9 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.api.application import build_app
 from tondo.app.client.local import Store
 from tondo.app.installation.compose import open_platform
+from tondo.features.definitions.schedule import Schedule
 from tondo.features.labels.engine import label_rows
 from tondo.features.labels.regular_rows import regular_rows
-from tondo.features.labels.schedule import Schedule
 from tondo.serving.errors import Forbidden
 
 pytestmark = pytest.mark.thorough

@@ -17,10 +17,10 @@ from tests.support.features.spark_rows import (
 )
 from tondo.features import Iceberg, Orc, Parquet, Source
 from tondo.features.errors import BadInput
+from tondo.features.offline.external.opening import open_external
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.tables.added_rows import cancel_rewrites
-from tondo.features.outside.table import open_external
 
 pytestmark = pytest.mark.thorough
 AFTER_TEN_HOURS = Condition("at", ">=", (int(START.timestamp()) + 36_000) * 10**6)

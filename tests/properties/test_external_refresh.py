@@ -15,10 +15,10 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.tables.added_rows import cancel_rewrites
+from tondo.features.offline.tables.changes import Changes
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.view_ids import view_id
-from tondo.features.outside.changes import Changes
 
 APPENDS = ["load", "backfill", "repeat", "wait"]
 REWRITES = ["merge", "delete", "overwrite", "compact", "restore"]

@@ -42,11 +42,11 @@ from tondo.features import sum as total
 from tondo.features.batch.join import join_in_memory
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.offline.events import EventFile, EventFiles
-from tondo.features.offline.join import thread_runner
+from tondo.features.offline.joining.engine import thread_runner
 from tondo.features.offline.joining.join_work import JoinJob
 from tondo.features.offline.joining.staged_join import staged_join
 from tondo.features.offline.shuffle.buckets import assign_buckets
+from tondo.features.offline.tables.event_files import EventFile, EventFiles
 from tondo.features.values.dtypes import to_arrow
 
 MICROS = pa.timestamp("us", tz="UTC")

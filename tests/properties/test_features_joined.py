@@ -31,13 +31,13 @@ from tondo.features import sum as total
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.offline import events as tables
-from tondo.features.offline import join
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.join import join_table, run_join, thread_runner
-from tondo.features.offline.joining import joined_events
+from tondo.features.offline.join import join_table, run_join
+from tondo.features.offline.joining import engine, joined_events
+from tondo.features.offline.joining.engine import thread_runner
 from tondo.features.offline.lake import Lake, source_table_spec
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.offline.tables import lake_events
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
@@ -177,9 +177,9 @@ def test_many_events_are_read_once_for_all_pieces(
     expected = join_table(plan, lake, spine, time_column=REQUEST_TIME_COLUMN)
     (scratch := tmp_path / "scratch").mkdir()
     monkeypatch.setattr("tempfile.tempdir", str(scratch))
-    monkeypatch.setattr(tables, "_MAX_BATCH_ROWS", 1)
+    monkeypatch.setattr(lake_events, "_MAX_BATCH_ROWS", 1)
     monkeypatch.setattr(joined_events, "MAX_IN_MEMORY_EVENTS", 0)
-    monkeypatch.setattr(join, "IN_MEMORY_ROWS", 0)
+    monkeypatch.setattr(engine, "IN_MEMORY_ROWS", 0)
     with patch.object(lake, "files", wraps=lake.files) as listed:
         assert join_table(plan, lake, spine, time_column=REQUEST_TIME_COLUMN).equals(expected)
     assert sorted(call.args[0] for call in listed.mock_calls) == ["lake.bought", "lake.changes"]

@@ -27,11 +27,11 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import select_outputs
 from tondo.features.definitions.serial import from_data, to_data
-from tondo.features.offline.events import EventFile, EventFiles
 from tondo.features.offline.joining import spine as spine_module
 from tondo.features.offline.joining import staged_join
 from tondo.features.offline.joining.join_work import JoinJob
 from tondo.features.offline.lake import source_table_spec
+from tondo.features.offline.tables.event_files import EventFile, EventFiles
 from tondo.features.online import NOWHERE, consistency
 from tondo.features.online.materialize import materialize
 from tondo.features.online.reader import FeatureReader

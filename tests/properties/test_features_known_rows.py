@@ -17,9 +17,9 @@ from tondo.features import Source
 from tondo.features.batch.view_test import events_table
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import Lake, source_table_spec
-from tondo.features.offline.loading import known_rows as known_rows_module
-from tondo.features.offline.loading.known_rows import NumberSet, open_duplicate_checker, row_digests
+from tondo.features.offline.loading.known_rows import open_duplicate_checker
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.offline.tables.row_digests import NumberSet, row_digests
 
 SCHEMA = {"id": str, "line": int, "x": float, "paid": bool, "at": "time"}
 TEXTS = st.one_of(st.none(), st.sampled_from(["", "\0", "a", "a\0", "é", "12345678", "123456789"]))
@@ -113,7 +113,7 @@ def test_digests_are_equal_exactly_for_equal_rows(rows: list[tuple[Any, Any]], s
 def test_a_set_of_numbers_on_disk_is_a_set(parts: list[list[int]]) -> None:
     """Runs that are merged in files, a few numbers at a time, lose nothing and invent nothing."""
     with pytest.MonkeyPatch.context() as patch, tempfile.TemporaryDirectory() as folder:
-        patch.setattr(known_rows_module, "IN_MEMORY", 8)
+        patch.setattr("tondo.features.offline.tables.row_digests.IN_MEMORY", 8)
         made, known = NumberSet(Path(folder)), set[int]()
         for part in parts:
             asked = [*part, *(number ^ 1 for number in part), *known]

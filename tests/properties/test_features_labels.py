@@ -28,9 +28,9 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.durations import DAY, MILLISECOND
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.offline.join import create_local_join
-from tondo.features.offline.joining.labels import Label, label_plan, write_labeled_spine
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.offline.retrieval.labels import Label, label_plan, write_labeled_spine
 
 
 def moments(first: int, last: int) -> st.SearchStrategy[int]:

@@ -38,7 +38,7 @@ from tondo.features.offline.memory import MemoryLake
 from tondo.features.stream.classifier import PROBLEM_FIELD, EventClassifier
 from tondo.features.stream.log import Event
 from tondo.features.stream.rows import pack_rows, unpack_row
-from tondo.features.stream.topics.conversion import KafkaMessage
+from tondo.features.stream.topics.decoding import KafkaMessage
 
 
 class Kind(NamedTuple):

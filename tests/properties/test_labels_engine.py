@@ -14,9 +14,9 @@ import tondo.features as f
 from tests.support.features import oracle
 from tests.support.features.label_data import TIME, day, lake_of, micros, source
 from tondo.features.definitions.plan import ViewPlan
+from tondo.features.definitions.schedule import Schedule
 from tondo.features.labels.engine import label_rows
 from tondo.features.labels.regular_rows import regular_rows
-from tondo.features.labels.schedule import Schedule
 from tondo.features.language.aggregation_kinds import KINDS
 
 pytestmark = pytest.mark.thorough

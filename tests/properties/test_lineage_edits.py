@@ -10,9 +10,8 @@ import pytest
 
 import tondo.features as f
 from tondo.features.definitions.sql_text import sql_tokens
-from tondo.features.derived.check_state import CheckState
-from tondo.features.derived.state import DerivedState
 from tondo.features.lineage import columns as lineage
+from tondo.features.offline.tables.derived_state import CheckState, DerivedState
 
 SCHEMA = {"k": int, "ts": "time", "x": float, "n": int, "u": str}
 EVENTS = f.Source("s", table="lake.s", event_time="ts", schema=SCHEMA)

@@ -26,7 +26,7 @@ USES = {
     "sklearn": (OWN_TESTS, "sklearn"),
     "lightgbm": (OWN_TESTS, "lightgbm"),
     "cassandra": ("integration/test_features_online_cassandra.py", "nothing_stays_of_what"),
-    "delta": ("unit/features/outside/test_outside.py", "same_values and delta"),
+    "delta": ("unit/features/offline/external/test_outside.py", "same_values and delta"),
     "postgres": ("integration/test_features_outside_postgres.py", "same_values"),
     "grpc": ("unit/serving/test_rpc.py", "the_scores_come_back"),
     "kafka": ("integration/test_topics.py", "official_serializers"),

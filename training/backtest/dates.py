@@ -10,9 +10,9 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.definitions.periods import Period, format_period
+from tondo.features.definitions.schedule import Schedule
 from tondo.features.durations import Duration
 from tondo.features.errors import BadInput
-from tondo.features.labels.schedule import Schedule
 from tondo.features.values.timestamps import format_timestamp
 from tondo.training.backtest.results import BacktestRows
 from tondo.training.package.arrays import Ints

@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 from tondo.features.durations import DAY
 from tondo.features.errors import BadInput
 from tondo.features.language.expressions import Col
-from tondo.features.offline.joining.splits import is_in_split
+from tondo.features.offline.retrieval.splits import is_in_split
 from tondo.training.candidates.retriever import Retriever, pair_rows
 from tondo.training.canvas import CanvasModel
 from tondo.training.package.arrays import Ints

@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 
 from tondo.features.errors import BadInput, DamagedData
 from tondo.features.findings.results import with_findings
-from tondo.features.offline.joining.splits import serialize_split
+from tondo.features.offline.retrieval.splits import serialize_split
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split
 from tondo.training.definition.metrics import AnyMetric, is_higher_better

@@ -13,7 +13,7 @@ from tondo.features.definitions.fingerprint import plan_covers
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput, TondoError, Unavailable
 from tondo.features.findings import Finding
-from tondo.features.offline.joining.view_inputs import shared_views, without_views
+from tondo.features.offline.retrieval.view_inputs import shared_views, without_views
 from tondo.features.values.naming import did_you_mean
 from tondo.features.values.number_text import format_score
 from tondo.training import steps

@@ -19,7 +19,7 @@ import pyarrow.parquet as pq
 
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.errors import DamagedData, NotFound
-from tondo.features.offline.joining.splits import EntitySplit, is_in_split
+from tondo.features.offline.retrieval.splits import EntitySplit, is_in_split
 from tondo.features.offline.training_set import TrainingSet, load_training_set
 from tondo.features.values.timestamps import to_epoch_micros
 from tondo.training.canvas import CanvasModel

@@ -11,12 +11,12 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.batch.queries import Ints, Mask
+from tondo.features.batch.timeline import format_time
 from tondo.features.definitions.periods import format_period
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND, duration
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
-from tondo.features.labels.timeline import format_time
-from tondo.features.offline.joining.splits import is_in_split
+from tondo.features.offline.retrieval.splits import is_in_split
 from tondo.features.values.timestamps import to_epoch_micros
 from tondo.training.canvas import CanvasModel
 from tondo.training.definition.spine_checks import random_split_hint

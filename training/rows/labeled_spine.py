@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 
 from tondo.features.batch.join import spine_column
 from tondo.features.batch.queries import Ints, Mask
+from tondo.features.batch.timeline import Timeline, format_time
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.periods import Period
 from tondo.features.definitions.plan import ServicePlan
@@ -23,10 +24,10 @@ from tondo.features.findings import Finding
 from tondo.features.labels.coverage import Coverage, label_snapshots, measure_coverage
 from tondo.features.labels.engine import label_rows
 from tondo.features.labels.regular_rows import regular_rows
-from tondo.features.labels.timeline import Timeline, format_time
 from tondo.features.lineage.columns import time_origins
 from tondo.features.offline.freshness import DataEnd
-from tondo.features.offline.join import Join, pin_snapshots
+from tondo.features.offline.join import Join
+from tondo.features.offline.joining.snapshots import pin_snapshots
 from tondo.features.offline.lake import Lake
 from tondo.features.values.dtypes import to_arrow
 from tondo.training.caching.cache import StepCache

@@ -19,9 +19,11 @@ from tondo.features.durations import FOREVER
 from tondo.features.errors import BadInput
 from tondo.features.language.expressions import Expr
 from tondo.features.language.units import Units
-from tondo.features.offline.events import EventTable, LakeEvents, open_event_table
+from tondo.features.offline.events import open_event_table
 from tondo.features.offline.freshness import DataEnd, complete_until
 from tondo.features.offline.lake import Condition, Lake
+from tondo.features.offline.stored_events import EventTable
+from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.values.dtypes import from_arrow
 from tondo.features.values.naming import did_you_mean
 from tondo.training.canvas import CanvasModel

@@ -21,10 +21,10 @@ from tondo.features.definitions.fingerprint import derivation_digest
 from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
-from tondo.features.derived.state import read_state
 from tondo.features.durations import HOUR
 from tondo.features.offline.freshness import last_row_change
 from tondo.features.offline.lake import Lake
+from tondo.features.offline.tables.derived_state import read_state
 
 
 @dataclass(frozen=True, slots=True)

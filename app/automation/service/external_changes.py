@@ -17,9 +17,10 @@ from tondo.app.check_failures import Unknown
 from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.sources import Source
-from tondo.features.derived.planning import with_input_schema
 from tondo.features.durations import HOUR, MINUTE
-from tondo.features.outside.table import open_external, short_digest
+from tondo.features.offline.external.opening import open_external
+from tondo.features.offline.external.table import short_digest
+from tondo.features.offline.stored_events import with_input_schema
 
 _TIMING = CheckTiming(shortest=MINUTE, longest=HOUR, timeout=10 * MINUTE)
 

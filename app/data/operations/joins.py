@@ -47,9 +47,9 @@ from tondo.features.definitions.sources import Source
 from tondo.features.durations import parse_duration
 from tondo.features.findings.reporting import stop_on_errors
 from tondo.features.findings.results import read_findings, set_findings
-from tondo.features.offline.joining.dated_spine import DateRange
-from tondo.features.offline.joining.labels import Label
-from tondo.features.offline.joining.splits import Split, entity_splits
+from tondo.features.offline.retrieval.dated_spine import DateRange
+from tondo.features.offline.retrieval.labels import Label
+from tondo.features.offline.retrieval.splits import Split, entity_splits
 from tondo.features.system.progress import ProgressCallback
 
 _DEFAULT_LABEL_HORIZON = "7d"

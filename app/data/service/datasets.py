@@ -33,15 +33,16 @@ from tondo.app.times import parse_as_of, parse_time
 from tondo.features.definitions.facts import VALID_FROM_COLUMN
 from tondo.features.definitions.sources import Source
 from tondo.features.findings.reporting import report_findings
-from tondo.features.offline.events import DerivedEvents, LakeEvents, open_event_table
-from tondo.features.offline.joining.splits import Split
+from tondo.features.offline.events import open_event_table
 from tondo.features.offline.lake import Condition
-from tondo.features.offline.tables.table_scans import (
+from tondo.features.offline.retrieval.splits import Split
+from tondo.features.offline.table_scans import (
     TableScan,
     scan_source,
     scan_table,
     scan_training_set,
 )
+from tondo.features.offline.tables.lake_events import DerivedEvents, LakeEvents
 from tondo.features.offline.training_set import TrainingSet
 from tondo.features.values.naming import did_you_mean
 from tondo.training.package.manifest import parse_stored_plan

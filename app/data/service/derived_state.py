@@ -21,9 +21,7 @@ from tondo.features.derived.planning import (
     definition_reason,
     due_reason,
     settings_reason,
-    with_input_schema,
 )
-from tondo.features.derived.state import read_state, require_derived
 from tondo.features.findings import Finding
 from tondo.features.offline.freshness import (
     caught_up_at,
@@ -32,6 +30,8 @@ from tondo.features.offline.freshness import (
     table_snapshots,
 )
 from tondo.features.offline.lake import Lake
+from tondo.features.offline.stored_events import with_input_schema
+from tondo.features.offline.tables.derived_state import read_state, require_derived
 from tondo.features.values.naming import declared_table, is_lake_table
 
 

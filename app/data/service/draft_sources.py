@@ -25,10 +25,10 @@ from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView, ViewRole
-from tondo.features.derived.state import require_derived
 from tondo.features.findings import Finding
-from tondo.features.offline.lake import with_table_schema
-from tondo.features.outside.table import open_external
+from tondo.features.offline.external.opening import open_external
+from tondo.features.offline.tables.derived_state import require_derived
+from tondo.features.offline.tables.lake_events import with_table_schema
 from tondo.features.values.dtypes import from_arrow
 from tondo.features.values.naming import did_you_mean, short_name
 

@@ -18,9 +18,9 @@ from tondo.features.durations import DAY
 from tondo.features.findings import Finding
 from tondo.features.language.previous import node_within, previous_nodes, previous_reach
 from tondo.features.offline.checks.empty_features import format_names_with_verb
-from tondo.features.offline.checks.load_review import format_row_count
 from tondo.features.offline.joining.spine import spine_parts
 from tondo.features.offline.tables.maintenance import EXPIRED
+from tondo.features.values.number_text import format_row_count
 from tondo.features.values.windows import resolve_hop
 
 if TYPE_CHECKING:

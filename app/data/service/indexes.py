@@ -15,20 +15,20 @@ from tondo.app.data.service.large_work import join_in_small_tasks
 from tondo.app.data.service.placement import guard_move
 from tondo.app.errors import DamagedData, NotFound, TondoError, Unavailable
 from tondo.app.installation.compose import Platform
+from tondo.features.definitions.external_tables import Query
 from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.derived.side_tables import locate_plan
-from tondo.features.derived.state import InputState
 from tondo.features.durations import MINUTE
 from tondo.features.language.expressions import uses_query_time
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.freshness import has_changed, newest_row
 from tondo.features.offline.lake import Lake
+from tondo.features.offline.tables.derived_state import InputState
 from tondo.features.online.store import OnlineStore
 from tondo.features.online.view_ids import is_index, online_views, view_id
-from tondo.features.outside.places import Query
 from tondo.features.system.file_locks import file_lock
 from tondo.features.system.progress import ProgressCallback
 from tondo.training.candidates.retriever import Retriever

@@ -49,7 +49,8 @@ from tondo.features.offline.ingest import (
     open_rows,
     replace_range,
 )
-from tondo.features.offline.lake import source_table_spec, with_table_schema
+from tondo.features.offline.lake import source_table_spec
+from tondo.features.offline.tables.lake_events import with_table_schema
 from tondo.features.reading.format import Format
 from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback

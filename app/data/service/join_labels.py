@@ -31,15 +31,15 @@ from tondo.features.labels.plan import equivalent_view, label_plan
 from tondo.features.labels.report import LabelReport
 from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Aggregated, Col
-from tondo.features.offline.checks.load_review import format_row_count
 from tondo.features.offline.checks.stored_review import stored_data_remarks
-from tondo.features.offline.join import snapshots_as_of
-from tondo.features.offline.joining.label_maturity import gap_note
+from tondo.features.offline.joining.snapshots import snapshots_as_of
 from tondo.features.offline.joining.spine import spine_parts
-from tondo.features.offline.joining.splits import Split, reaches_later_split
 from tondo.features.offline.outputs import write_tables
+from tondo.features.offline.retrieval.label_maturity import gap_note
+from tondo.features.offline.retrieval.splits import Split, reaches_later_split
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.frozen import FrozenMap
+from tondo.features.values.number_text import format_row_count
 
 _COLUMN = "label"
 

@@ -8,8 +8,8 @@ from tondo.app.catalog.view_versions import ActiveDefinitions
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.side_tables import empty_derived_table, in_side_table
-from tondo.features.derived.state import read_state
 from tondo.features.lineage.columns import columns_read, provides
+from tondo.features.offline.tables.derived_state import read_state
 from tondo.features.values.naming import declared_table
 
 

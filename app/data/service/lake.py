@@ -18,8 +18,8 @@ from tondo.app.times import format_time
 from tondo.app.user_code.service.storing import remove_unapplied_code
 from tondo.features.definitions.library import Library
 from tondo.features.durations import DAY, HOUR
+from tondo.features.offline.expiring_duplicates import remove_duplicates_of_expiring
 from tondo.features.offline.lake import Snapshot, table_not_found_error
-from tondo.features.offline.tables.expiring_duplicates import remove_duplicates_of_expiring
 from tondo.features.offline.tables.maintenance import (
     MaintenanceResult,
     Retention,

@@ -14,16 +14,9 @@ from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.ingest import IngestReport, ingest
-from tondo.features.offline.join import (
-    Join,
-    JoinReport,
-    count_join_rows,
-    create_local_join,
-    join_table,
-    run_join,
-    snapshots_as_of,
-    thread_runner,
-)
+from tondo.features.offline.join import Join, create_local_join, join_table, run_join
+from tondo.features.offline.joining.engine import JoinReport, count_join_rows, thread_runner
+from tondo.features.offline.joining.snapshots import snapshots_as_of
 from tondo.features.offline.joining.staged_join import Result, StageRunner, Work
 from tondo.features.offline.shuffle.exchange import open_exchange
 from tondo.features.offline.training_set import staging_folder

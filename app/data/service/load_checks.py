@@ -18,16 +18,13 @@ from tondo.features.findings.finding import run_checks
 from tondo.features.offline.checks.column_history import missing_id_remarks
 from tondo.features.offline.checks.column_periods import load_period_remarks
 from tondo.features.offline.checks.empty_facts import stale_value_remarks
-from tondo.features.offline.checks.load_review import (
-    LoadReader,
-    added_rows_reader,
-    review_loaded_rows,
-)
+from tondo.features.offline.checks.load_review import added_rows_reader, review_loaded_rows
 from tondo.features.offline.checks.stored_review import before_image_remarks
 from tondo.features.offline.checks.text_constants import rule_constant_remarks
 from tondo.features.offline.ingest import IngestReport, StagedLoad, range_conditions
 from tondo.features.offline.lake import Condition, Lake, exclude_rows
 from tondo.features.offline.loading.comparison import reload_remarks
+from tondo.features.offline.loading.known_rows import LoadReader
 
 
 @dataclass(frozen=True)

@@ -13,8 +13,6 @@ import pyarrow.compute as pc
 from tondo.app.times import format_time
 from tondo.features.findings import Finding
 from tondo.features.findings.reporting import finding_rules
-from tondo.features.offline.checks.load_review import format_row_count
-from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.ingest import (
     ALL_TIME,
     REASON_COLUMN,
@@ -32,9 +30,11 @@ from tondo.features.offline.loading.repeats import (
     match_stored_rows,
     without_ids,
 )
+from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import TypedRows
+from tondo.features.values.number_text import format_row_count
 
 
 @dataclass(frozen=True, slots=True)

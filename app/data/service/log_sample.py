@@ -9,9 +9,10 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.offline.events import LakeEvents, group_files
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.shuffle.row_sample import RowSample, sample_rows
+from tondo.features.offline.tables.event_files import group_files
+from tondo.features.offline.tables.lake_events import LakeEvents
 
 MAX_SCANNED_ROWS = 20_000_000
 """The approximate number of rows to read. Of larger logs, only a random subset of files is read."""

@@ -38,7 +38,7 @@ from tondo.features.definitions.views import FeatureView
 from tondo.features.derived.side_tables import locate_views
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
-from tondo.features.offline.join import resolve_snapshots
+from tondo.features.offline.joining.snapshots import resolve_snapshots
 from tondo.features.offline.joining.staged_join import StageRunner
 from tondo.features.offline.lake import Lake
 from tondo.features.online import Served

@@ -10,7 +10,7 @@ from tondo.app.data.results.loading import FilePreview
 from tondo.app.installation.compose import Platform
 from tondo.app.times import format_time
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.lake import with_table_schema
+from tondo.features.offline.tables.lake_events import with_table_schema
 from tondo.features.reading.files import list_data_files
 from tondo.features.reading.format import Format
 from tondo.features.reading.preview import preview, suggested_rules, suggested_schema

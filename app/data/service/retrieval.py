@@ -47,19 +47,24 @@ from tondo.features.offline.checks.label_remarks import (
 from tondo.features.offline.checks.split_remarks import split_remarks
 from tondo.features.offline.checks.stored_review import stored_data_remarks
 from tondo.features.offline.checks.text_constants import join_constant_remarks
-from tondo.features.offline.join import snapshots_as_of
-from tondo.features.offline.joining.dated_spine import DateRange, write_dated_spine
 from tondo.features.offline.joining.external_events import external_ranges
-from tondo.features.offline.joining.label_maturity import complete_until, write_mature_rows
-from tondo.features.offline.joining.labels import Label, label_plan, with_label, write_labeled_spine
+from tondo.features.offline.joining.snapshots import snapshots_as_of
 from tondo.features.offline.joining.spine import spine_parts
-from tondo.features.offline.joining.splits import EntitySplit, Split
 from tondo.features.offline.outputs import (
     check_output,
     sibling_scratch_dir,
     staged_output,
     write_tables,
 )
+from tondo.features.offline.retrieval.dated_spine import DateRange, write_dated_spine
+from tondo.features.offline.retrieval.label_maturity import complete_until, write_mature_rows
+from tondo.features.offline.retrieval.labels import (
+    Label,
+    label_plan,
+    with_label,
+    write_labeled_spine,
+)
+from tondo.features.offline.retrieval.splits import EntitySplit, Split
 from tondo.features.offline.training_set import (
     TrainingSet,
     build_training_set,

@@ -15,8 +15,8 @@ from tondo.app.data.service.log_sample import sample_log
 from tondo.app.data.service.prediction_table import prediction_tables
 from tondo.app.errors import NotFound
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Condition, Lake
+from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.offline.tables.maintenance import MaintainedLake
 from tondo.features.online import NOWHERE, Position
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN, LoggedRows

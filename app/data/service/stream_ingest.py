@@ -31,7 +31,6 @@ from tondo.features.offline.checks.load_review import (
     added_rows_reader,
     conflict_remark,
     find_conflicts,
-    format_row_count,
 )
 from tondo.features.offline.ingest import (
     REASON_COLUMN,
@@ -54,6 +53,7 @@ from tondo.features.reading.table import TypedRows
 from tondo.features.stream.classifier import OUTCOMES
 from tondo.features.stream.log import EventLog
 from tondo.features.system.progress import ProgressCallback
+from tondo.features.values.number_text import format_row_count
 
 
 def ingest_stream(

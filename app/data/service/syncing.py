@@ -15,12 +15,12 @@ import pyarrow as pa
 from tondo.app.errors import Conflict
 from tondo.features.definitions.sources import Source
 from tondo.features.findings import Finding
-from tondo.features.offline.checks.load_review import format_row_count
 from tondo.features.offline.ingest import RowValidator, compute_load_digest
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.loading.comparison import TableDifferences, compare_with_table
 from tondo.features.offline.loading.loaded_files import current_digests, file_digests
 from tondo.features.reading.table import TypedRows
+from tondo.features.values.number_text import format_row_count
 
 
 @dataclass(frozen=True, slots=True)

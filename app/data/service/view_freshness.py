@@ -27,6 +27,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.derived.side_tables import locate_views
 from tondo.features.durations import FOREVER, MINUTE
+from tondo.features.offline.external.table import short_digest
 from tondo.features.offline.freshness import copy_caught_up_at, has_changed_before
 from tondo.features.offline.lake import Lake, with_manifest_cache
 from tondo.features.offline.silences import extend_event_times, usual_silence
@@ -34,7 +35,6 @@ from tondo.features.offline.training_set import load_training_set
 from tondo.features.online.freshness import LOAD_DELAY, ViewFreshness
 from tondo.features.online.scanning import probe, watermark
 from tondo.features.online.view_ids import view_id
-from tondo.features.outside.table import short_digest
 from tondo.features.system.files import atomic_write, unique_temp_path
 from tondo.training.gallery import ModelVersion
 

@@ -28,10 +28,10 @@ from tondo.app.runs.service.training_quota import check_project_quota
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.planning import refresh_reason
 from tondo.features.derived.side_tables import locate_inputs
-from tondo.features.derived.state import read_state
 from tondo.features.errors import DefinitionError
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
+from tondo.features.offline.tables.derived_state import read_state
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import declared_table
 

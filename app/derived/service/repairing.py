@@ -17,8 +17,8 @@ from tondo.app.installation.store_owner import claim_online_stores
 from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.side_tables import locate_views
-from tondo.features.derived.state import read_state
 from tondo.features.offline.lake import Lake
+from tondo.features.offline.tables.derived_state import read_state
 from tondo.features.online.view_ids import view_id
 from tondo.features.system.progress import ProgressCallback
 

@@ -21,17 +21,17 @@ from tondo.app.quotas.policy.data import IncomingData
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.app.runs.service.compute_usage import new_standalone_usage_file, track_usage
 from tondo.features.definitions.sources import Source
-from tondo.features.derived.planning import with_input_schema
 from tondo.features.derived.side_tables import locate_inputs, set_aside
-from tondo.features.derived.state import require_derived
 from tondo.features.findings import Finding
 from tondo.features.findings.reporting import finding_rules, stop_on_errors
 from tondo.features.findings.results import with_findings
-from tondo.features.offline.checks.load_review import format_row_count
 from tondo.features.offline.ingest import dead_letter_name
 from tondo.features.offline.lake import Lake
+from tondo.features.offline.stored_events import with_input_schema
+from tondo.features.offline.tables.derived_state import require_derived
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import declared_table
+from tondo.features.values.number_text import format_row_count
 
 if TYPE_CHECKING:
     from tondo.features.derived.engines import Cluster

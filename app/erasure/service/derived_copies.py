@@ -22,8 +22,8 @@ from tondo.app.erasure.service.scope import ErasureScope
 from tondo.app.erasure.service.stale_views import reads_table
 from tondo.app.erasure.service.survey import covering_snapshots
 from tondo.features.definitions.subject import Subject, is_compound, match_known_rows
-from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Lake
+from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.offline.training_set import (
     SPINE_FILE,
     erase_from_parquet,

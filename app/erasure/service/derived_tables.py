@@ -30,9 +30,9 @@ from tondo.app.installation.pending_erasures import edit_pending, read_pending
 from tondo.app.times import format_time
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Source
 from tondo.features.derived.side_tables import empty_derived_table, locate_inputs
-from tondo.features.derived.state import read_state
-from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Condition
+from tondo.features.offline.tables.derived_state import read_state
+from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.offline.tables.maintenance import EXPIRED, RetentionPlan
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import declared_table

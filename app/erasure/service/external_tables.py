@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from tondo.app.erasure.service.locations import LocationResult
 from tondo.app.erasure.service.scope import ErasureScope
 from tondo.app.erasure.service.survey import Survey, external_sources, scan_external
+from tondo.features.offline.external.opening import open_external
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.outside.table import open_external
 
 
 def hidden_external_rows(survey: Survey, *, is_first_pass: bool) -> Iterator[LocationResult]:

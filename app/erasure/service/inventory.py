@@ -17,7 +17,7 @@ from tondo.app.runs.service.drafts import all_drafts
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.subject import is_compound
 from tondo.features.derived.side_tables import in_side_table
-from tondo.features.outside.table import open_external
+from tondo.features.offline.external.opening import open_external
 from tondo.features.values.dtypes import DType, from_arrow
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 

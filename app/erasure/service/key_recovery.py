@@ -24,8 +24,8 @@ from tondo.features.definitions.sources import Entity
 from tondo.features.definitions.subject import Key, Subject
 from tondo.features.erasures.hashes import KeyHashes
 from tondo.features.erasures.key_text import subject_texts
-from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.online.scanning import ScannableStore
 from tondo.features.values.keys import decode_key
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX

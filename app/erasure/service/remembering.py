@@ -18,8 +18,8 @@ from tondo.features.definitions.subject import Subject
 from tondo.features.erasures.erased_keys import micros_or
 from tondo.features.erasures.hashes import NO_TIME
 from tondo.features.erasures.key_text import subject_texts
-from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Condition
+from tondo.features.offline.tables.lake_events import LakeEvents
 
 
 def remember_keys(survey: Survey, erasure_ids: Collection[str]) -> None:

@@ -15,8 +15,8 @@ import pyarrow.compute as pc
 from tondo.app.erasure.service.survey import Survey, external_sources, logged_rows, to_log_rows
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.subject import Subject
-from tondo.features.offline.events import LakeEvents
-from tondo.features.outside.table import open_external
+from tondo.features.offline.external.opening import open_external
+from tondo.features.offline.tables.lake_events import LakeEvents
 
 
 def tables_with_shared_ids(survey: Survey) -> set[str]:

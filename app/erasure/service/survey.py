@@ -34,10 +34,11 @@ from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import ValueStateError
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.expressions import Expr
-from tondo.features.offline.events import LakeEvents
+from tondo.features.offline.external.opening import open_external
+from tondo.features.offline.external.table import ExternalTable
 from tondo.features.offline.hybrid.boundary import read_boundary
 from tondo.features.offline.lake import Condition, Snapshot
-from tondo.features.outside.table import ExternalTable, open_external
+from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.stream.ids import id_digests
 from tondo.features.stream.intake import check_no_partial_appends
 from tondo.features.stream.log import first_retained_offset, read_events

@@ -27,8 +27,8 @@ from tondo.app.installation.follower_registry import Follower, FollowerRegistry
 from tondo.app.models.service.bundle import write_bundle
 from tondo.app.models.service.exported_code import export_code
 from tondo.features.durations import MINUTE
-from tondo.features.online.copying.changed_keys import keys_with_events
 from tondo.features.online.copying.changes import CopyState, Frame, view_changes
+from tondo.features.stream.changed_keys import keys_with_events
 from tondo.serving.errors import Forbidden
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.serving.prediction_logs.tables import read_batch

@@ -25,7 +25,7 @@ from tondo.app.inspection.service.evaluations import read_evaluation
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.app.runs.service.run_folder import SERVED_FEATURES_FILE
-from tondo.features.offline.joining.splits import (
+from tondo.features.offline.retrieval.splits import (
     Split,
     is_in_split,
     parse_split,

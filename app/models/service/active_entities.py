@@ -16,16 +16,16 @@ from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.app.projects.service.permissions import check_source_readable
+from tondo.features.batch.timeline import format_time
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.periods import Period, format_period
+from tondo.features.definitions.schedule import Schedule
 from tondo.features.definitions.serial import from_data
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY, Duration
 from tondo.features.findings import Finding
 from tondo.features.labels.coverage import measure_coverage
 from tondo.features.labels.regular_rows import regular_rows
-from tondo.features.labels.schedule import Schedule
-from tondo.features.labels.timeline import format_time
 from tondo.features.language.aggregate_functions import count
 from tondo.features.offline.training_set import staging_folder
 from tondo.features.values.naming import short_name

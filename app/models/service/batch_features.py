@@ -26,7 +26,8 @@ from tondo.features.offline.checks.empty_features import empty_feature_remarks
 from tondo.features.offline.checks.stored_review import stored_data_remarks
 from tondo.features.offline.checks.text_constants import join_constant_remarks
 from tondo.features.offline.freshness import caught_up_at
-from tondo.features.offline.join import Join, JoinReport
+from tondo.features.offline.join import Join
+from tondo.features.offline.joining.engine import JoinReport
 from tondo.features.offline.joining.external_events import external_ranges
 from tondo.features.offline.outputs import write_tables
 from tondo.features.online.freshness import Deadline, Freshness

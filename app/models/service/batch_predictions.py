@@ -49,8 +49,7 @@ from tondo.features.findings import Finding
 from tondo.features.findings.reporting import stop_on_errors
 from tondo.features.findings.results import with_findings
 from tondo.features.offline.checks.empty_features import read_result_batches
-from tondo.features.offline.checks.load_review import format_row_count
-from tondo.features.offline.join import pin_snapshots, resolve_snapshots
+from tondo.features.offline.joining.snapshots import pin_snapshots, resolve_snapshots
 from tondo.features.offline.lake import Lake, TableSpec
 from tondo.features.offline.outputs import (
     check_output,
@@ -65,6 +64,7 @@ from tondo.features.reading.format import Format
 from tondo.features.system.file_locks import file_lock
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.storage import open_storage
+from tondo.features.values.number_text import format_row_count
 from tondo.serving.batch import (
     OUTPUT_COLUMNS,
     BatchCounts,

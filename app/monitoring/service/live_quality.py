@@ -39,8 +39,8 @@ from tondo.app.monitoring.service.quality_sample import (
 from tondo.app.monitoring.service.recommenders import RETURNED_ITEM_METRICS, RETURNED_ITEMS_NOTE
 from tondo.app.times import format_time
 from tondo.features.definitions.library import resolve
-from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Condition, Lake
+from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.system.progress import ProgressCallback
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.canvas import CanvasModel

@@ -19,13 +19,13 @@ from tondo.app.errors import BadInput
 from tondo.app.monitoring.service.row_matching import IS_ELIGIBLE, ROW_TIME, UNLIMITED, MatchRule
 from tondo.features.algebra.view import valid_events
 from tondo.features.batch.join import spine_column
+from tondo.features.batch.timeline import Timeline
 from tondo.features.definitions.horizon import FORECAST_TIME
 from tondo.features.definitions.periods import Period
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY, MINUTE
-from tondo.features.labels.timeline import Timeline
-from tondo.features.offline.join import pin_snapshots
+from tondo.features.offline.joining.snapshots import pin_snapshots
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.offline.shuffle.spill import SPILL_BUCKETS, SpillBuffer

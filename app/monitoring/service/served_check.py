@@ -34,7 +34,11 @@ from tondo.features.errors import Unavailable
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
 from tondo.features.offline.events import open_event_table
-from tondo.features.offline.join import columns_by_source, pin_snapshots, resolve_snapshots
+from tondo.features.offline.joining.snapshots import (
+    columns_by_source,
+    pin_snapshots,
+    resolve_snapshots,
+)
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Lake
 from tondo.features.offline.tables.maintenance import MaintainedLake
 from tondo.features.offline.training_set import staging_folder

@@ -9,7 +9,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.errors import NotFound
-from tondo.features.offline.joining.splits import EntitySplit, select_split
+from tondo.features.offline.retrieval.splits import EntitySplit, select_split
 from tondo.features.offline.shuffle.row_sample import RowSample, sample_rows
 from tondo.features.offline.training_set import load_training_set
 

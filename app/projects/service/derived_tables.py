@@ -15,7 +15,7 @@ from tondo.app.projects.service.loading.source_lines import locate_definition_er
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Source
 from tondo.features.definitions.views import FeatureView
-from tondo.features.derived.state import read_state
+from tondo.features.offline.tables.derived_state import read_state
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import declared_table
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX

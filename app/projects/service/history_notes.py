@@ -158,7 +158,7 @@ def _view_notes(platform: Platform, view: FeatureView) -> Iterator[str]:
     # Imported lazily so that plans without tables don't load the Parquet libraries.
     from tondo.features.offline.checks.column_history import missing_history_remarks
     from tondo.features.offline.checks.load_review import added_rows_reader, review_facts
-    from tondo.features.offline.lake import with_table_schema
+    from tondo.features.offline.tables.lake_events import with_table_schema
 
     lake, table = platform.lake(), view.source.table
     yield from missing_history_remarks(view, lake)

@@ -26,8 +26,8 @@ from tondo.app.replay.service.scoring import different_values
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.kernel import PointInTimeFeatures
 from tondo.features.batch.queries import Mask
-from tondo.features.definitions.output_changes import changed_outputs, minimal_plan
 from tondo.features.definitions.plan import OutputFeature, select_outputs
+from tondo.features.lineage.output_changes import changed_outputs, minimal_plan
 from tondo.features.offline.hybrid.boundary import boundary_key
 from tondo.features.offline.lake import Lake
 from tondo.features.online.position_join.event_buckets import Mapper

@@ -13,7 +13,7 @@ import pyarrow.parquet as pq
 from tondo.app.errors import DamagedData, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.replay.service.scoring import load_version
-from tondo.features.definitions.output_changes import changed_outputs
+from tondo.features.lineage.output_changes import changed_outputs
 from tondo.features.offline.training_set import load_training_set
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import TrainingFrame, split_rows

@@ -13,8 +13,8 @@ import pyarrow.parquet as pq
 from tondo.app.errors import BadInput, Usage
 from tondo.app.times import parse_time
 from tondo.features.durations import parse_duration
-from tondo.features.offline.events import match_stored_names
 from tondo.features.offline.lake import Condition, Lake, filter_rows
+from tondo.features.offline.tables.event_files import match_stored_names
 from tondo.features.system.lake_files import resolve_file_system
 from tondo.serving.prediction_logs.records import without_caller
 

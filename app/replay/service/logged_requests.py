@@ -21,7 +21,7 @@ from tondo.app.replay.service.parts import LogPart, group_by_version, thread_map
 from tondo.app.replay.service.reasons import Reason, ReasonCounts
 from tondo.app.replay.service.scoring import load_version
 from tondo.app.replay.service.traffic import FALLBACK_LEVEL, Traffic
-from tondo.features.offline.events import LakeEvents
+from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.system.progress import ProgressCallback
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.package import Package

@@ -19,7 +19,7 @@ from tondo.app.replay.service.log_json import parse_positions, parse_spine
 from tondo.app.replay.service.log_scan import SUBSTITUTE_LEVEL
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.offline.join import MAX_THREADS
+from tondo.features.offline.joining.engine import MAX_THREADS
 from tondo.features.offline.shuffle.exchange import open_partition, write_parts
 from tondo.features.online.function_use import plan_functions
 from tondo.features.online.position_join.event_buckets import Mapper

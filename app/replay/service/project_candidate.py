@@ -28,12 +28,12 @@ from tondo.app.user_code.service.access import prepare_unapplied_code
 from tondo.features.definitions.derivations import upstream_sources
 from tondo.features.definitions.fingerprint import strip_metadata
 from tondo.features.definitions.library import resolve
-from tondo.features.definitions.output_changes import changed_outputs
 from tondo.features.definitions.plan import ServicePlan, select_outputs
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Source
-from tondo.features.derived.state import require_derived
+from tondo.features.lineage.output_changes import changed_outputs
 from tondo.features.offline.lake import source_table_spec
+from tondo.features.offline.tables.derived_state import require_derived
 from tondo.features.online.recomputing.backfills import with_joined_views
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import short_name

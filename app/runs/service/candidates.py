@@ -17,7 +17,7 @@ from tondo.app.runs.service.rows import RowSource, create_pinned_join
 from tondo.app.user_code.service.storing import store_plan_functions
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.derived.side_tables import locate_plan
-from tondo.features.offline.join import pin_snapshots, resolve_snapshots
+from tondo.features.offline.joining.snapshots import pin_snapshots, resolve_snapshots
 from tondo.features.offline.training_set import staging_folder
 from tondo.training.candidates.queries import (
     after_towers,

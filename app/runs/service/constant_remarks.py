@@ -15,9 +15,10 @@ from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Call, Expr
 from tondo.features.offline.checks.text_constants import LiteralCheck
 from tondo.features.offline.checks.value_origins import NameScope, TableScanner
-from tondo.features.offline.events import EventTable, open_event_table
+from tondo.features.offline.events import open_event_table
 from tondo.features.offline.joining.external_events import external_ranges
 from tondo.features.offline.lake import Lake
+from tondo.features.offline.stored_events import EventTable
 from tondo.features.offline.training_set import load_training_set
 from tondo.features.values.dtypes import from_arrow
 from tondo.training.canvas import CanvasModel

@@ -15,9 +15,9 @@ from tondo.app.runs.service.model_files import find_project_dir
 from tondo.app.user_code.service.models import is_stored_code
 from tondo.features.definitions.fingerprint import input_options
 from tondo.features.definitions.library import resolve
-from tondo.features.definitions.output_changes import changed_outputs, service_meaning
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.findings import Finding
+from tondo.features.lineage.output_changes import changed_outputs, service_meaning
 from tondo.features.system.project_folders import DEFINITIONS_FILE
 from tondo.training.canvas import CanvasModel
 from tondo.training.package.file_columns import join_names

@@ -39,7 +39,8 @@ from tondo.features.definitions.horizon import FORECAST_TIME
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.derived.side_tables import locate_plan
-from tondo.features.offline.join import Join, create_local_join, resolve_snapshots
+from tondo.features.offline.join import Join, create_local_join
+from tondo.features.offline.joining.snapshots import resolve_snapshots
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.training_set import build_training_set, staging_folder
 from tondo.training.caching.cache import StepCache

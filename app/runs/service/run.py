@@ -63,10 +63,10 @@ from tondo.features.findings.severities import with_local_severities, with_sever
 from tondo.features.offline.checks.column_history import spine_history_remarks
 from tondo.features.offline.checks.column_periods import column_period_remarks
 from tondo.features.offline.checks.stored_review import stored_data_remarks
-from tondo.features.offline.join import pin_snapshots
+from tondo.features.offline.external.opening import open_external
 from tondo.features.offline.joining.external_events import external_ranges
+from tondo.features.offline.joining.snapshots import pin_snapshots
 from tondo.features.offline.training_set import load_training_set, read_bad_values
-from tondo.features.outside.table import open_external
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.project_folders import find_import_roots
 from tondo.features.system.storage import open_storage

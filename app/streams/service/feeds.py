@@ -13,8 +13,8 @@ from tondo.app.installation.pending_erasures import check_not_paused, read_pendi
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND
 from tondo.features.stream.backends import StreamSettings, kafka_topic
-from tondo.features.stream.topics.place import parse_topic_url
 from tondo.features.system.file_locks import open_locked
+from tondo.features.values.topic_urls import parse_topic_url
 
 if TYPE_CHECKING:
     from tondo.features.stream.topics.decoding import Registry

@@ -11,9 +11,9 @@ from tondo.features.derived.database import quote
 from tondo.features.derived.leaks.profile import Profile
 from tondo.features.derived.leaks.replay import Replay
 from tondo.features.derived.leaks.tables import Database, fetch_value, input_view, open_tables
-from tondo.features.derived.ranges import Ranges, widen
 from tondo.features.derived.recomputation import History, RowFiles
 from tondo.features.durations import DAY
+from tondo.features.values.time_ranges import Ranges, widen
 
 CHEAP_SQL_ROWS = 1_000_000
 _CHEAP_FUNCTION_ROWS = 20_000  # a function may run a model on each row

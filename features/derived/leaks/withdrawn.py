@@ -29,9 +29,9 @@ from tondo.features.derived.leaks.tables import (
     input_view,
     open_tables,
 )
-from tondo.features.derived.ranges import widen
 from tondo.features.derived.recomputation import RowFiles
 from tondo.features.durations import DAY, HOUR
+from tondo.features.values.time_ranges import widen
 
 _TRACED_ROWS = 3
 _TRACED_VERSIONS = 6

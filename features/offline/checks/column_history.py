@@ -16,11 +16,11 @@ from tondo.features.offline.checks.column_periods import (
     PARTIAL_CHECK_PREFIX,
     column_period_remarks,
 )
+from tondo.features.offline.external.opening import open_external
 from tondo.features.offline.hybrid.boundary import read_boundary
 from tondo.features.offline.lake import Condition, Lake, PendingRows, TableInfo
 from tondo.features.offline.loading.loaded_files import unfilled_columns
-from tondo.features.offline.tables.null_counts import NullCounts
-from tondo.features.outside.table import open_external
+from tondo.features.offline.null_counts import NullCounts
 
 
 def missing_history_remarks(

@@ -17,11 +17,12 @@ import pyarrow as pa
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.durations import DAY
 from tondo.features.findings import Finding
-from tondo.features.offline.checks.load_review import LoadReader, format_row_count
+from tondo.features.offline.external.table import ExternalTable
 from tondo.features.offline.lake import Condition
+from tondo.features.offline.loading.known_rows import LoadReader
+from tondo.features.offline.null_counts import NullCounts
 from tondo.features.offline.tables.maintenance import format_day_tag
-from tondo.features.offline.tables.null_counts import NullCounts
-from tondo.features.outside.table import ExternalTable
+from tondo.features.values.number_text import format_row_count
 
 PARTIAL_CHECK_PREFIX = "in the time range that was read, "
 _SIGNIFICANCE_LEVEL = 0.001

@@ -19,13 +19,8 @@ from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import public_name
 from tondo.features.language.previous import uses_previous
 from tondo.features.language.python_calls import calls_python
-from tondo.features.offline.checks.load_review import LoadReader
-from tondo.features.offline.loading.known_rows import (
-    Mask,
-    NumberSet,
-    UInt64Array,
-    row_digests,
-)
+from tondo.features.offline.loading.known_rows import LoadReader, Mask
+from tondo.features.offline.tables.row_digests import NumberSet, UInt64Array, row_digests
 
 _MAX_COLUMNS_SHOWN = 5
 

@@ -20,8 +20,8 @@ from tondo.features.offline.checks.load_review import (
     read_on_time_rows,
 )
 from tondo.features.offline.events import open_event_table
-from tondo.features.offline.joining.labels import Label
 from tondo.features.offline.lake import Lake
+from tondo.features.offline.retrieval.labels import Label
 
 _TIMESTAMP_SAMPLE_SIZE = 30
 

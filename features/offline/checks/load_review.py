@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -24,18 +24,12 @@ from tondo.features.errors import DefinitionError
 from tondo.features.findings import Finding
 from tondo.features.language.python_calls import calls_python
 from tondo.features.offline.checks.key_spellings import key_spelling_remarks
-from tondo.features.offline.events import group_files
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.offline.loading.known_rows import (
-    Mask,
-    NumberSet,
-    UInt64Array,
-    non_null_mask,
-    row_digests,
-)
+from tondo.features.offline.loading.known_rows import LoadReader, Mask, non_null_mask
+from tondo.features.offline.tables.event_files import group_files
+from tondo.features.offline.tables.row_digests import NumberSet, UInt64Array, row_digests
+from tondo.features.values.number_text import format_row_count
 
-LoadReader = Callable[[Sequence[str]], Iterable[pa.Table]]
-"""Reads the given columns of a load in batches. May be called several times."""
 _READ_BATCH_ROWS = 500_000
 _MAX_COLUMNS_SHOWN = 5
 
@@ -304,11 +298,6 @@ def window_clause(source: Source) -> str:
     """Qualifies a warning about repeated ids. Empty unless the source has a duplicate window."""
     window = source.duplicate_window
     return "" if window is None else f" (an id counts again after a gap of over {duration(window)})"
-
-
-def format_row_count(count: int) -> str:
-    """Formats a row count, such as ``1 row`` or ``1,200 rows``."""
-    return f"{count:,} row{'s' * (count != 1)}"
 
 
 def find_conflicts(

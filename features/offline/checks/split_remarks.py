@@ -12,9 +12,9 @@ import pyarrow.parquet as pq
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.findings import Finding
-from tondo.features.offline.checks.load_review import format_row_count
-from tondo.features.offline.joining.splits import SPLIT_BUCKETS, EntitySplit, is_in_split
+from tondo.features.offline.retrieval.splits import SPLIT_BUCKETS, EntitySplit, is_in_split
 from tondo.features.offline.training_set import TrainingSet
+from tondo.features.values.number_text import format_row_count
 
 
 def split_remarks(training_set: TrainingSet, plan: ServicePlan) -> Iterator[Finding]:

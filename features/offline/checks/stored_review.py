@@ -21,10 +21,8 @@ from tondo.features.errors import BadInput, Conflict, NotFound, Unavailable
 from tondo.features.findings import Finding
 from tondo.features.offline.checks.column_history import missing_history_remarks
 from tondo.features.offline.checks.load_review import (
-    LoadReader,
     column_digests,
     find_conflicts,
-    format_row_count,
     key_remarks,
     late_row_remarks,
     read_on_time_rows,
@@ -37,7 +35,9 @@ from tondo.features.offline.hybrid.gaps import boundary_remarks
 from tondo.features.offline.joining.joined_events import JoinedEvents
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.loading.comparison import count_duplicate_rows
-from tondo.features.offline.loading.known_rows import Mask, NumberSet, UInt64Array, non_null_mask
+from tondo.features.offline.loading.known_rows import LoadReader, Mask, non_null_mask
+from tondo.features.offline.tables.row_digests import NumberSet, UInt64Array
+from tondo.features.values.number_text import format_row_count
 
 
 def stored_data_remarks(

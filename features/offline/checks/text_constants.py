@@ -21,10 +21,10 @@ from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
 from tondo.features.language.python_calls import calls_python
 from tondo.features.offline.checks.constant_search import ConstantSearch, run_searches
 from tondo.features.offline.checks.empty_features import read_result_batches
-from tondo.features.offline.checks.load_review import LoadReader
 from tondo.features.offline.checks.value_origins import NameScope, TableScanner, ValueOrigin
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.lake import Condition, Lake
+from tondo.features.offline.loading.known_rows import LoadReader
 from tondo.features.values.frozen import structural_key
 
 _MIN_ROWS = 100

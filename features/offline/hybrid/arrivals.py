@@ -16,10 +16,10 @@ import pyarrow.compute as pc
 from tondo.features.algebra.view import Mask, on_time_events, to_micros_array, typed_columns
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Source
 from tondo.features.durations import SECOND
-from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.hybrid.boundary import Boundary
 from tondo.features.offline.lake import Condition
-from tondo.features.offline.loading.known_rows import row_digests
+from tondo.features.offline.tables.lake_events import LakeEvents
+from tondo.features.offline.tables.row_digests import row_digests
 
 MIN_DELAY = 10 * SECOND
 """Events that arrive sooner count as punctual, so that the lake need not keep them forever."""

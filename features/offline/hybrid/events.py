@@ -12,10 +12,11 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.definitions.external_tables import Query
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN, RECEIVED_AT_COLUMN, Source
 from tondo.features.durations import DAY
 from tondo.features.errors import Conflict, NotFound
-from tondo.features.offline.events import LakeEvents
+from tondo.features.offline.external.opening import open_external
 from tondo.features.offline.hybrid.arrivals import LateArrivals, read_late_arrivals
 from tondo.features.offline.hybrid.boundary import (
     OVERLAP,
@@ -30,10 +31,9 @@ from tondo.features.offline.hybrid.boundary import (
 from tondo.features.offline.hybrid.completeness import EventCounts, infer_boundary, longest_pause
 from tondo.features.offline.lake import Condition, Lake, filter_rows, source_table_spec
 from tondo.features.offline.tables.added_rows import AddedRows, snapshot_rows
+from tondo.features.offline.tables.changes import Changes, ReadSnapshot, UnknownChanges
+from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.offline.tables.maintenance import MaintainedLake
-from tondo.features.outside.changes import Changes, ReadSnapshot, UnknownChanges
-from tondo.features.outside.places import Query
-from tondo.features.outside.table import open_external
 from tondo.features.values.dtypes import as_dtype
 
 

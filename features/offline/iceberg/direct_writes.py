@@ -18,11 +18,11 @@ from pyiceberg.table import Table
 from pyiceberg.typedef import Record
 
 from tondo.features.errors import Conflict
-from tondo.features.offline.events import escape_name
 from tondo.features.offline.iceberg.metadata_store import MetadataTransaction
 from tondo.features.offline.iceberg.tables import iceberg_schema, normalize_spec, to_table_spec
 from tondo.features.offline.lake import TableSpec
 from tondo.features.offline.tables.data_files import FileLayout, WrittenFile
+from tondo.features.offline.tables.event_files import escape_name
 from tondo.features.system.lake_files import read_with_prefetch, resolve_file_system
 
 

@@ -15,7 +15,7 @@ import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -53,6 +53,7 @@ from tondo.features.offline.iceberg.rewriting import FileSwap, compact_table, re
 from tondo.features.offline.iceberg.small_files import can_read_directly, read_directly
 from tondo.features.offline.iceberg.snapshots import expire_snapshots
 from tondo.features.offline.iceberg.sql_catalog import open_catalog
+from tondo.features.offline.iceberg.staging import LakeFile, StagedFiles
 from tondo.features.offline.iceberg.tables import (
     iceberg_schema,
     normalize_spec,
@@ -79,6 +80,7 @@ from tondo.features.offline.lake import (
     snapshot_not_found_error,
     table_not_found_error,
 )
+from tondo.features.offline.null_counts import NullCounts
 from tondo.features.offline.tables.footprint import Footprint
 from tondo.features.offline.tables.lake_location import LakeLocation
 from tondo.features.offline.tables.maintenance import (
@@ -88,7 +90,6 @@ from tondo.features.offline.tables.maintenance import (
     ReplaceResult,
     RetentionPlan,
 )
-from tondo.features.offline.tables.null_counts import NullCounts
 from tondo.features.system.clock import Clock, SystemClock
 from tondo.features.system.lake_files import is_local, resolve_file_system
 from tondo.features.system.storage import copy_recursive
@@ -105,31 +106,6 @@ _TABLE_PROPERTIES = {
     "write.metadata.delete-after-commit.enabled": "true",
     "write.metadata.previous-versions-max": str(MAX_PREVIOUS_VERSIONS),
 }
-
-
-@dataclass(frozen=True, slots=True)
-class LakeFile:
-    """A data file in a snapshot. ``bucket`` is None for unbucketed tables and null keys."""
-
-    table: str
-    snapshot: int
-    bucket: int | None
-    rows: int
-    data: DataFile
-
-    @property
-    def path(self) -> str:
-        """The path of the Parquet file."""
-        return str(self.data.file_path).removeprefix("file://")
-
-
-@dataclass(frozen=True, slots=True)
-class StagedFiles:
-    """A picklable list of data files that have been written but not yet committed."""
-
-    write_id: str
-    rows: int
-    files: tuple[DataFile, ...]
 
 
 class IcebergLake:

@@ -4,18 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 import pyarrow as pa
 from pyiceberg.manifest import DataFile
 from pyiceberg.schema import Schema
 
-from tondo.features.offline.events import group_files
+from tondo.features.offline.iceberg.staging import FileLake, LakeFile
 from tondo.features.offline.lake import Condition
-from tondo.features.offline.tables.null_counts import NullCounts
-
-if TYPE_CHECKING:
-    from tondo.features.offline.iceberg.lake import IcebergLake, LakeFile
+from tondo.features.offline.null_counts import NullCounts
+from tondo.features.offline.tables.event_files import group_files
 
 _BATCH_ROWS = 500_000
 
@@ -24,7 +21,7 @@ _BATCH_ROWS = 500_000
 class PendingFiles:
     """The files that a commit would add and remove. ``where`` selects the new rows among them."""
 
-    lake: IcebergLake
+    lake: FileLake
     name: str
     schema: Schema
     added: Sequence[LakeFile]

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -16,6 +15,7 @@ from pyiceberg.table import Transaction
 from pyiceberg.table.snapshots import Operation
 from pyiceberg.table.update.snapshot import _OverwriteFiles
 
+from tondo.features.offline.iceberg.staging import FileLake
 from tondo.features.offline.lake import (
     COMMIT_KIND_KEY,
     REMOVED_ROWS_KEY,
@@ -28,9 +28,6 @@ from tondo.features.offline.lake import (
 )
 from tondo.features.offline.tables.maintenance import CompactionResult, ReplaceResult
 
-if TYPE_CHECKING:
-    from tondo.features.offline.iceberg.lake import IcebergLake
-
 TARGET_FILE_BYTES = 32 << 20
 """The maximum size of a merged file, in bytes. Files this large are not compacted."""
 COMPACT_COMMIT_KIND = "compact"
@@ -40,7 +37,7 @@ _MAX_SIZE_RATIO = 4
 
 
 def replace_rows(
-    lake: IcebergLake,
+    lake: FileLake,
     name: str,
     where: Sequence[Condition],
     data: ArrowRows,
@@ -82,7 +79,7 @@ def replace_rows(
     return ReplaceResult(snapshot, removed_count)
 
 
-def compact_table(lake: IcebergLake, name: str, report: StepCallback) -> CompactionResult:
+def compact_table(lake: FileLake, name: str, report: StepCallback) -> CompactionResult:
     """Merges small files bucket by bucket, and replaces all of them in one commit."""
     files = {file.data.file_path: file for file in lake.files(name)}
     groups = group_small_files(file.data for file in files.values())

@@ -24,16 +24,19 @@ from tondo.features.batch.order import run_starts
 from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.events import EventFile, EventFiles, open_event_table
+from tondo.features.offline.external.opening import open_external
 from tondo.features.offline.joining.repeated_ids import ReadBatches, read_needed_events
 from tondo.features.offline.joining.spine import spine_parts
 from tondo.features.offline.joining.staged_join import StageRunner
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.offline.shuffle.exchange import ExchangePath
-from tondo.features.outside.table import open_external
+from tondo.features.offline.stored_events import EventTable
+from tondo.features.offline.tables.event_files import EventFile, EventFiles
 from tondo.features.system.lake_files import is_local, resolve_file_system
 
+TableOpener: TypeAlias = Callable[[Source, Lake, Mapping[str, int]], EventTable]
+"""Opens a source's events, given the snapshots of the tables that it joins."""
 TimeSpan: TypeAlias = tuple[int, int]
 """The earliest and latest time, in UTC µs."""
 _ROWS_PER_FILE = 500_000
@@ -63,6 +66,7 @@ class ExternalCopyTask:
 
 
 def copy_external_events(
+    open_table: TableOpener,
     plan: ServicePlan,
     lake: Lake,
     snapshots: Mapping[str, int],
@@ -84,9 +88,7 @@ def copy_external_events(
             conditions = tuple(build_scan_conditions(views, span, inclusive))
             needs_lake = is_joined or source.is_hybrid
             table = (
-                open_event_table(source, lake, snapshots)
-                if needs_lake
-                else open_external(source, lake)
+                open_table(source, lake, snapshots) if needs_lake else open_external(source, lake)
             )
             read = partial(table.pieces, snapshots[source.table])
             task = ExternalCopyTask(source, read, columns, conditions, f"{get_scratch()}/{name}")

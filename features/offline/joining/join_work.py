@@ -21,7 +21,6 @@ from tondo.features.algebra.view import (
 from tondo.features.batch.queries import to_int64_array
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.events import EventFile, iter_file_tables, read_files
 from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.offline.shuffle.exchange import (
     ExchangePath,
@@ -30,6 +29,7 @@ from tondo.features.offline.shuffle.exchange import (
     write_partitioned,
     write_parts,
 )
+from tondo.features.offline.tables.event_files import EventFile, iter_file_tables, read_files
 from tondo.features.values.dtypes import as_dtype, to_arrow
 from tondo.features.values.frozen import structural_key
 

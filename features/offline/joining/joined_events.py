@@ -13,20 +13,13 @@ from tondo.features.batch.join import prepare_join
 from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.events import LakeEvents, open_event_table
-from tondo.features.offline.hybrid.events import HybridEvents
-from tondo.features.offline.join import (
-    JoinReport,
-    columns_by_source,
-    count_join_rows,
-    join_local,
-    resolve_snapshots,
-)
+from tondo.features.offline.joining.engine import JoinReport, count_join_rows, join_local
+from tondo.features.offline.joining.snapshots import columns_by_source, resolve_snapshots
 from tondo.features.offline.joining.spine import PART_ROWS
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.outputs import sibling_scratch_dir
 from tondo.features.offline.shuffle.exchange import open_exchange, write_parts
-from tondo.features.outside.table import ExternalTable
+from tondo.features.offline.stored_events import EventTable, open_stored_table
 from tondo.features.system.lake_files import prefetch_map
 
 _JOIN_THREADS = 2
@@ -42,7 +35,7 @@ class JoinedEvents:
 
     def __init__(
         self,
-        table: LakeEvents | ExternalTable | HybridEvents,
+        table: EventTable,
         source: Source,
         lake: Lake,
         snapshots: Mapping[str, int] | None = None,
@@ -101,7 +94,7 @@ def _join_each_batch(
 ) -> Iterator[pa.Table]:
     """Joins each batch in memory, as of the times in ``time_column``."""
     events = {
-        name: open_event_table(source, lake).scan(snapshots[source.table], columns)
+        name: open_stored_table(source, lake).scan(snapshots[source.table], columns)
         for name, (source, columns) in columns_by_source(plan).items()
     }
     return prefetch_map(prepare_join(plan, events, time_column), batches, _JOIN_THREADS)
@@ -134,4 +127,12 @@ def _join_all(
     """Joins all batches in one pass and writes the result to ``folder``."""
     write_parts(folder / "rows.arrow", batches)
     rows, output_path = open_exchange(folder / "rows.arrow").read_all(), folder / "joined.arrow"
-    return join_local(plan, lake, rows, output_path, time_column=time_column, snapshots=snapshots)
+    return join_local(
+        lambda source, lake, _: open_stored_table(source, lake),  # joins cannot be nested
+        plan,
+        lake,
+        rows,
+        output_path,
+        time_column=time_column,
+        snapshots=snapshots,
+    )

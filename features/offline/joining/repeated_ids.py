@@ -15,7 +15,7 @@ import pyarrow as pa
 from tondo.features.algebra.view import to_micros_array, typed_columns
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.lake import Condition
-from tondo.features.offline.loading.known_rows import NumberSet, UInt64Array, row_digests
+from tondo.features.offline.tables.row_digests import NumberSet, UInt64Array, row_digests
 from tondo.features.values.dtypes import to_arrow
 
 ReadBatches = Callable[[Sequence[str], Sequence[Condition]], Iterator[pa.Table]]

@@ -37,7 +37,6 @@ from tondo.features.batch.join import (
 )
 from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.definitions.plan import ServicePlan, ViewPlan, key_inputs_plan, lookup_rounds
-from tondo.features.offline.events import EventFiles, group_files, read_files
 from tondo.features.offline.joining.join_work import (
     BucketRange,
     EventChunk,
@@ -56,6 +55,7 @@ from tondo.features.offline.joining.spine import spine_parts
 from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.shuffle.buckets import assign_buckets
 from tondo.features.offline.shuffle.exchange import read_partition, write_partitioned, write_parts
+from tondo.features.offline.tables.event_files import EventFiles, group_files, read_files
 from tondo.features.reading.piece import row_ranges
 from tondo.features.system.lake_files import is_local
 from tondo.features.user_code.failures import FailureExamples, collect_failures

@@ -12,10 +12,11 @@ from tondo.features.algebra.view import to_micros_array, typed_columns
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.findings import Finding
-from tondo.features.offline.checks.load_review import LoadReader, format_row_count
-from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake
-from tondo.features.offline.loading.known_rows import UInt64Array, non_null_mask, row_digests
+from tondo.features.offline.loading.known_rows import LoadReader, non_null_mask
+from tondo.features.offline.tables.lake_events import LakeEvents
+from tondo.features.offline.tables.row_digests import UInt64Array, row_digests
+from tondo.features.values.number_text import format_row_count
 
 
 @dataclass(frozen=True, slots=True)

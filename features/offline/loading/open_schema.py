@@ -13,7 +13,8 @@ import pyarrow as pa
 
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput, DefinitionError
-from tondo.features.offline.lake import Lake, with_table_schema
+from tondo.features.offline.lake import Lake
+from tondo.features.offline.tables.lake_events import with_table_schema
 from tondo.features.reading.casts import arrow_type_kind
 from tondo.features.reading.column import BadColumn
 from tondo.features.reading.files import DataFile

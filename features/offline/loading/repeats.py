@@ -15,18 +15,17 @@ import pyarrow as pa
 
 from tondo.features.algebra.view import to_micros_array, typed_columns
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.checks.load_review import LoadReader
 from tondo.features.offline.lake import OFFSET_COLUMN, Lake, TableInfo
 from tondo.features.offline.loading.known_rows import (
     Ints,
+    LoadReader,
     Mask,
     TableSnapshot,
-    UInt64Array,
     non_null_mask,
     open_snapshot,
-    row_digests,
 )
 from tondo.features.offline.loading.loaded_files import unfilled_columns
+from tondo.features.offline.tables.row_digests import UInt64Array, row_digests
 
 _CHANCE_FACTOR = 3
 """If two sets of rows are independent, they share about as many equal rows as they have among

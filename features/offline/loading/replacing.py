@@ -15,9 +15,10 @@ from tondo.features.durations import DAY
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
 from tondo.features.language.zones import local_times
-from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Condition
-from tondo.features.offline.loading.known_rows import Mask, UInt64Array, row_digests
+from tondo.features.offline.loading.known_rows import Mask
+from tondo.features.offline.tables.lake_events import LakeEvents
+from tondo.features.offline.tables.row_digests import UInt64Array, row_digests
 
 _MAX_DAYS_SHOWN = 5
 

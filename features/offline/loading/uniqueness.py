@@ -15,14 +15,8 @@ import pyarrow as pa
 
 from tondo.features.algebra.view import on_time_events, typed_columns
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.loading.known_rows import (
-    DuplicateChecker,
-    Ints,
-    NumberSet,
-    UInt64Array,
-    non_null_mask,
-    row_digests,
-)
+from tondo.features.offline.loading.known_rows import DuplicateChecker, Ints, non_null_mask
+from tondo.features.offline.tables.row_digests import NumberSet, UInt64Array, row_digests
 
 POSITION_COLUMN = "__position"
 """The column that stores each row's index within its load."""

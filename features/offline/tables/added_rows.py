@@ -13,16 +13,17 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from tondo.features.offline.events import LakeEvents, group_files
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.offline.loading.known_rows import row_digests
-from tondo.features.outside.changes import (
+from tondo.features.offline.tables.changes import (
     Changes,
     ReadTables,
     chain_readers,
     has_rows,
     ranges_between,
 )
+from tondo.features.offline.tables.event_files import group_files
+from tondo.features.offline.tables.lake_events import LakeEvents
+from tondo.features.offline.tables.row_digests import row_digests
 
 _BATCH_ROWS = 500_000
 MAX_COMPARED_ROWS = 10_000_000

@@ -13,8 +13,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from tondo.features.offline.events import escape_name
 from tondo.features.offline.shuffle.buckets import assign_buckets
+from tondo.features.offline.tables.event_files import escape_name
 from tondo.features.system.lake_files import is_local, resolve_file_system
 
 _FILE_BYTES = 64 << 20

@@ -12,15 +12,11 @@ import pyarrow as pa
 from tondo.features.algebra.view import valid_events
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
-from tondo.features.offline.events import (
-    EventFile,
-    LakeEvents,
-    group_files,
-    iter_file_tables,
-    open_event_table,
-)
+from tondo.features.offline.events import open_event_table
 from tondo.features.offline.joining.staged_join import StageRunner
 from tondo.features.offline.lake import Condition, Lake
+from tondo.features.offline.tables.event_files import EventFile, group_files, iter_file_tables
+from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.online.loading.cell_errors import CellErrors
 from tondo.features.online.loading.cell_tasks import CellTasks, compute_cells_with_spill
 from tondo.features.online.loading.tail_cells import (

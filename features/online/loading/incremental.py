@@ -23,10 +23,12 @@ from tondo.features.batch.tile_updates import group_by_entity
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import DamagedData, NotFound
 from tondo.features.language.zones import TZDATA_VERSION
-from tondo.features.offline.events import LakeEvents
+from tondo.features.offline.external.opening import last_erasure
 from tondo.features.offline.joining.staged_join import StageRunner
 from tondo.features.offline.lake import Condition, Lake, filter_rows, with_manifest_cache
 from tondo.features.offline.tables.added_rows import AddedRows, NotAppendOnly, snapshot_rows
+from tondo.features.offline.tables.changes import Changes, UnknownChanges
+from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.online.entity_histories import changed_histories, concat_if_few
 from tondo.features.online.function_use import event_functions
 from tondo.features.online.loading.cell_errors import CellErrors
@@ -41,8 +43,6 @@ from tondo.features.online.loading.table_progress import (
 from tondo.features.online.loading.tail_cells import tail_cells
 from tondo.features.online.loading.tail_layers import base_changed_error
 from tondo.features.online.store import Cell, OnlineStore, TailSummary, Version, batch_cells
-from tondo.features.outside.changes import Changes, UnknownChanges
-from tondo.features.outside.table import last_erasure
 
 _ALWAYS_INCREMENTAL_ROWS = 100_000
 _MAX_NEW_FRACTION = 0.1

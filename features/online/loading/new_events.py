@@ -26,10 +26,10 @@ from tondo.features.offline.tables.added_rows import (
     cancel_rewrites,
     check_append_only,
 )
+from tondo.features.offline.tables.changes import Changes, ReadSnapshot, chain_readers
 from tondo.features.online.loading.full_load import event_columns
 from tondo.features.online.loading.tail_cells import rechunk_tables
 from tondo.features.online.store import Version
-from tondo.features.outside.changes import Changes, ReadSnapshot, chain_readers
 from tondo.features.values.dtypes import to_arrow
 
 

@@ -10,10 +10,10 @@ import orjson
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput, NotFound
 from tondo.features.offline.events import open_event_table
+from tondo.features.offline.external.table import ExternalTable
 from tondo.features.offline.lake import Condition, Lake
+from tondo.features.offline.tables.changes import UnknownChanges, has_rows
 from tondo.features.online.store import TailSummary, Version
-from tondo.features.outside.changes import UnknownChanges, has_rows
-from tondo.features.outside.table import ExternalTable
 
 
 @dataclass(frozen=True, slots=True)

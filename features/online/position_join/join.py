@@ -29,9 +29,13 @@ from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.plan import ServicePlan, ViewPlan, key_inputs_plan, lookup_rounds
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.hybrid.boundary import Boundary
-from tondo.features.offline.join import columns_by_source, pin_snapshots, resolve_snapshots
 from tondo.features.offline.joining.external_events import build_scan_conditions
 from tondo.features.offline.joining.join_work import event_partition_key
+from tondo.features.offline.joining.snapshots import (
+    columns_by_source,
+    pin_snapshots,
+    resolve_snapshots,
+)
 from tondo.features.offline.joining.staged_join import ROW_COLUMN, choose_bucket_count
 from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake
 from tondo.features.offline.shuffle.buckets import assign_buckets

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Any
 
+from tondo.features.batch.timeline import format_time
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import FOREVER
-from tondo.features.labels.timeline import format_time
 from tondo.features.online.freshness import Freshness
 from tondo.features.online.reader import MIN_IDLE_TIME_US, FeatureReader, RowEntries
 from tondo.features.online.reads.cache import CachedEntity

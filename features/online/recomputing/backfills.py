@@ -10,10 +10,10 @@ import pyarrow as pa
 
 from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.plan import ViewPlan
-from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake
-from tondo.features.offline.loading.known_rows import Words, row_digests
 from tondo.features.offline.tables.added_rows import AddedRows, NotAppendOnly
+from tondo.features.offline.tables.lake_events import LakeEvents
+from tondo.features.offline.tables.row_digests import Words, row_digests
 
 
 @dataclass(frozen=True, slots=True, eq=False)

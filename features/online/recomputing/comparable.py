@@ -16,6 +16,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
 from tondo.features.language.previous import previous_reach
 from tondo.features.offline.events import open_event_table
+from tondo.features.offline.external.opening import last_erasure
 from tondo.features.offline.hybrid.boundary import read_boundary
 from tondo.features.offline.ingest import ERASED_AT_KEY, REPLACED_AT_KEY
 from tondo.features.offline.lake import Lake
@@ -26,7 +27,6 @@ from tondo.features.online.recomputing.served_events import NEVER
 from tondo.features.online.served import NOWHERE
 from tondo.features.online.store import OnlineReads, Version
 from tondo.features.online.view_ids import base_view_id, online_views, view_id
-from tondo.features.outside.table import last_erasure
 
 _Exclusion = tuple[str, Mask, str]
 """A role, the rows for which it cannot be recomputed, and the reason."""

@@ -11,7 +11,7 @@ from tondo.features.batch.join import join_in_memory
 from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.events import open_event_table
-from tondo.features.offline.join import columns_by_source
+from tondo.features.offline.joining.snapshots import columns_by_source
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Lake
 from tondo.features.online.log_cut import events_for_cut
 

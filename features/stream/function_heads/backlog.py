@@ -12,8 +12,8 @@ import pyarrow.compute as pc
 from tondo.features.algebra.view import event_ids, to_micros_array
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import Unavailable
-from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Condition, Lake
+from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.classifier import ACCEPTED, EventBlock, EventClassifier
 from tondo.features.stream.duplicate_window import SameTimeCopies

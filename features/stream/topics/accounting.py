@@ -14,7 +14,8 @@ from tondo.features.stream.classifier import ACCEPTED, LATE, OUTCOME_FIELD, PROB
 from tondo.features.stream.log import Event
 from tondo.features.stream.message_letters import MESSAGE_FIELD
 from tondo.features.stream.topics.changes import SNAPSHOT_FIELD
-from tondo.features.stream.topics.conversion import KafkaMessage, MessageConverter
+from tondo.features.stream.topics.conversion import MessageConverter
+from tondo.features.stream.topics.decoding import KafkaMessage
 from tondo.features.stream.topics.history import TopicHistory
 from tondo.features.stream.topics.missing_fields import track_missing_fields
 from tondo.features.stream.topics.offsets import Stopped, message_fingerprint

@@ -6,7 +6,6 @@ from collections.abc import Collection, Sequence
 from functools import partial
 from itertools import repeat
 from types import NoneType
-from typing import NamedTuple
 
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Source
 from tondo.features.errors import BadInput, Unavailable
@@ -14,28 +13,13 @@ from tondo.features.stream.classifier import PROBLEM_FIELD, truncate_reason
 from tondo.features.stream.topics.casting import convert_by_group
 from tondo.features.stream.topics.changes import SNAPSHOT_FIELD, ChangeUnpacker, Row, connector_type
 from tondo.features.stream.topics.columns import ColumnExtractor
-from tondo.features.stream.topics.decoding import Decode, Headers
+from tondo.features.stream.topics.decoding import Decode, KafkaMessage
 from tondo.features.stream.topics.keys import decode_key
 from tondo.features.stream.topics.logical import Encoding, InvalidValue, Micros
 from tondo.features.stream.topics.redeliveries import CHANGE_FIELD, Change, change_id
 
 _METADATA_FIELD = "kafka"
 _NO_TIME_HINT = "Set event_time= to a field that is present in every message."
-
-
-class KafkaMessage(NamedTuple):
-    """A Kafka message with its position and its timestamp in µs.
-
-    ``is_appended`` is true if the broker set the timestamp, and false if the producer did.
-    """
-
-    partition: int
-    offset: int
-    time: int
-    is_appended: bool
-    key: bytes
-    value: bytes | None
-    headers: Headers = ()
 
 
 class MessageConverter:

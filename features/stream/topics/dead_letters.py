@@ -13,8 +13,8 @@ from tondo.features.offline.ingest import dead_letter_name
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.stream import message_letters as columns
 from tondo.features.stream.message_letters import pack_bytes, unpack_bytes
-from tondo.features.stream.topics.conversion import KafkaMessage
-from tondo.features.stream.topics.place import parse_topic_url
+from tondo.features.stream.topics.decoding import KafkaMessage
+from tondo.features.values.topic_urls import parse_topic_url
 
 _PAGE_SIZE = 2_000
 _MAX_TIMESTAMP = 253_402_300_799_999_999

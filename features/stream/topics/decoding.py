@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import NamedTuple
 from uuid import UUID
 
 from tondo.features.errors import BadInput, Unavailable
 from tondo.features.stream.topics.connect import json_schema_parser, parse_message
-from tondo.features.stream.topics.logical import DecodedMessage, MessageParser
+from tondo.features.stream.topics.logical import (
+    DecodedMessage,
+    MessageParser,
+)
 from tondo.features.stream.topics.registry import RegisteredSchema, Registry
 from tondo.features.system.extras import module_install_hint
 
-__all__ = ["Decode", "Headers", "Registry", "decoder"]
+__all__ = ["Decode", "Headers", "KafkaMessage", "Registry", "decoder"]
 
 Headers = Sequence[tuple[str, bytes | None]]
 _ID_MAGIC_BYTE, _GUID_MAGIC_BYTE = b"\0", b"\1"
@@ -90,3 +94,18 @@ def _compile_parser(schema: RegisteredSchema) -> MessageParser:
         raise Unavailable(str(error), module_install_hint("confluent_kafka")) from error
     except Exception as error:  # each library has its own errors
         raise BadInput(f"the {schema.kind} schema is not supported: {error}") from error
+
+
+class KafkaMessage(NamedTuple):
+    """A Kafka message with its position and its timestamp in µs.
+
+    ``is_appended`` is true if the broker set the timestamp, and false if the producer did.
+    """
+
+    partition: int
+    offset: int
+    time: int
+    is_appended: bool
+    key: bytes
+    value: bytes | None
+    headers: Headers = ()

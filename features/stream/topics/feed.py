@@ -25,8 +25,9 @@ from tondo.features.stream.topics.accounting import (
     FeedBatch,
     MessageAccounting,
 )
-from tondo.features.stream.topics.conversion import KafkaMessage, MessageConverter
+from tondo.features.stream.topics.conversion import MessageConverter
 from tondo.features.stream.topics.dead_letters import mark_replayed
+from tondo.features.stream.topics.decoding import KafkaMessage
 from tondo.features.stream.topics.history import TopicHistory
 from tondo.features.stream.topics.missing_fields import missing_field_alert, missing_field_counts
 from tondo.features.stream.topics.progress import FeedProgress

@@ -8,7 +8,7 @@ from zlib import crc32
 
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput
-from tondo.features.stream.topics.conversion import KafkaMessage
+from tondo.features.stream.topics.decoding import KafkaMessage
 from tondo.features.stream.topics.progress import FeedProgress, PartitionCursor
 
 EARLIEST, LATEST = "earliest", "latest"

@@ -23,7 +23,7 @@ from tondo.features.stream.kafka.connection import (
     broker_unavailable_error,
     translate_kafka_errors,
 )
-from tondo.features.stream.topics.conversion import KafkaMessage
+from tondo.features.stream.topics.decoding import KafkaMessage
 
 
 class TopicInfo(NamedTuple):

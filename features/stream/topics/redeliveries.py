@@ -12,7 +12,7 @@ from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
-    from tondo.features.stream.topics.conversion import KafkaMessage
+    from tondo.features.stream.topics.decoding import KafkaMessage
 
 CHANGE_FIELD = "__change"
 """The key under which a converted row has its change's id, until the feed has checked it."""

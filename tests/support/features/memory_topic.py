@@ -12,8 +12,8 @@ from tondo.features.offline.memory import MemoryLake
 from tondo.features.stream.classifier import PROBLEM_FIELD, EventClassifier
 from tondo.features.stream.conflicts import ConflictFinder
 from tondo.features.stream.landing import LandingProgress, PartitionLakeWriter
-from tondo.features.stream.topics.conversion import KafkaMessage, MessageConverter
-from tondo.features.stream.topics.decoding import decoder
+from tondo.features.stream.topics.conversion import MessageConverter
+from tondo.features.stream.topics.decoding import KafkaMessage, decoder
 from tondo.features.stream.topics.feed import FeedReader, TopicFeed
 from tondo.features.stream.topics.history import TopicHistory
 from tondo.features.stream.topics.offsets import Stopped

@@ -35,9 +35,9 @@ from tondo.features import (
     mean,
     sum,
 )
+from tondo.features.definitions.external_tables import ExternalLocation
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.outside.places import ExternalLocation
 
 START = datetime(2026, 3, 28, 12, tzinfo=UTC)
 """The day before clocks change in Berlin, whose local time the payments have."""

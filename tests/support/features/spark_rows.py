@@ -14,11 +14,11 @@ import pyarrow as pa
 
 from tests.servers.spark import Spark
 from tondo.features import Source
+from tondo.features.offline.external.opening import open_external
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.offline.tables.table_scans import scan_source
-from tondo.features.outside.table import open_external
+from tondo.features.offline.table_scans import scan_source
 
 START = datetime(2025, 11, 2, 7, tzinfo=UTC)
 """Two hours before clocks go back in the zone of Spark's JVM."""

@@ -12,8 +12,8 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from tondo.features import Source
-from tondo.features.stream.topics.conversion import KafkaMessage, MessageConverter
-from tondo.features.stream.topics.decoding import Registry, decoder
+from tondo.features.stream.topics.conversion import MessageConverter
+from tondo.features.stream.topics.decoding import KafkaMessage, Registry, decoder
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 

@@ -18,7 +18,7 @@ import pytest
 from tests.support.training.learnable_flights import flights_frame, flights_model, flights_plan
 from tests.support.training.trained import trained
 from tondo.features.definitions.plan import OutputFeature
-from tondo.features.offline.joining.splits import select_split
+from tondo.features.offline.retrieval.splits import select_split
 from tondo.training import RandomSplit, steps
 from tondo.training.caching.cache import StepCache
 from tondo.training.dataset import (

@@ -13,7 +13,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from tests.support.training.learnable_flights import flights_model
-from tondo.features.offline.joining.splits import is_in_split
+from tondo.features.offline.retrieval.splits import is_in_split
 from tondo.features.offline.training_set import TrainingSet
 from tondo.training.canvas import RandomSplit
 from tondo.training.gates.learned_rows import SeenRows, knowledge_cutoff

@@ -14,8 +14,8 @@ from tests.support.training.learnable_flights import flights_frame, flights_mode
 from tests.unit.conftest import create_table
 from tondo.features import days
 from tondo.features.errors import BadInput, DefinitionError
-from tondo.features.offline.joining.splits import select_split
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.offline.retrieval.splits import select_split
 from tondo.training import RandomSplit, RollingSplit, Spine
 from tondo.training.dataset import split_rows
 from tondo.training.rows.learnable_rows import check_rows, with_fixed_split

@@ -8,9 +8,9 @@ from functools import cached_property
 
 import numpy as np
 
+from tondo.features.batch.timeline import Timeline
 from tondo.features.durations import DAY, duration
 from tondo.features.errors import BadInput
-from tondo.features.labels.timeline import Timeline
 from tondo.features.system.clock import SystemClock
 from tondo.training.drafting.events.conditions import (
     Condition,

@@ -10,9 +10,9 @@ from dataclasses import dataclass, replace
 import numpy as np
 import pyarrow as pa
 
+from tondo.features.definitions.schedule import Schedule
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND, Duration, duration
 from tondo.features.errors import BadInput
-from tondo.features.labels.schedule import Schedule
 from tondo.training.drafting.events.label import EventLabel
 from tondo.training.drafting.profile.measures import key_codes, take_rows
 from tondo.training.drafting.profile.periods import MEAN_MONTH, format_duration_words

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 import numpy as np
 import pyarrow as pa
 
+from tondo.features.batch.timeline import Timeline
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND
-from tondo.features.labels.timeline import Timeline
 from tondo.features.system.clock import SystemClock
 from tondo.features.values.timestamps import FUTURE_TOLERANCE
 from tondo.training.drafting.profile.periods import drop_placeholder_times

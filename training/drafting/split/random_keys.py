@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import pyarrow as pa
 
-from tondo.features.offline.joining.splits import select_split
+from tondo.features.offline.retrieval.splits import select_split
 from tondo.training.drafting.profile.measures import count_groups, key_codes
 from tondo.training.drafting.tables import DraftColumn, Table
 from tondo.training.splits import RandomSplit

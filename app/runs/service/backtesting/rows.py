@@ -25,8 +25,9 @@ from tondo.features.definitions.serial import to_data
 from tondo.features.errors import DamagedData
 from tondo.features.findings import Finding
 from tondo.features.offline.checks.stored_review import stored_data_remarks
-from tondo.features.offline.join import Join, columns_by_source, resolve_snapshots
+from tondo.features.offline.join import Join
 from tondo.features.offline.joining.external_events import external_ranges
+from tondo.features.offline.joining.snapshots import columns_by_source, resolve_snapshots
 from tondo.features.offline.joining.spine import spine_parts
 from tondo.features.offline.outputs import write_tables
 from tondo.training.backtest.hindsight import check_label_timing

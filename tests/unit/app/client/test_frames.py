@@ -16,7 +16,7 @@ import tondo
 from tondo.app.client.display import Listing
 from tondo.features import BadInput
 from tondo.features.frames.frame import read_rows
-from tondo.features.offline.joining.splits import EntitySplit, select_split
+from tondo.features.offline.retrieval.splits import EntitySplit, select_split
 
 DEFINITIONS = """
 import tondo.features as f

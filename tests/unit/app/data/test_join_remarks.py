@@ -18,10 +18,11 @@ from tondo.app.installation.compose import open_platform
 from tondo.features.definitions.library import resolve
 from tondo.features.errors import BadInput
 from tondo.features.findings import FindingError
-from tondo.features.offline.join import run_join, thread_runner
+from tondo.features.offline.join import run_join
 from tondo.features.offline.joining import staged_join
-from tondo.features.offline.joining.dated_spine import DateRange, write_dated_spine
+from tondo.features.offline.joining.engine import thread_runner
 from tondo.features.offline.joining.spine import spine_parts
+from tondo.features.offline.retrieval.dated_spine import DateRange, write_dated_spine
 
 START = datetime(2025, 3, 1, tzinfo=UTC)
 END = START + timedelta(days=90)

@@ -14,8 +14,8 @@ import pytest
 from tests.conftest import Tondo
 from tondo.app.installation.compose import open_platform
 from tondo.features.errors import BadInput
-from tondo.features.offline.joining.dated_spine import DateRange
-from tondo.features.offline.joining.splits import EntitySplit, entity_splits, select_split
+from tondo.features.offline.retrieval.dated_spine import DateRange
+from tondo.features.offline.retrieval.splits import EntitySplit, entity_splits, select_split
 
 START = datetime(2026, 3, 1, tzinfo=UTC)
 HOURS = 72
@@ -125,8 +125,8 @@ def test_a_large_spine_is_not_held_in_memory(
     spine = asked([(f"c{i % 5}", i % HOURS) for i in range(5_000)], paid / "spine.parquet")
     command = ["features", "join", "--features", "fraud", "--spine", spine, "--out"]
     assert tondo(*command, paid / "held.parquet").code == 0
-    monkeypatch.setattr("tondo.features.offline.join.MAX_IN_MEMORY_SPINE_ROWS", 1_000)
-    monkeypatch.setattr("tondo.features.offline.join.join_table", None)
+    monkeypatch.setattr("tondo.features.offline.joining.engine.MAX_IN_MEMORY_SPINE_ROWS", 1_000)
+    monkeypatch.setattr("tondo.features.offline.joining.engine.join_table", None)
     assert tondo(*command, paid / "staged.parquet").code == 0
     assert pq.read_table(paid / "staged.parquet").equals(pq.read_table(paid / "held.parquet"))
 
@@ -142,7 +142,7 @@ def test_a_full_disk_leaves_nothing(
 ) -> None:
     """A large join whose scratch files find no room says so, and removes them."""
     spine = asked([(f"c{i % 5}", i % HOURS) for i in range(50_000)], paid / "spine.parquet")
-    monkeypatch.setattr("tondo.features.offline.join.IN_MEMORY_ROWS", 0)
+    monkeypatch.setattr("tondo.features.offline.joining.engine.IN_MEMORY_ROWS", 0)
     before, limits = set(paid.iterdir()), resource.getrlimit(resource.RLIMIT_FSIZE)
     command = ["features", "join", "--features", "fraud", "--spine", spine]
     resource.setrlimit(resource.RLIMIT_FSIZE, (200_000, limits[1]))

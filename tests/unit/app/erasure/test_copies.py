@@ -26,8 +26,8 @@ from tondo.app.models.service.batch_predictions import predict_rows
 from tondo.app.runs.service.rows import RowSource
 from tondo.features import Entity, FeatureService, RequestView, col, hours
 from tondo.features.definitions.library import resolve
-from tondo.features.offline.joining.labels import Label
 from tondo.features.offline.lake import source_table_spec
+from tondo.features.offline.retrieval.labels import Label
 from tondo.features.offline.training_set import load_training_set
 from tondo.training import CanvasModel, Spine, TimeSplit
 from tondo.training.caching.cache import StepCache

@@ -23,8 +23,8 @@ from tondo.app.installation.standing_erasures import follow_definitions
 from tondo.app.streams.service import feeds
 from tondo.app.streams.service.event_intake import EventIntake
 from tondo.app.streams.service.processors import open_local_processors
-from tondo.features.outside.table import last_erasure
-from tondo.features.stream.topics.conversion import KafkaMessage
+from tondo.features.offline.external.opening import last_erasure
+from tondo.features.stream.topics.decoding import KafkaMessage
 
 ANN, BOB = "ann-0123456789", "bob-0123456789"
 OLD = datetime(2024, 1, 1, tzinfo=UTC)

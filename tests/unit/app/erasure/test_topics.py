@@ -20,7 +20,7 @@ from tondo.app.streams.service import feeds
 from tondo.app.streams.service.processors import open_local_processors
 from tondo.features import Entity
 from tondo.features.definitions.subject import Subject
-from tondo.features.stream.topics.conversion import KafkaMessage
+from tondo.features.stream.topics.decoding import KafkaMessage
 
 DEFINITIONS = """
 from datetime import datetime

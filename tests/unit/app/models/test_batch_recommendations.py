@@ -54,7 +54,7 @@ def test_lists_equal_the_sorted_scores_of_all_candidates(
     shop: Bookshop, monkeypatch: pytest.MonkeyPatch, model: str, k: int, part_rows: int
 ) -> None:
     """With mixed times, repeated and unknown users, and candidates across several row groups."""
-    monkeypatch.setattr("tondo.features.offline.join.PART_ROWS", part_rows)
+    monkeypatch.setattr("tondo.features.offline.joining.engine.PART_ROWS", part_rows)
     random = np.random.default_rng(k)
     users: list[dict[str, Any]] = [
         {"n": n, "user_id": user, "event_time": day(random.choice([3.5, 40.0, 80.0]))}

@@ -56,9 +56,10 @@ from tondo.app.runs.service.training import run_in_process
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.definitions.library import resolve
 from tondo.features.durations import days, hours
-from tondo.features.offline import events, join
 from tondo.features.offline.join import join_table
+from tondo.features.offline.joining import engine
 from tondo.features.offline.shuffle import row_sample, spill
+from tondo.features.offline.tables import lake_events
 from tondo.features.online import Served
 from tondo.features.testing import ManualClock
 from tondo.serving import on_ray
@@ -210,7 +211,7 @@ def test_joining_in_small_tasks_gives_the_same_report(
     platform: Platform, stormy: DriftResult, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Only the spine is ever sampled, not the events."""
-    monkeypatch.setattr(join, "IN_MEMORY_ROWS", 0)
+    monkeypatch.setattr(engine, "IN_MEMORY_ROWS", 0)
     monkeypatch.setattr(large_work, "_SMALL_TASK_ROWS", 500)
     assert check_drift(platform, "watch", stormy.window, no_progress).data() == stormy.data()
     assert "sampledFrom" not in stormy.data()
@@ -234,7 +235,7 @@ def test_a_spine_without_times_keeps_the_latest_load_of_each_key(
     platform: Platform, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """This also holds if the loads are read in different batches."""
-    monkeypatch.setattr(events, "_MAX_BATCH_ROWS", 1)
+    monkeypatch.setattr(lake_events, "_MAX_BATCH_ROWS", 1)
     monkeypatch.setattr(spill, "MAX_BUFFERED_ROWS", 10)
     flights = platform.lake().scan("lake.flights")
     for load, count in enumerate((50, 20)):

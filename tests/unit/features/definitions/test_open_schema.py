@@ -14,8 +14,8 @@ import pytest
 from tondo.features import Source
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.offline.ingest import IngestReport, ingest
-from tondo.features.offline.lake import with_table_schema
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.offline.tables.lake_events import with_table_schema
 
 AT = datetime(2024, 5, 1, tzinfo=UTC)
 SOURCE = Source("visits", table="lake.visits", event_time="at")

@@ -24,11 +24,11 @@ from tondo.features.erasures.key_text import subject_texts
 from tondo.features.erasures.ledger import ErasureLedger
 from tondo.features.erasures.rules import KeyColumns
 from tondo.features.errors import DamagedData, Unavailable
+from tondo.features.offline.external.opening import last_erasure, open_external
 from tondo.features.offline.iceberg import IcebergLake, copy_lake
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.tables.lake_location import LakeLocation
-from tondo.features.outside.table import last_erasure, open_external
 from tondo.features.system.keyring import Keyring
 from tondo.features.values.dtypes import to_arrow
 

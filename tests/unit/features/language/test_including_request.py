@@ -13,10 +13,10 @@ import tondo.features as f
 from tondo.features.batch.join import join_in_memory
 from tondo.features.definitions.plan import select_outputs
 from tondo.features.definitions.serial import from_data, to_data
-from tondo.features.offline.events import EventFile, EventFiles
 from tondo.features.offline.joining import staged_join
 from tondo.features.offline.joining.join_work import JoinJob
 from tondo.features.offline.joining.spine import spine_parts
+from tondo.features.offline.tables.event_files import EventFile, EventFiles
 from tondo.serving.inputs.body import Request, Row
 from tondo.serving.inputs.plan import request_shape
 

@@ -16,10 +16,10 @@ from tondo.features import sum as total
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import DAY
 from tondo.features.offline.checks.load_review import added_rows_reader, find_conflicts
-from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest, replace_range
 from tondo.features.offline.join import join_local
+from tondo.features.offline.tables.lake_events import LakeEvents
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader

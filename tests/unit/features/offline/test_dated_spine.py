@@ -25,9 +25,9 @@ from tondo.features import (
 from tondo.features.definitions.facts import ARRIVAL_COLUMN, EARLIEST_VALID_FROM, VALID_FROM_COLUMN
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
-from tondo.features.offline.joining.dated_spine import DateRange, write_dated_spine
 from tondo.features.offline.lake import Lake, source_table_spec
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.offline.retrieval.dated_spine import DateRange, write_dated_spine
 
 
 def lake_of(events: dict[str, list[tuple[str | None, int | None, int]]]) -> Lake:

@@ -11,8 +11,8 @@ import pyarrow.parquet as pq
 import pytest
 
 from tondo.features import Source
-from tondo.features.offline import events
-from tondo.features.offline.events import EventFile, group_files, iter_file_tables
+from tondo.features.offline.tables import event_files
+from tondo.features.offline.tables.event_files import EventFile, group_files, iter_file_tables
 from tondo.features.system import lake_files
 
 SOURCE = Source("s", table="lake.s", event_time="at", schema={"n": int, "at": "time"})
@@ -36,7 +36,7 @@ def test_rows_come_in_order_while_others_are_on_their_way(
 ) -> None:
     """No file is read before there is room for it."""
     together = threading.Barrier(lake_files._MAX_CONCURRENT_READS, timeout=20)
-    read, begun = events._read_file, []
+    read, begun = event_files._read_file, []
 
     def watched(file: EventFile, *more: Any) -> pa.Table:
         begun.append(file.path)
@@ -44,7 +44,7 @@ def test_rows_come_in_order_while_others_are_on_their_way(
             together.wait()
         return read(file, *more)
 
-    monkeypatch.setattr(events, "_read_file", watched)
+    monkeypatch.setattr(event_files, "_read_file", watched)
     coming = iter_file_tables(files, SOURCE, ["n"])
     assert next(coming).column("n").to_pylist() == [0, 1, 2]
     assert len(begun) == lake_files._MAX_CONCURRENT_READS

@@ -11,9 +11,9 @@ import pyarrow.parquet as pq
 from tests.support.features.dated_spine import LEFT, RIGHT, VIEWS, plan
 from tests.support.features.online_world import CUT, SOURCE, VIEW
 from tondo.features.batch.view_test import events_table
-from tondo.features.offline.joining.dated_spine import DateRange, write_dated_spine
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.offline.retrieval.dated_spine import DateRange, write_dated_spine
 from tondo.features.offline.statistics import view_statistics
 from tondo.features.offline.tables.maintenance import RetentionPlan
 from tondo.features.online.materialize import materialize

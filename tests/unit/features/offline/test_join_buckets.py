@@ -12,13 +12,13 @@ import pytest
 from tests.support.features.oracle import joined
 from tondo.features import Entity, FeatureView, Library, Source, col, count, last, resolve
 from tondo.features.batch.view_test import events_table
-from tondo.features.offline.events import EventFiles
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.iceberg.tables import iceberg_bucket
 from tondo.features.offline.join import join_local
 from tondo.features.offline.joining import staged_join
 from tondo.features.offline.joining.external_events import write_files
 from tondo.features.offline.lake import source_table_spec
+from tondo.features.offline.tables.event_files import EventFiles
 
 CHANGES = Source(
     "changes",

@@ -109,7 +109,7 @@ def test_a_doubtful_set_is_not_reused(sets: Sets, fault: str, monkeypatch) -> No
         case "index":
             (path.parents[1] / "recent-views.json").write_text("[1]")
         case "release":
-            monkeypatch.setattr("tondo.features.offline.joining.partial_join.source_digest", str)
+            monkeypatch.setattr("tondo.features.offline.retrieval.partial_join.source_digest", str)
     assert sets.build(plan_of([A, B])) == {"a", "b"}
 
 

@@ -24,7 +24,7 @@ from tests.support.features.spark_rows import (
 from tests.support.paths import ROOT
 from tondo.features import Iceberg, Orc, Parquet, Source
 from tondo.features.errors import BadInput
-from tondo.features.outside.table import open_external
+from tondo.features.offline.external.opening import open_external
 from tondo.features.reading.files import skipped_file_warnings
 
 SAMPLES = ROOT / "tests" / "support" / "features"

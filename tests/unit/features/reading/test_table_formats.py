@@ -11,8 +11,8 @@ from pyiceberg.catalog.sql import SqlCatalog
 
 from tondo.features import Parquet, Source
 from tondo.features.errors import BadInput
+from tondo.features.offline.external.opening import open_external
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.outside.table import open_external
 from tondo.features.preparing import read_table
 
 SCHEMA = {"k": str, "n": int, "at": datetime}

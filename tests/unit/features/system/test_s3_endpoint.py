@@ -11,8 +11,8 @@ from deltalake import write_deltalake
 from tests.servers.storage import storage_server
 from tests.support.features.outside_tables import payments, source
 from tondo.features import Delta, Parquet
+from tondo.features.offline.external.opening import open_external
 from tondo.features.offline.iceberg.catalogs import storage_properties
-from tondo.features.outside.table import open_external
 from tondo.features.system.s3_endpoint import s3_endpoint
 from tondo.features.system.storage import open_storage
 

@@ -26,17 +26,17 @@ from pyarrow.fs import FileInfo, FileSelector, FileSystem, FileType, LocalFileSy
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import Conflict, NotFound
 from tondo.features.findings import Finding
-from tondo.features.offline.lake import Condition, filter_rows, to_arrow_expression
-from tondo.features.offline.tables.null_counts import NullCounts
-from tondo.features.outside.changes import UnknownChanges
-from tondo.features.outside.driver_errors import wrap_driver_errors
-from tondo.features.outside.table import (
+from tondo.features.offline.external.driver_errors import wrap_driver_errors
+from tondo.features.offline.external.table import (
     ColumnTypes,
     ExternalSchema,
     ExternalTable,
     short_digest,
     split_types,
 )
+from tondo.features.offline.lake import Condition, filter_rows, to_arrow_expression
+from tondo.features.offline.null_counts import NullCounts
+from tondo.features.offline.tables.changes import UnknownChanges
 from tondo.features.reading.arrow_files import ParquetRows
 from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.files import (

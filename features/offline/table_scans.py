@@ -14,9 +14,8 @@ import pyarrow.parquet as pq
 from tondo.features.algebra.view import on_time_events, valid_events
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput, NotFound
-from tondo.features.offline.events import group_files, match_stored_names
+from tondo.features.offline.external.opening import open_external
 from tondo.features.offline.hybrid.events import HybridEvents
-from tondo.features.offline.joining.splits import EntitySplit, Split, select_split
 from tondo.features.offline.lake import (
     OFFSET_COLUMN,
     PARTITION_COLUMN,
@@ -24,8 +23,9 @@ from tondo.features.offline.lake import (
     Lake,
     filter_rows,
 )
+from tondo.features.offline.retrieval.splits import EntitySplit, Split, select_split
+from tondo.features.offline.tables.event_files import group_files, match_stored_names
 from tondo.features.offline.training_set import TrainingSet, read_parquet_schema
-from tondo.features.outside.table import open_external
 from tondo.features.system.lake_files import resolve_file_system
 from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.naming import did_you_mean

@@ -25,12 +25,15 @@ from tondo.features.offline.lake import (
     OFFSET_COLUMN,
     PARTITION_COLUMN,
     Condition,
-    Lake,
     filter_rows,
 )
-from tondo.features.offline.tables.null_counts import NullCounts
-from tondo.features.outside.changes import Changes, UnknownChanges, chain_readers, ranges_between
-from tondo.features.outside.places import Delta, Iceberg, Orc, Parquet, Query
+from tondo.features.offline.null_counts import NullCounts
+from tondo.features.offline.tables.changes import (
+    Changes,
+    UnknownChanges,
+    chain_readers,
+    ranges_between,
+)
 from tondo.features.reading.casts import arrow_type_kind
 from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.format import TICKS_PER_SECOND, Format
@@ -503,48 +506,3 @@ class ExternalTable(ABC):
 def _stored(columns: Iterable[str]) -> list[str]:
     """Leaves out the columns that Tondo adds to a table without times."""
     return [name for name in columns if name not in FACT_COLUMNS]
-
-
-def open_external(source: Source, lake: Lake | None = None) -> ExternalTable:
-    """Opens a source's external table lazily, importing only the driver that it needs.
-
-    Without the lake, which knows the erased keys, only metadata can be read. Raises
-    ModuleNotFoundError for a missing extra.
-    """
-    table = _open_driver(source)
-    # With a reader of its own, because the keys may be loaded while the table is being pickled.
-    table.erased = ErasedKeys(
-        source, lake, find_columns=lambda names: _open_driver(source).find_undeclared(names)
-    )
-    return table
-
-
-def last_erasure(source: Source, lake: Lake) -> int:
-    """Returns when erasures last changed which rows of an external table are hidden, or 0."""
-    return open_external(source.external_part, lake).erased.erased_at
-
-
-def _open_driver(source: Source) -> ExternalTable:
-    location = source.at
-    if isinstance(location, Delta):
-        from tondo.features.outside.delta import DeltaEvents
-
-        return DeltaEvents(source)
-    if isinstance(location, Iceberg):
-        from tondo.features.outside.iceberg import IcebergEvents
-
-        return IcebergEvents(source, location)
-    if isinstance(location, Orc):
-        from tondo.features.outside.orc import OrcEvents
-
-        return OrcEvents(source)
-    if isinstance(location, Parquet):
-        from tondo.features.outside.parquet import ParquetEvents
-
-        return ParquetEvents(source)
-    if isinstance(location, Query):
-        from tondo.features.outside.query import QueryEvents
-        from tondo.features.outside.query_facts import QueryFacts
-
-        return (QueryFacts if source.has_facts else QueryEvents)(source, location)
-    raise TypeError(f"source {source.name!r} is not an external source")

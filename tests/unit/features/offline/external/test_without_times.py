@@ -13,12 +13,12 @@ from tests.support.features.outside_tables import plan
 from tondo.features.definitions.facts import as_timeless_facts
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.offline.checks.stored_review import stored_data_remarks
+from tondo.features.offline.external.opening import open_external
 from tondo.features.offline.join import join_table
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.view_ids import view_id
-from tondo.features.outside.table import open_external
 from tondo.features.values.keys import key_bytes
 from tondo.training import CanvasModel, RandomSplit, Spine
 from tondo.training.rows.spine import filter_rows

@@ -24,7 +24,8 @@ from tondo.features.errors import BadInput
 from tondo.features.language.aggregate_functions import first, last
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Expr, col
-from tondo.features.offline.join import Join, JoinReport
+from tondo.features.offline.join import Join
+from tondo.features.offline.joining.engine import JoinReport
 from tondo.features.offline.joining.spine import spine_parts
 from tondo.features.offline.outputs import sibling_scratch_dir, write_tables
 from tondo.features.values.naming import did_you_mean

@@ -9,7 +9,7 @@ from pyiceberg.manifest import DataFile, DataFileContent, FileFormat, ManifestEn
 from pyiceberg.typedef import Record
 from pyroaring import BitMap
 
-from tondo.features.outside.iceberg_deletes import match_deletes, with_deleted_positions
+from tondo.features.offline.external.iceberg_deletes import match_deletes, with_deleted_positions
 
 
 class CountingIO(PyArrowFileIO):

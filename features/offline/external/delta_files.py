@@ -15,7 +15,7 @@ import pyarrow.parquet as pq
 from deltalake import DeltaTable
 
 from tondo.features.offline.lake import Condition
-from tondo.features.outside.changes import UnknownChanges
+from tondo.features.offline.tables.changes import UnknownChanges
 
 AddAction = dict[str, Any]
 """A data file's entry in the log, with flattened names such as ``partition.day``."""

@@ -12,16 +12,16 @@ import pyarrow.parquet as pq
 
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.join import spine_column
+from tondo.features.batch.timeline import Timeline, format_time
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
 from tondo.features.findings.finding import Severity
-from tondo.features.labels.timeline import Timeline, format_time
-from tondo.features.offline.checks.load_review import format_row_count
 from tondo.features.offline.events import open_event_table
-from tondo.features.offline.joining.labels import Label
-from tondo.features.offline.joining.splits import Split, reaches_later_split
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.outputs import write_tables
+from tondo.features.offline.retrieval.labels import Label
+from tondo.features.offline.retrieval.splits import Split, reaches_later_split
+from tondo.features.values.number_text import format_row_count
 
 
 def complete_until(label: Label, lake: Lake, snapshot: int, now: int) -> int | None:

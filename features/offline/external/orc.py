@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from tondo.features.offline.external.parquet import ParquetEvents
 from tondo.features.offline.lake import Condition
-from tondo.features.outside.parquet import ParquetEvents
 from tondo.features.reading.table import TypedRows
 
 

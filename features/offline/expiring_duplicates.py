@@ -16,8 +16,8 @@ from tondo.features.algebra.view import (
     valid_events,
 )
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Condition
+from tondo.features.offline.tables.lake_events import LakeEvents
 
 if TYPE_CHECKING:
     from tondo.features.offline.iceberg import IcebergLake

@@ -5,12 +5,12 @@ import pytest
 from tests.support.features.pings import ping, ping_view, published
 from tondo.features import Entity, FeatureView, col, count
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.online.copying.changed_keys import keys_with_events
 from tondo.features.online.copying.changes import view_changes
 from tondo.features.online.copying.store import FeatureCopy
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import Head, Version
 from tondo.features.online.view_ids import view_id
+from tondo.features.stream.changed_keys import keys_with_events
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.embedded import EmbeddedLog
 from tondo.features.stream.processor import StreamProcessor

@@ -13,9 +13,9 @@ import pytest
 from tests.support.features.changing_tables import CHANGING_TABLES
 from tondo.features import Delta, Iceberg, Parquet, Query, Source
 from tondo.features.errors import BadInput, DefinitionError, Unavailable
+from tondo.features.offline.external.driver_errors import describe_cause, wrap_driver_errors
+from tondo.features.offline.external.opening import open_external
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.outside.driver_errors import describe_cause, wrap_driver_errors
-from tondo.features.outside.table import open_external
 
 ROWS = pa.table({"id": [1], "ts": pa.array([1], pa.timestamp("us", "UTC"))})
 

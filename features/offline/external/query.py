@@ -14,16 +14,13 @@ import pyarrow as pa
 from adbc_driver_manager import Error, ProgrammingError, dbapi
 
 from tondo.features.algebra.view import to_micros_array
+from tondo.features.definitions.external_tables import Query
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.sql_text import sql_tokens, without_terminator
 from tondo.features.errors import Conflict
-from tondo.features.offline.lake import Condition, filter_rows
-from tondo.features.offline.tables.null_counts import NullCounts
-from tondo.features.outside.changes import Changes, UnknownChanges, chain_readers
-from tondo.features.outside.driver_errors import describe_cause, wrap_driver_errors
-from tondo.features.outside.metadata_cache import metadata_cache
-from tondo.features.outside.places import Query
-from tondo.features.outside.table import (
+from tondo.features.offline.external.driver_errors import describe_cause, wrap_driver_errors
+from tondo.features.offline.external.metadata_cache import metadata_cache
+from tondo.features.offline.external.table import (
     ColumnTypes,
     ExternalSchema,
     ExternalTable,
@@ -34,6 +31,9 @@ from tondo.features.outside.table import (
     short_digest,
     sql_literal,
 )
+from tondo.features.offline.lake import Condition, filter_rows
+from tondo.features.offline.null_counts import NullCounts
+from tondo.features.offline.tables.changes import Changes, UnknownChanges, chain_readers
 from tondo.features.reading.names import match_columns
 from tondo.features.values.naming import did_you_mean
 

@@ -17,8 +17,8 @@ from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput
 from tondo.features.offline.events import open_event_table
-from tondo.features.offline.join import pin_snapshots, resolve_snapshots
 from tondo.features.offline.joining.join_work import assign_id_buckets, event_partition_key
+from tondo.features.offline.joining.snapshots import pin_snapshots, resolve_snapshots
 from tondo.features.offline.joining.spine import EVENT_TIME, PART_ROWS, spine_types
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.outputs import sibling_scratch_dir, write_tables

@@ -4,24 +4,40 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Literal
 
 import orjson
 
 from tondo.features.definitions.fingerprint import derivation_digest
 from tondo.features.definitions.sources import Source
-from tondo.features.derived.check_state import CheckState
-from tondo.features.derived.ranges import Ranges
 from tondo.features.errors import Conflict, DamagedData, NotFound
 from tondo.features.lineage.columns import signature
 from tondo.features.offline.lake import MARK_PREFIX, Lake
 from tondo.features.values.dtypes import DType
+from tondo.features.values.time_ranges import Ranges
 
 DERIVED_KEY = f"{MARK_PREFIX}derived"
 """The summary key of the state, as JSON."""
 _FORMAT = 3
 """Format 2 adds ``signatures``, ``read_settings`` and ``type_changes``. It has only the first half
 of each signature, until the next run."""
+CheckStatus = Literal["passed", "deferred", "inconclusive", "skipped"]
+
+
+@dataclass(frozen=True, slots=True)
+class CheckState:
+    """The leak check's result for all of a table's rows.
+
+    Attributes:
+        status: ``deferred`` if the newest rows had no later input to be compared with, which is
+            normal for a small run. Readers are warned if it is ``inconclusive`` or ``skipped``.
+        days: The days that the next run computes and checks again.
+        attempts: The number of runs that could not check those days.
+    """
+
+    status: CheckStatus
+    days: Ranges = ()
+    attempts: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,13 +15,10 @@ from deltalake.exceptions import DeltaError, TableNotFoundError
 from deltalake.fs import DeltaStorageHandler
 
 from tondo.features.errors import BadInput, NotFound
-from tondo.features.offline.lake import Condition
-from tondo.features.offline.tables.null_counts import NullCounts
-from tondo.features.outside.changes import UnknownChanges
-from tondo.features.outside.delta_files import AddAction, DeltaFiles, is_compaction
-from tondo.features.outside.driver_errors import wrap_driver_errors
-from tondo.features.outside.metadata_cache import metadata_cache
-from tondo.features.outside.table import (
+from tondo.features.offline.external.delta_files import AddAction, DeltaFiles, is_compaction
+from tondo.features.offline.external.driver_errors import wrap_driver_errors
+from tondo.features.offline.external.metadata_cache import metadata_cache
+from tondo.features.offline.external.table import (
     ColumnTypes,
     ExternalSchema,
     ExternalTable,
@@ -30,6 +27,9 @@ from tondo.features.outside.table import (
     parse_null_counts,
     short_digest,
 )
+from tondo.features.offline.lake import Condition
+from tondo.features.offline.null_counts import NullCounts
+from tondo.features.offline.tables.changes import UnknownChanges
 from tondo.features.system.s3_endpoint import s3_endpoint
 
 _MAX_CACHED_VERSIONS = 4

@@ -22,13 +22,13 @@ from tondo.features import sum as total
 from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.errors import BadInput, Conflict, Unavailable
 from tondo.features.findings.results import read_findings
+from tondo.features.offline.external.opening import open_external
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.loading.incremental import tail_recipe
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import TailSummary
 from tondo.features.online.view_ids import view_id
-from tondo.features.outside.table import open_external
 from tondo.features.values.keys import key_bytes
 
 START, KEYS = days(20_000), ["a", "São 100%", "c"]

@@ -5,10 +5,10 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Sequence
 
+from tondo.features.offline.external.query import QueryEvents
+from tondo.features.offline.external.table import ExternalSchema, ExternalTable
 from tondo.features.offline.lake import Condition
-from tondo.features.outside.changes import Changes, UnknownChanges
-from tondo.features.outside.query import QueryEvents
-from tondo.features.outside.table import ExternalSchema, ExternalTable
+from tondo.features.offline.tables.changes import Changes, UnknownChanges
 
 
 class QueryFacts(QueryEvents):

@@ -34,6 +34,7 @@ from tests.support.features.outside_tables import (
 )
 from tondo.features import Delta, Iceberg, Parquet, Query, days, hours
 from tondo.features.algebra.view import valid_events
+from tondo.features.definitions.external_tables import ExternalLocation
 from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.errors import (
     BadInput,
@@ -43,25 +44,20 @@ from tondo.features.errors import (
     NotFound,
     Unavailable,
 )
-from tondo.features.offline import join as joining
+from tondo.features.offline.external.opening import open_external
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest
-from tondo.features.offline.join import (
-    create_local_join,
-    join_local,
-    resolve_snapshots,
-    snapshots_as_of,
-)
-from tondo.features.offline.joining.dated_spine import DateRange, write_dated_spine
+from tondo.features.offline.join import create_local_join, join_local
+from tondo.features.offline.joining import engine as joining
+from tondo.features.offline.joining.snapshots import resolve_snapshots, snapshots_as_of
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.offline.retrieval.dated_spine import DateRange, write_dated_spine
 from tondo.features.offline.statistics import view_statistics
 from tondo.features.offline.training_set import build_training_set, rebuild_training_set
 from tondo.features.online.loading.full_load import chunks_before_cut
 from tondo.features.online.loading.tail_cells import tail_cells
 from tondo.features.online.materialize import entity_events
-from tondo.features.outside.places import ExternalLocation
-from tondo.features.outside.table import open_external
 from tondo.features.system.clock import SystemClock
 from tondo.features.values.timestamps import to_epoch_micros
 

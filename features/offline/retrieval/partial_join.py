@@ -15,13 +15,13 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.features.batch.bad_values import BadValueCounts
+from tondo.features.definitions.external_tables import Query
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import to_canonical_json
 from tondo.features.offline.join import Join
 from tondo.features.offline.joining.spine import spine_parts
-from tondo.features.offline.joining.view_inputs import ViewInputs, trace_views, without_views
 from tondo.features.offline.outputs import sibling_scratch_dir, write_tables
-from tondo.features.outside.places import Query
+from tondo.features.offline.retrieval.view_inputs import ViewInputs, trace_views, without_views
 from tondo.features.reading.files import file_digest
 from tondo.features.system.installed_code import environment_fingerprint, source_digest
 

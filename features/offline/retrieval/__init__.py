@@ -1,0 +1,1 @@
+"""What builds on a join: generated spines, labels, splits and the reuse of earlier results."""
