@@ -77,8 +77,8 @@ format: setup ## format the code and apply lint fixes
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 
-docs: setup ## write the generated pages in docs/reference, and the clients' routes
-	$(BIN)/python -m tests.client_routes
+docs: setup ## write the generated pages in docs/reference, and the client's methods
+	$(BIN)/python -m tests.client_methods
 	$(BIN)/python -m tests.reference
 
 site: setup ## build the manual as a site in build/site, and check its links

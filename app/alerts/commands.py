@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from tondo.app.client.command_options import with_options
 from tondo.app.client.session import current_client
 from tondo.app.errors import usage
 from tondo.app.terminal.output import Columns, Output, OutputOption, echo, show_list
@@ -35,14 +36,14 @@ def list_command(output: OutputOption = Output.table) -> None:
 
 
 @app.command()
+@with_options("silence")
 def silence(
     resource: Annotated[str, typer.Argument(metavar="KIND/NAME", help="The resource to silence.")],
-    length: Annotated[str, typer.Option("--for", metavar="TIME", help="Duration, such as 2h.")],
-    reason: Annotated[str, typer.Option(help="The reason, for the audit log.")] = "",
+    **options: Any,
 ) -> None:
     """Silence a resource's alerts temporarily; --for 0s removes the silence."""
     with usage():
-        expires_at = current_client().silence(resource, length, reason)["until"]
+        expires_at = current_client().silence(resource, **options)["until"]
     echo(f"{resource} is silenced until {expires_at}")
 
 

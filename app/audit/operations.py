@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Annotated
+
 from tondo.app.access.roles import Identity, Role
 from tondo.app.audit.results import AuditLogEntry, AuditLogVerification
 from tondo.app.audit.service.log import list_changes as decisions
@@ -13,12 +15,31 @@ from tondo.app.installation.gateway_audit import collect_gateway_audit
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.keys.service import owners
 from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.fields import (
+    Accepts,
+    Address,
+    Option,
+    doc,
+)
 from tondo.genai_gateway.records import audit as gateway_audit
 
+Subject = Annotated[
+    Address,
+    doc("Only this `KIND`, `KIND/NAME`, `FAMILY`, `FAMILY:VERSION` or `FAMILY@ALIAS`."),
+    Option(metavar="SUBJECT"),
+]
+Actor = Annotated[str, doc("Only the entries of this user.")]
+Since = Annotated[
+    str,
+    Accepts("since", "datetime | DurationLike"),
+    doc("A start time, or a duration such as `7d` for the last week."),
+    Option(metavar="TIME"),
+]
 
-@operation("GET", "/audit", Role.VIEWER, Scope.CHOSEN)
+
+@operation("GET", "/audit", Role.VIEWER, Scope.CHOSEN, python="audit(of, actor, since)")
 def audit(
-    platform: Platform, who: Identity, of: str = "", actor: str = "", since: str = ""
+    platform: Platform, who: Identity, of: Subject = "", actor: Actor = "", since: Since = ""
 ) -> list[AuditLogEntry]:
     """Lists changes to resources and model versions, oldest first.
 
@@ -31,9 +52,9 @@ def audit(
     return visible_entries(platform, who, decisions(platform, of, actor, since))
 
 
-@operation("GET", "/audit/reads", Role.VIEWER, Scope.CHOSEN)
+@operation("GET", "/audit/reads", Role.VIEWER, Scope.CHOSEN, python="audit_reads(of, actor, since)")
 def audit_reads(
-    platform: Platform, who: Identity, of: str = "", actor: str = "", since: str = ""
+    platform: Platform, who: Identity, of: Subject = "", actor: Actor = "", since: Since = ""
 ) -> list[AuditLogEntry]:
     """Lists who joined, looked up, exported or downloaded which data, oldest first.
 
@@ -42,9 +63,9 @@ def audit_reads(
     return visible_reads(platform, who, list_reads(platform, of, actor, since))
 
 
-@operation("GET", "/audit/verification", Role.OPERATOR)
+@operation("GET", "/audit/verification", Role.OPERATOR, python="verify_audit()")
 def verify_audit(platform: Platform) -> list[AuditLogVerification]:
-    """Checks the audit logs for tampering."""
+    """Checks every audit log for tampering. ``problem`` is empty for an intact log."""
     return _verify_all_logs(platform)
 
 

@@ -31,7 +31,7 @@ def backfill(
             f"{format_short_time(scheduled_times[0])} to {format_short_time(scheduled_times[-1])}"
         )
         confirm(f"Train {plan['family']} {len(scheduled_times)} times, for {time_range}?")
-    rows = current_client().backfill(schedule, span)["runs"]
+    rows = current_client().backfill(schedule, span, dry_run=False)["runs"]
     columns: Columns[ScheduleBackfillRun] = {
         "UNTIL": lambda row: format_short_time(row["until"]),
         "VERSION": lambda row: row["version"],

@@ -4,32 +4,33 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from pydantic import BaseModel, ConfigDict, Field
-
 from tondo.app.access.roles import Role
 from tondo.app.automation.results import ScheduleBackfillResult
 from tondo.app.automation.service.backfill import plan_backfill
 from tondo.app.errors import usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import operation
+from tondo.app.operations.fields import (
+    Request,
+    doc,
+)
 from tondo.app.times import format_time, parse_time_range
 from tondo.features.system.progress import ProgressCallback
 
 
-class Backfill(BaseModel):
-    """A backfill request. The time range is a UTC date or FROM/UNTIL."""
+class Backfill(Request):
+    """A backfill request."""
 
-    model_config = ConfigDict(extra="forbid")
-
-    span: str
-    dry_run: Annotated[
-        bool, Field(alias="dryRun", description="List the scheduled times without training.")
-    ] = True
+    span: Annotated[str, doc("A time range as `FROM/UNTIL`, or one UTC day.")]
+    dry_run: Annotated[bool, doc("List the scheduled times without training.")] = True
 
 
-@operation("POST", "/schedules/{schedule}/backfill", Role.OWNER)
+@operation("POST", "/schedules/{schedule}/backfill", Role.OWNER, python="backfill(schedule, span)")
 def backfill(
-    platform: Platform, schedule: str, request: Backfill, advance: ProgressCallback
+    platform: Platform,
+    schedule: Annotated[str, doc("The name of a cron schedule.")],
+    request: Backfill,
+    advance: ProgressCallback,
 ) -> ScheduleBackfillResult:
     """Trains a model for each past occurrence of a schedule, in order."""
     with usage():

@@ -10,28 +10,20 @@ from typing import TYPE_CHECKING, Any
 from tondo.app.client.arguments import (
     DurationLike,
     TimestampLike,
-    format_duration_arg,
-    format_time_arg,
     stringify_values,
 )
-from tondo.app.client.display import as_result
-from tondo.app.client.lazy_operations import lazy_operations
 from tondo.app.client.summarized import as_backtest
 from tondo.app.errors import Usage
 from tondo.app.runs.client import RunMethods
 
 if TYPE_CHECKING:
-    from tondo.app.backtests import operations
-    from tondo.app.backtests.results import BacktestPredictions
     from tondo.app.runs.results import FinishedRun
     from tondo.training.backtest.results import BacktestResult
     from tondo.training.canvas import CanvasModel
-else:
-    operations = lazy_operations("tondo.app.backtests.operations")
 
 
 class BacktestMethods(RunMethods):
-    """Backtest methods shared by ``Store`` and ``Remote``."""
+    """Backtest methods of ``Store``."""
 
     def backtest(
         self,
@@ -64,29 +56,14 @@ class BacktestMethods(RunMethods):
                 data size.
             settings: Training parameters, such as ``max_depth=4``.
         """
-        options = {
-            "every": every if isinstance(every, str) else format_duration_arg(every),
-            "from": _format_date_arg(start),
-            "to": _format_date_arg(end),
-            "labelDelay": format_duration_arg(label_delay),
-        }
+        options = {"every": every, "start": start, "end": end, "label_delay": label_delay}
         return self._run_backtest(
             lambda request: self._train_and_wait(model, request, project, local),
-            options,
+            {**options, "applied": project is None},
             stringify_values(settings),
             [] if out is None else [Path(out)],
             None if predictions is None else Path(predictions),
         )
-
-    def write_backtest_predictions(self, run: str, out: str | Path) -> BacktestPredictions:
-        """Writes the scored rows of a backtest that was started with ``predictions``, as Parquet.
-
-        Args:
-            run: The ID of the backtest's run.
-            out: The file to write.
-        """
-        operation = operations.backtest_predictions
-        return as_result(self._run_long_operation(operation, "write predictions", out=out, run=run))
 
     def _run_backtest(
         self,
@@ -108,7 +85,7 @@ class BacktestMethods(RunMethods):
                 message = f"cannot write the predictions to {predictions}"
                 raise Usage(message, "Choose a file name that ends in .parquet.")
             check_writable(predictions)
-        options = {**options, "predictions": predictions is not None}
+        options = self._fields("Backtest", {**options, "predictions": predictions is not None})
         run = execute({"settings": settings, "backtest": options})
         result = run["backtest"]
         if predictions is not None:
@@ -118,7 +95,3 @@ class BacktestMethods(RunMethods):
             write_report(path, result)
         request = {"settings": settings, "backtest": {**options, "predictions": True}}
         return as_backtest(result, self, run["run"], lambda: execute(request))
-
-
-def _format_date_arg(value: Any) -> str | None:
-    return value.isoformat() if type(value) is date else format_time_arg(value)

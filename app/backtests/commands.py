@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
+from tondo.app.client.command_options import with_options
 from tondo.app.client.session import current_client, parse_pairs
 from tondo.app.runs.commands.training import (
     FamilyArgument,
@@ -17,23 +18,12 @@ from tondo.app.runs.commands.training import (
 from tondo.app.terminal.output import Output, OutputOption, print_note, show_result
 
 
+@with_options("Backtest")
 def backtest(
     model: FamilyArgument,
-    every: Annotated[str, typer.Option(help="The time between retrainings, such as 7d or 1mo.")],
-    start: Annotated[
-        str | None,
-        typer.Option("--from", help="The first training date. Default: up to 12 periods back."),
-    ] = None,
-    end: Annotated[
-        str | None,
-        typer.Option("--to", help="The end of the last period. Default: where the labels end."),
-    ] = None,
     settings: Annotated[
         list[str] | None,
         typer.Option("--set", metavar="K=V", help="A training parameter; may be repeated."),
-    ] = None,
-    label_delay: Annotated[
-        str | None, typer.Option(help="The time until a label column is final, such as 30d or 0s.")
     ] = None,
     out: Annotated[
         list[Path] | None,
@@ -46,6 +36,7 @@ def backtest(
     local: LocalOption = None,
     output: OutputOption = Output.table,
     json: Annotated[bool, typer.Option("--json", help="Alias for -o json.")] = False,
+    **options: Any,
 ) -> None:
     """Measure how a regularly retrained model would have done.
 
@@ -56,7 +47,7 @@ def backtest(
 
     result = current_client()._run_backtest(
         lambda request: run_training("backtest", model, request, project, is_local=local),
-        {"every": every, "from": start, "to": end, "labelDelay": label_delay},
+        {**options, "applied": project is None},
         parse_pairs(settings or (), "--set"),
         out or [],
         predictions,

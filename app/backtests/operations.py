@@ -23,12 +23,18 @@ from tondo.features.system.files import atomic_write
 from tondo.features.system.progress import ProgressCallback
 
 
-@operation("POST", "/runs/{run}/predictions", Role.DEVELOPER, changes=False)
+@operation(
+    "POST",
+    "/runs/{run}/predictions",
+    Role.DEVELOPER,
+    changes=False,
+    python="write_backtest_predictions(run, out)",
+)
 @returns_data("export")
 def backtest_predictions(
     platform: Platform, run: str, advance: ProgressCallback, out: NewFile
 ) -> BacktestPredictions:
-    """Writes the rows that a backtest scored to a Parquet file."""
+    """Writes the scored rows of a backtest that was started with ``predictions``, as Parquet."""
     advance("copy", 0, 0)
     wait_for_erasures(platform.home)
     name = find_run(platform, run).resource.name

@@ -1,1 +1,1 @@
-"""The Python API: ``Store`` for local installations and ``Remote`` for access over HTTP."""
+"""The Python API: one client, ``Store``, with a local and an HTTP transport."""

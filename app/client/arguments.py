@@ -9,7 +9,7 @@ from decimal import Decimal
 from math import isnan
 from os import PathLike
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeAlias, TypedDict, TypeGuard, cast
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeGuard, cast
 from uuid import UUID
 
 from tondo.app.errors import BadInput
@@ -22,6 +22,7 @@ from tondo.features.values.rows import not_a_row_error
 from tondo.features.values.timestamps import to_epoch_micros
 
 if TYPE_CHECKING:
+    from tondo.features.definitions.views import Definition
     from tondo.training.canvas import CanvasModel
 
 _PLAIN_TYPES = (type(None), bool, int, float, str, date, datetime, timedelta, UUID)
@@ -34,24 +35,6 @@ DurationLike = timedelta | str | int
 """A duration: a timedelta, a string such as ``7d``, or µs."""
 VersionLike: TypeAlias = "str | Mapping[str, Any] | CanvasModel"
 """A model version: ``FAMILY[:VERSION|@ALIAS]``, a run's result, or a model for its family."""
-
-
-class Written(TypedDict, total=False):
-    """Parsing options that override format detection. They mirror the CLI's file options."""
-
-    times: str
-    dates: str
-    decimal: str
-    encoding: str
-    sheet: str
-
-
-class JoinRowOptions(Written, total=False):
-    """Advanced join options, plus the input parsing options."""
-
-    label_id: str
-    unlabelled: str
-    project: str | Path | None
 
 
 def join_names(names: str | Iterable[str]) -> str:
@@ -138,17 +121,6 @@ def _to_json_value(path: str, value: Any) -> Any:
     raise BadInput(message, "Use a number, a string, a datetime, a list of these, or None.")
 
 
-def nest_format_options(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Converts options to request fields, nesting the parsing options under ``written``."""
-    format_options = {
-        name: value for name, value in options.items() if name in Written.__annotations__
-    }
-    return {
-        **{n: v for n, v in options.items() if n not in format_options},
-        "written": format_options,
-    }
-
-
 def stringify_values(values: Mapping[str, Any]) -> dict[str, str]:
     """Converts a run's parameter values to strings."""
     return {name: str(value) for name, value in values.items()}
@@ -163,6 +135,33 @@ def is_model(value: object) -> TypeGuard[CanvasModel]:
 def family_name(model: str | CanvasModel) -> str:
     """Returns a model's family. Names pass through."""
     return model.family if is_model(model) else cast(str, model)
+
+
+def is_definition(value: object) -> TypeGuard[Definition]:
+    """Whether a value is an entity, a source, a view or a service."""
+    if "tondo.features.definitions.sources" not in sys.modules:
+        return False
+    from tondo.features.definitions.views import Definition
+
+    return isinstance(value, Definition)
+
+
+def flatten(arguments: Sequence[Any]) -> list[Any]:
+    """Flattens arguments that were passed one by one or in lists."""
+    lists = (flatten(each) if isinstance(each, list | tuple) else [each] for each in arguments)
+    return [item for items in lists for item in items]
+
+
+def object_name(value: str | Definition | CanvasModel) -> str:
+    """Returns the name of a definition or a model, whether or not it is applied."""
+    return value.name if is_definition(value) else family_name(value)  # type: ignore[arg-type]
+
+
+def object_address(value: str | Definition | CanvasModel) -> str:
+    """Returns an object's ``Kind/name``. Strings pass through."""
+    if is_model(value):
+        return f"ModelFamily/{value.family}"
+    return f"{type(value).__name__}/{value.name}" if is_definition(value) else cast(str, value)
 
 
 def format_version_arg(version: VersionLike) -> str:
@@ -248,7 +247,7 @@ def format_durations_arg(durations: DurationLike | Sequence[DurationLike]) -> li
 
 
 class WrongType(BadInput, TypeError):
-    """Raised for an argument of the wrong type. Subclasses TypeError for compatibility."""
+    """Raised for an argument of the wrong type."""
 
 
 def project_paths(arguments: Iterable[object]) -> list[Path]:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import takewhile
 from pathlib import Path
 from time import monotonic, sleep
@@ -14,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 from tondo.app.access.json_requests import default_ssl_context, tls_hint
 from tondo.app.access.private_urls import is_loopback_url
 from tondo.app.access.roles import PROJECT_HEADER
+from tondo.app.client.transport import R
 from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.installation.http import error_from_response
 from tondo.features.system.extras import is_client_package
@@ -60,20 +62,6 @@ class Connection:
             response.read()
             return response.text if response.status_code == 200 else str(self._parse_json(response))
 
-    def get_with_retry(self, path: str, **query: Any) -> Any:
-        """Sends a GET request, retrying while the API restarts.
-
-        Raises Unavailable if the API is still unreachable after one minute.
-        """
-        deadline = monotonic() + _RESTART_TIMEOUT_S
-        while True:
-            try:
-                return self.ask("GET", path, **query)
-            except Unavailable:
-                if monotonic() >= deadline:
-                    raise
-                sleep(_RETRY_DELAY_S)
-
     def work(self, path: str, body: Any, out: Path | None, advance: ProgressCallback) -> Any:
         """Starts a long-running operation, waits for it, and returns its result.
 
@@ -81,10 +69,9 @@ class Connection:
         the operation on KeyboardInterrupt.
         """
         work_id = self.ask("POST", path, body)["work"]
+        poll = partial(self.ask, "GET", f"/work/{work_id}", wait=_POLL_TIMEOUT_S)
         try:
-            while not (state := self.get_with_retry(f"/work/{work_id}", wait=_POLL_TIMEOUT_S))[
-                "ended"
-            ]:
+            while not (state := retrying(poll))["ended"]:
                 if state["progress"]:
                     advance(*state["progress"])
         except KeyboardInterrupt:
@@ -205,6 +192,18 @@ class Connection:
         except (httpx.HTTPError, httpx.InvalidURL, UnicodeError) as error:
             message = f"{self.url} is not responding: {error or type(error).__name__}"
             raise Unavailable(message, tls_hint(error) or _CONNECTION_HINT) from error
+
+
+def retrying(read: Callable[[], R]) -> R:
+    """Repeats a read while the API restarts. Raises Unavailable after one minute."""
+    deadline = monotonic() + _RESTART_TIMEOUT_S
+    while True:
+        try:
+            return read()
+        except Unavailable:
+            if monotonic() >= deadline:
+                raise
+            sleep(_RETRY_DELAY_S)
 
 
 def _login_token(url: str) -> str:

@@ -12,9 +12,8 @@ from typing import Any
 from tondo.app.catalog.deployment_status import CANARY, INCONCLUSIVE, PAUSED, SHADOW, STEADY
 from tondo.app.catalog.platform_parts import CHECKS
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
-from tondo.app.client.local import Store
 from tondo.app.client.python_wording import pointing_to_source
-from tondo.app.client.remote import Remote
+from tondo.app.client.store import Store
 from tondo.app.data.results.loading import IngestResult
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.resources.service.waiting import wait_for_condition
@@ -49,26 +48,22 @@ class _Transcript:
         raise_errors(findings, "the deployment stopped")
 
 
-def deploy(
-    installation: Store | Remote, project: Path, say: Callable[[str], None]
-) -> DeployedProject:
+def deploy(store: Store, project: Path, say: Callable[[str], None]) -> DeployedProject:
     """Applies a project, ingests its ``data`` folder, then trains and serves its models.
 
     Starts the local platform if it is down. ``say`` is called with each step's equivalent command
     and each model's score. Raises Unavailable if a remote platform is down. Raises Conflict if a
     model fails its gates or if edited files conflict with previously ingested rows.
     """
-    installation = _ensure_running(installation, project, say)
-    apply_result = installation.apply(project)
+    store = _ensure_running(store, project, say)
+    apply_result = store.apply(project)
     changes = apply_result["changes"]
     if any(change["action"] != "unchanged" for change in changes):
         say(f"tondo apply {project} --yes")
     transcript = _Transcript(say, project)
     transcript.read(apply_result)
     names = {kind: [c["name"] for c in changes if c["kind"] == kind] for kind in _RESOURCE_KINDS}
-    ingest_results = [
-        _ingest(installation, project, source, transcript) for source in names["Source"]
-    ]
+    ingest_results = [_ingest(store, project, source, transcript) for source in names["Source"]]
     stale_views = [
         view
         for ingest_result in ingest_results
@@ -76,25 +71,23 @@ def deploy(
         for view in ingest_result.get("toMaterialize", ())
     ]
     tables = [ingest_result["table"] for ingest_result in ingest_results if ingest_result]
-    models = [
-        _ensure_champion(installation, project, f, tables, transcript) for f in names["ModelFamily"]
-    ]
+    models = [_ensure_champion(store, project, f, tables, transcript) for f in names["ModelFamily"]]
     specs = [
-        DeploymentSpec.model_validate(installation.resource("Deployment", name)["spec"])
+        DeploymentSpec.model_validate(store.resource("Deployment", name)["spec"])
         for name in names["Deployment"]
     ]
     for spec in specs:
         separator = ":" if isinstance(spec.reference, int) else "@"
-        version = installation.model(f"{spec.family}{separator}{spec.reference}")
+        version = store.model(f"{spec.family}{separator}{spec.reference}")
         transcript.read({}, [Finding(**each) for each in version.get("trainingFindings", ())])
-        stale_views += installation.offline_views(version["service"])
+        stale_views += store.offline_views(version["service"])
     for view in dict.fromkeys(stale_views):
         say(f"tondo features materialize {view}")
-        transcript.read(installation.materialize(view))
+        transcript.read(store.materialize(view))
     for name in names["Deployment"]:
-        get_deployment = partial(installation.resource, "Deployment", name)
+        get_deployment = partial(store.resource, "Deployment", name)
         wait_for_condition(get_deployment, STEADY, _STEADY_TIMEOUT_S, *_ROLLOUT_STAGES)
-    examples = [installation.example(spec.served_name) for spec in specs]
+    examples = [store.example(spec.served_name) for spec in specs]
     for example in examples:  # data can be stale even if every step was skipped
         transcript.read(example)
     result: DeployedProject = {
@@ -106,35 +99,33 @@ def deploy(
     return with_findings(result, transcript.remarks)
 
 
-def _ensure_running(
-    installation: Store | Remote, project: Path, say: Callable[[str], None]
-) -> Store | Remote:
+def _ensure_running(store: Store, project: Path, say: Callable[[str], None]) -> Store:
     """Starts a local platform that is down. Returns a client that takes stored names."""
-    if isinstance(installation, Store):
-        if all(row["running"] == "down" for row in installation.status()):
-            installation.plan(project)  # report project errors before starting anything
+    if store._transport.is_local:
+        if all(row["running"] == "down" for row in store.status()):
+            store.plan(project)  # report project errors before starting anything
             say("tondo up")
-            installation.up()
-        installation = installation.with_stored_names()
-    for row in installation.overview()["needed"]:
+            store.up()
+        store = store.with_stored_names()
+    for row in store.overview()["needed"]:
         # Alert checks have no result just after startup, which is no reason to stop.
         if row["kind"] == "Platform" and f"Platform/{row['name']}" != CHECKS:
             raise Unavailable(f"the {row['name']} {row['text']}", row["hint"])
-    return installation
+    return store
 
 
 _RESOURCE_KINDS = ("Source", "ModelFamily", "Deployment")
 
 
 def _ingest(
-    installation: Store | Remote, project: Path, source: str, transcript: _Transcript
+    store: Store, project: Path, source: str, transcript: _Transcript
 ) -> IngestResult | None:
     """Ingests new data from ``data/SOURCE.*`` and ``data/SOURCE/``, if any files exist."""
     files = source_paths(project, source)
     if not files:
         return None
     with pointing_to_source(source):
-        result = installation.ingest(source, files, sync=True)
+        result = store.ingest(source, files, sync=True)
     if result["nothingToDo"]:
         transcript.read(result)
         return result
@@ -145,16 +136,16 @@ def _ingest(
 
 
 def _ensure_champion(
-    installation: Store | Remote,
+    store: Store,
     project: Path,
     family: str,
     tables: list[str],
     transcript: _Transcript,
 ) -> ChampionScore:
     """Returns a family's champion and its score, training a model first if needed."""
-    if not any(CHAMPION in version["aliases"] for version in installation.models(family)):
-        _train(installation, project, family, transcript)
-    champion = installation.model(f"{family}@{CHAMPION}")
+    if not any(CHAMPION in version["aliases"] for version in store.models(family)):
+        _train(store, project, family, transcript)
+    champion = store.model(f"{family}@{CHAMPION}")
     transcript.read({}, [Finding(**each) for each in champion.get("trainingFindings", ())])
     name, metric = f"{family}:{champion['version']}", champion["primaryMetric"]
     if (value := champion["primary"]) is not None:
@@ -170,11 +161,9 @@ def _ensure_champion(
     return {"model": name, "metric": metric, "value": value}
 
 
-def _train(
-    installation: Store | Remote, project: Path, family: str, transcript: _Transcript
-) -> None:
+def _train(store: Store, project: Path, family: str, transcript: _Transcript) -> None:
     transcript.say(f"tondo train {family} --promote")
-    result = installation.train(family, project=project.resolve(), promote=True)
+    result = store.train(family, project=project.resolve(), promote=True)
     unused_column_remarks = (
         [Finding("unused-columns", f"the model does not use {', '.join(result['leftOut'])}")]
         if result["leftOut"]

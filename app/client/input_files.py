@@ -8,13 +8,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from tondo.app.client.python_wording import reword_error, rewrite_errors_for_python
 from tondo.app.errors import BadInput, TondoError
-
-if TYPE_CHECKING:
-    from tondo.app.operations.declaring import AnyOperation
+from tondo.app.operations.route import Route
 
 
 def as_paths(rows: Any) -> list[Path]:
@@ -55,7 +53,7 @@ def _suggesting_the_index() -> Iterator[None]:
 
 @contextmanager
 def prepare_input_files(
-    operation: AnyOperation, files: Mapping[str, Any], home: Path
+    route: Route, files: Mapping[str, Any], home: Path
 ) -> Iterator[dict[str, str | list[str]]]:
     """Yields an operation's input file paths, keyed by request field.
 
@@ -67,7 +65,7 @@ def prepare_input_files(
             if rows is None:
                 continue
             paths = [str(path) for path in stack.enter_context(as_files(rows, home))]
-            if name in operation.route.file_lists:
+            if name in route.file_lists:
                 paths_by_field[name] = paths
             elif len(paths) == 1:
                 paths_by_field[name] = paths[0]

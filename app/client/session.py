@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -15,8 +16,7 @@ from tondo.app.errors import Usage
 from tondo.app.installation.variables import URL_VARIABLE, remote_endpoint
 
 if TYPE_CHECKING:
-    from tondo.app.client.local import Store
-    from tondo.app.client.remote import Remote
+    from tondo.app.client.store import Store
     from tondo.app.installation.cluster import Cluster
     from tondo.app.installation.compose import Platform
     from tondo.app.installation.jobs.submitters import Submitter
@@ -82,27 +82,30 @@ def platform() -> Platform:
     return session.local_platform()
 
 
-def current_client() -> Store | Remote:
-    """Returns the local or remote client for the current command."""
-
+def current_client() -> Store:
+    """Returns the client for the current command."""
     if (submitter := _effective_submitter()) is not None:
-        from tondo.app.client.in_job import JobStore, OperatorStore, is_operator
+        from tondo.app.client.in_job import is_operator, open_in_job, operator_store
 
-        has_direct_access = is_operator(submitter)
-        return OperatorStore(submitter, platform()) if has_direct_access else JobStore(submitter)
+        if is_operator(submitter):
+            return operator_store(submitter, platform())
+        return open_in_job(submitter, None, None)
     if (endpoint := remote_endpoint()) is not None:
         from tondo.app.client.opening import connect
 
         return connect(*endpoint)
-    from tondo.app.client.command_store import CommandStore
-    from tondo.app.client.local import Store
+    from tondo.app.client.local import LocalTransport, local_store
+    from tondo.app.client.store import Store
 
     session = _current_session.get()
     if session.platform is None and (cluster := _cluster_with_api(session.config)):
+        from tondo.app.client.running_platform import ask_running_platform
+
         # Ray reads these when it is imported, which may be before the installation is opened.
         os.environ.update(cluster.environment)
-        return CommandStore(cluster, session.local_platform)
-    return Store(platform())
+        shortcut = partial(ask_running_platform, cluster)
+        return Store(LocalTransport(session.local_platform, shortcut=shortcut))
+    return local_store(platform())
 
 
 def _cluster_with_api(config: Path | None) -> Cluster | None:

@@ -8,6 +8,7 @@ from copy import deepcopy
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Self, cast
 
+from tondo.app.client.arguments import format_version_arg
 from tondo.app.client.display import Listing, Result, Row, as_result, to_frame
 from tondo.app.data.service.ingest_text import format_ingest_result
 from tondo.app.errors import Conflict, NotFound, TondoError, Usage
@@ -22,8 +23,8 @@ from tondo.features.system.boundary import boundary
 if TYPE_CHECKING:
     import pandas as pd
 
-    from tondo.app.client.calls import OperationClient
-    from tondo.app.client.installation import Installation
+    from tondo.app.client.base import Client
+    from tondo.app.client.store import Store
 
 _ESTIMATES = ("retrained", "never_retrained", "baseline", "retraining_gain", "baseline_gain")
 
@@ -75,7 +76,7 @@ class SummarizedResult(Result):
 class SummarizedRun(SummarizedResult):
     """A training run. Its frames are computed on request, from the version that it registered."""
 
-    _client: Installation | None = None
+    _client: Store | None = None
 
     def importances(self) -> pd.DataFrame:
         """Returns each feature's permutation, SHAP and gain importance, most important first."""
@@ -111,7 +112,7 @@ class SummarizedRun(SummarizedResult):
         parameters = parameters.rename(columns={name: f"{name}_parameter" for name in trials})
         return trials.join(parameters).set_index("trial")
 
-    def _store(self) -> Installation:
+    def _store(self) -> Store:
         if self._client is None:
             message = "a result that was unpickled has no connection"
             raise Usage(message, f"Fetch it again: store.run({self['run']!r})")
@@ -122,7 +123,7 @@ class SummarizedRun(SummarizedResult):
 
     def _figure(self) -> str:
         try:
-            evaluation = self._store()._evaluation(self)
+            evaluation = self._store()._evaluation(format_version_arg(self))
         except (TondoError, OSError):  # the rest of the summary needs no version and no platform
             return ""
         losses = {row["feature"]: row["permutation"] for row in evaluation["importances"]}
@@ -135,7 +136,7 @@ class SummarizedRun(SummarizedResult):
 class SummarizedBacktest(SummarizedResult):
     """A backtest, with frames of its periods and of the rows that it scored."""
 
-    _client: Installation | None = None
+    _client: Store | None = None
     _run: str
     _repeat: Callable[[], Mapping[str, Any]]
 
@@ -163,7 +164,7 @@ class SummarizedBacktest(SummarizedResult):
 
         if (client := self._client) is None:
             raise Usage("a result that was unpickled has no connection", "Run the backtest again.")
-        with client._scratch_directory() as folder:
+        with client._transport.scratch_directory() as folder:
             path = folder / "predictions.parquet"
             if self._run:
                 with suppress(NotFound):  # they are kept for a day
@@ -229,13 +230,13 @@ class ComparisonListing(Listing[ComparedRun]):
         return summarize_comparison(self).html() if self else super()._repr_html_()
 
 
-def as_run(run: Row, client: OperationClient) -> Row:
+def as_run(run: Row, client: Client) -> Row:
     """Like ``as_result``, for a training run whose frames ``client`` can fetch."""
     return as_result(run, lambda data: SummarizedRun(data)._with(_client=client))
 
 
 def as_backtest(
-    backtest: Row, client: OperationClient, run: str, repeat: Callable[[], Mapping[str, Any]]
+    backtest: Row, client: Client, run: str, repeat: Callable[[], Mapping[str, Any]]
 ) -> Row:
     """Like ``as_result``. ``repeat`` runs the backtest again and keeps its predictions."""
     run = run if backtest["predictions"] else ""

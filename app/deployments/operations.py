@@ -38,6 +38,10 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.http import post_to_service
 from tondo.app.operations.data_access import DataAccess, logged_features_filter
 from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.fields import (
+    ServedModel,
+    doc,
+)
 from tondo.app.operations.permissions import (
     check_alias_owner,
     mask_not_found,
@@ -70,7 +74,7 @@ class Question(BaseModel):
     model_config = ConfigDict(extra="allow")
 
 
-@operation("GET", "/rollouts/{deployment}", Role.VIEWER)
+@operation("GET", "/rollouts/{deployment}", Role.VIEWER, python="_rollout_status(deployment)")
 def rollout(platform: Platform, who: Identity, deployment: str) -> RolloutStatus:
     """Returns a rollout's stages and the results of the latest stage."""
     state = get_rollout_status(platform, deployment)
@@ -78,7 +82,7 @@ def rollout(platform: Platform, who: Identity, deployment: str) -> RolloutStatus
     return {**state, "hint": adapt_hint_to_role(who, state["hint"], project)}
 
 
-@operation("POST", "/rollouts/{deployment}", Role.OWNER)
+@operation("POST", "/rollouts/{deployment}", Role.OWNER, python="_order_rollout(deployment, order)")
 def order_rollout(
     platform: Platform, who: Identity, deployment: str, request: Order
 ) -> RolloutStatus | UndoneRollout:
@@ -98,7 +102,7 @@ def order_rollout(
     return order(platform, deployment, request.order, request.reason)
 
 
-@operation("POST", "/adapters/{adapter}/undo", Role.OWNER)
+@operation("POST", "/adapters/{adapter}/undo", Role.OWNER, python="_undo_adapter(adapter)")
 def undo_adapter(
     platform: Platform, who: Identity, adapter: str, request: VersionUndo
 ) -> UndoneRollout:
@@ -110,7 +114,9 @@ def undo_adapter(
     return undo_rollout(platform, "Adapter", adapter, request.reason, *versions)
 
 
-@operation("POST", "/rollouts/{deployment}/outcomes", Role.OWNER)
+@operation(
+    "POST", "/rollouts/{deployment}/outcomes", Role.OWNER, python="check_rollout(deployment)"
+)
 def check_rollout(
     platform: Platform, deployment: str, advance: ProgressCallback
 ) -> RolloutOutcomes:
@@ -119,22 +125,40 @@ def check_rollout(
     return check_outcomes(platform, deployment)
 
 
-@operation("GET", "/explanation", Role.VIEWER, Scope.CHOSEN)
+@operation("GET", "/explanation", Role.VIEWER, Scope.CHOSEN, python="explain(request_id=request)")
 @returns_data("inspect")
 def explain_prediction(
-    platform: Platform, who: Identity, request: str, of: str = ""
+    platform: Platform,
+    who: Identity,
+    request: Annotated[
+        str, doc("The response's `request_id`. Append `/N` to select row N, from 0.")
+    ],
+    of: Annotated[
+        str, doc("The class, target or quantile. Default: the likeliest class, or the first.")
+    ] = "",
 ) -> PredictionExplanation:
-    """Returns each feature's contribution to the prediction with this ``request_id``."""
+    """Returns each feature's contribution to a served prediction."""
     explanation = explain(platform, request, of, logged_features_filter(platform, who))
     name_data(platform, explanation["model"], "prediction log")
     return explanation
 
 
-@operation("POST", "/served/{model}/predictions", Role.VIEWER, Scope.CHOSEN, changes=False)
+@operation(
+    "POST",
+    "/served/{model}/predictions",
+    Role.VIEWER,
+    Scope.CHOSEN,
+    changes=False,
+    python="predict_raw(model, body=request)",
+)
 def predict(
-    platform: Platform, who: Identity, model: str, request: Question, explain: bool = False
+    platform: Platform,
+    who: Identity,
+    model: ServedModel,
+    request: Question,
+    explain: Annotated[bool, doc("Include where each feature value came from.")] = False,
 ) -> PredictionResponse:
-    """Sends one request to the prediction service."""
+    """Sends a request in the prediction service's JSON format to a served model."""
     name = scope_to_caller(platform, who).resolve_model(model)
     with platform.catalog() as catalog:
         chain = chains_by_model_name(entry.resource for entry in catalog.list("Chain")).get(name)
@@ -159,9 +183,9 @@ def _deployment_spec(platform: Platform, caller: Identity, model: str) -> Deploy
     return spec
 
 
-@operation("GET", "/served/{model}/example", Role.VIEWER, Scope.CHOSEN)
+@operation("GET", "/served/{model}/example", Role.VIEWER, Scope.CHOSEN, python="example(model)")
 @returns_data("inspect")
-def example(platform: Platform, who: Identity, model: str) -> PredictionExample:
+def example(platform: Platform, who: Identity, model: ServedModel) -> PredictionExample:
     """Returns an example request for a served model, taken from its training set."""
     spec = _deployment_spec(platform, who, model)
     with platform.gallery() as gallery:

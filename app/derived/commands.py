@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from tondo.app.client.command_options import with_options
 from tondo.app.client.session import current_client
 from tondo.app.errors import TondoError
 from tondo.app.installation import entry_point
@@ -20,16 +21,12 @@ if TYPE_CHECKING:
     from tondo.app.derived.results import DerivedTable, DeriveResult
 
 
+@with_options("derive")
 def derive(
     source: Annotated[list[str], typer.Argument(help="The derived sources to compute.")],
-    full: Annotated[
-        bool, typer.Option("--full", help="Recompute every row, not just the affected days.")
-    ] = False,
-    skip_check: Annotated[
-        bool, typer.Option("--skip-check", help="Publish without the leak check. This is audited.")
-    ] = False,
     output: OutputOption = Output.table,
     json: Annotated[bool, typer.Option("--json", help="Alias for -o json.")] = False,
+    **options: Any,
 ) -> None:
     """Compute derived tables from their inputs.
 
@@ -41,7 +38,7 @@ def derive(
     results, failed_names = [], []
     for name in dict.fromkeys(source):
         try:
-            results.append(current_client().derive(name, full=full, skip_check=skip_check))
+            results.append(current_client().derive(name, **options))
         except TondoError as error:
             if entry_point.is_background:  # erasure does not reach job logs, statuses and alerts
                 raise type(error)(_without_rows(error.what)) from None

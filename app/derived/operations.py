@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pydantic import BaseModel, ConfigDict
+from typing import Annotated
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.data_rights import project_identity
@@ -13,30 +13,41 @@ from tondo.app.derived.service.table_run import source_project
 from tondo.app.installation import entry_point
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import operation
+from tondo.app.operations.fields import (
+    Request,
+    SourceToApply,
+    doc,
+)
 from tondo.features.system.progress import ProgressCallback
 
 
-class DeriveRequest(BaseModel):
-    """A request to derive a table. Neither option applies to its inputs.
+class DeriveRequest(Request):
+    """A request to derive a table. Neither option applies to its inputs."""
 
-    ``full`` recomputes every row. ``skip_check`` publishes the rows without the leak check.
-    """
+    full: Annotated[bool, doc("Recompute every row, not just the affected days.")] = False
+    skip_check: Annotated[
+        bool,
+        doc(
+            "Publish without the leak check. This is audited, and joins warn about it.",
+            alias="skip_check",
+        ),
+    ] = False
 
-    model_config = ConfigDict(extra="forbid")
 
-    full: bool = False
-    skip_check: bool = False
-
-
-@operation("POST", "/sources/{source}/derivation", Role.DEVELOPER, noted="Source")
+@operation(
+    "POST", "/sources/{source}/derivation", Role.DEVELOPER, noted="Source", python="derive(source)"
+)
 def derive(
     platform: Platform,
     who: Identity,
-    source: str,
+    source: SourceToApply,
     request: DeriveRequest,
     advance: ProgressCallback,
 ) -> DeriveResult:
-    """Brings a derived table up to date, after any derived tables that it reads."""
+    """Brings a derived table up to date, after any derived tables that it reads.
+
+    It publishes nothing, and fails, if the rows depend on data from their future.
+    """
     if entry_point.is_background:  # a schedule, which is always in its source's project
         who = project_identity(source_project(platform, source))
     return derive_with_upstream(
@@ -44,7 +55,10 @@ def derive(
     )
 
 
-@operation("POST", "/repairs", Role.OPERATOR)
+@operation("POST", "/repairs", Role.OPERATOR, python="repair()")
 def repair(platform: Platform, who: Identity, advance: ProgressCallback) -> list[RepairedView]:
-    """Loads the online views again that a restore, an undo or a loss of data has left wrong."""
+    """Loads the online views again that a restore, an undo or a loss of data has left wrong.
+
+    A running platform does this by itself.
+    """
     return repair_views(platform, who, advance)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from tondo.app.client.command_options import ProjectOption, with_options
 from tondo.app.client.session import current_client, load_library, platform
 from tondo.app.data.commands.statistics import format_statistics
 from tondo.app.errors import Usage
@@ -19,61 +20,42 @@ from tondo.app.terminal.output import (
     show_list,
     show_result,
 )
-from tondo.app.terminal.shared_options import ProjectOption, with_options
 from tondo.app.terminal.text import format_yaml
 
 if TYPE_CHECKING:
     from tondo.app.discovery.results import Description, FeatureMatches, ListedFeature
 
-
-def _string_option(name: str, help: str) -> Any:
-    return Annotated[str | None, typer.Option(name, help=help)]
-
-
-_with_filter_options = with_options(
-    "filters",
-    {
-        "owner": _string_option("--owner", "Filter by owner."),
-        "tag": _string_option("--tag", "Filter by tag."),
-        "entity": _string_option("--entity", "Filter by entity."),
-        "source": _string_option("--source", "Filter by source."),
-        "deprecated": Annotated[
-            bool | None,
-            typer.Option(
-                "--deprecated/--current", help="Show only deprecated or only current features."
-            ),
-        ],
-    },
-)
 OffsetOption = Annotated[int, typer.Option(min=0, help="Skip this many results.")]
 
 
 def register(app: typer.Typer) -> None:
     """Adds the ``list``, ``search`` and ``describe`` commands."""
-    app.command("list")(_with_filter_options(list_features))
-    app.command()(_with_filter_options(search))
+    app.command("list")(list_features)
+    app.command()(search)
     app.command()(describe)
 
 
+@with_options("_search_features", without=("text",))
 def list_features(
     limit: Annotated[int | None, typer.Option(min=1, help="Maximum number of results.")] = None,
     offset: OffsetOption = 0,
     project: ProjectOption = None,
     output: OutputOption = Output.table,
-    filters: Any = None,
+    **filters: Any,
 ) -> None:
     """List features, optionally filtered by owner, tag, entity or source."""
-    empty_message = "No features found." if not filters else "No feature matches these filters."
+    empty_message = _empty_message(filters, "No features found.")
     _show_matches(_search_page(project, "", filters, limit, offset), offset, output, empty_message)
 
 
+@with_options("_search_features")
 def search(
     text: Annotated[str, typer.Argument(help="The words to search for.")],
     limit: Annotated[int, typer.Option(min=1, help="Maximum number of results.")] = 100,
     offset: OffsetOption = 0,
     project: ProjectOption = None,
     output: OutputOption = Output.table,
-    filters: Any = None,
+    **filters: Any,
 ) -> None:
     """Search features by keyword, best matches first.
 
@@ -83,10 +65,13 @@ def search(
     if page["meant"]:
         print_note(f"Nothing matches {text!r}. Did you mean {page['meant']!r}?")
         page = _search_page(project, page["meant"], filters, limit, offset)
-    empty_message = (
-        f"Nothing matches {text!r}." if not filters else "No feature matches these filters."
-    )
+    empty_message = _empty_message(filters, f"Nothing matches {text!r}.")
     _show_matches(page, offset, output, empty_message)
+
+
+def _empty_message(filters: Mapping[str, Any], unfiltered: str) -> str:
+    is_filtered = any(value is not None for value in filters.values())
+    return "No feature matches these filters." if is_filtered else unfiltered
 
 
 def describe(

@@ -25,23 +25,37 @@ from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.fields import (
+    Accepts,
+    Internal,
+    Option,
+    doc,
+)
 from tondo.app.operations.permissions import not_found_error, scope_to_caller
 from tondo.app.operations.project_lookup import subject_project_lookup
 from tondo.app.user_code.service.inspection import describe_code
 
 
-@operation("GET", "/features", Role.VIEWER, Scope.CHOSEN)
+@operation("GET", "/features", Role.VIEWER, Scope.CHOSEN, python="_search_features(text)")
 def search_features(
     platform: Platform,
     who: Identity,
     text: Annotated[str, Field(description="Keywords to search for. All must match.")] = "",
-    owner: str | None = None,
-    tag: str | None = None,
-    entity: str | None = None,
-    source: str | None = None,
-    deprecated: bool | None = None,
-    offset: Annotated[int, Field(ge=0)] = 0,
-    limit: Annotated[int, Field(ge=1, le=10_000)] = 100,
+    owner: Annotated[str | None, doc("Filter by owner.")] = None,
+    tag: Annotated[str | None, doc("Filter by tag.")] = None,
+    entity: Annotated[
+        str | None, Accepts("name", "str | Entity | None"), doc("Filter by entity.")
+    ] = None,
+    source: Annotated[
+        str | None, Accepts("name", "str | Source | None"), doc("Filter by source.")
+    ] = None,
+    deprecated: Annotated[
+        bool | None,
+        doc("Only deprecated features, or only the others."),
+        Option("--deprecated/--current"),
+    ] = None,
+    offset: Annotated[int, Field(ge=0), Internal()] = 0,
+    limit: Annotated[int, Field(ge=1, le=10_000), Internal()] = 100,
 ) -> FeatureMatches:
     """Returns the matching features, best match first, and the total count."""
     filters = FeatureFilters(owner, tag, entity, source, deprecated)
@@ -58,11 +72,15 @@ def search_features(
     return {"features": page, "total": len(rows), "meant": "", "remarks": []}
 
 
-@operation("GET", "/description", Role.VIEWER, Scope.CHOSEN)
+@operation("GET", "/description", Role.VIEWER, Scope.CHOSEN, python="describe(ref=of)")
 def describe(
     platform: Platform,
     who: Identity,
-    of: Annotated[str, Field(description="A view, feature, service, source, column or model.")],
+    of: Annotated[
+        str,
+        Accepts("applied", "str | Definition | CanvasModel"),
+        doc("A view, service, source or model, or `view:feature` or `source.column`."),
+    ],
     code: Annotated[bool, Field(description="Include the stored functions or query.")] = False,
 ) -> Description:
     """Describes a view, feature, service, source, column or model, including its consumers.

@@ -6,12 +6,10 @@ from collections.abc import Callable, Sequence
 from time import sleep
 from typing import TYPE_CHECKING, Any
 
-from tondo.app.client.calls import OperationClient
-from tondo.app.client.lazy_operations import lazy_operations
+from tondo.app.client.base import Client
 from tondo.app.errors import AppError, Conflict, usage
 
 if TYPE_CHECKING:
-    from tondo.app.erasure import operations
     from tondo.app.erasure.results import (
         AcceptedErasure,
         ErasureResult,
@@ -22,8 +20,6 @@ if TYPE_CHECKING:
     from tondo.features.definitions.sources import Entity
     from tondo.features.definitions.subject import Subject
     from tondo.features.system.progress import ProgressCallback
-else:
-    operations = lazy_operations("tondo.app.erasure.operations")
 
 _POLL_INTERVAL_S = 1.0
 
@@ -33,12 +29,12 @@ class RemoteEraser:
 
     def __init__(
         self,
-        client: OperationClient,
+        client: Client,
         include: Sequence[str] = (),
         exclude: Sequence[str] = (),
         across_projects: bool = False,
     ) -> None:
-        self._call, self._read = client._run_operation, client._read_with_retry
+        self._client = client
         self._request: dict[str, Any] = {
             "include": include,
             "exclude": exclude,
@@ -50,7 +46,7 @@ class RemoteEraser:
         from tondo.features.definitions.serial import from_data
 
         with usage():
-            found = self._call(operations.erasable_entity, request={"entity": entity})
+            found = self._client._erasable_entity(entity)
             subject = read_keys(from_data(found["definition"]))
         self._request |= {"entity": entity, "keys": sorted(subject.keys)}
         return subject
@@ -59,7 +55,7 @@ class RemoteEraser:
         """Returns the plan. Raises Conflict with ``hint`` if it needs ``across_projects``."""
         try:
             with usage():
-                return self._call(operations.plan_erasure, request=self._request, check=not dry_run)
+                return self._client._plan_erasure(self._request, check=not dry_run)
         except Conflict as error:
             if "acrossProjects" in error.hint:
                 raise Conflict(error.what, hint) from None
@@ -67,9 +63,7 @@ class RemoteEraser:
 
     def accept(self, *, until_hidden: bool = True) -> AcceptedErasure:
         """Leaves the erasure to the background job."""
-        return self._call(
-            operations.request_erasure, request=self._request, until_hidden=until_hidden
-        )
+        return self._client._request_erasure(self._request, until_hidden=until_hidden)
 
     def run(self, on_progress: ProgressCallback) -> ErasureResult:
         """Requests the erasure, and waits for the background job's proof."""
@@ -77,7 +71,7 @@ class RemoteEraser:
 
     def resume(self, on_progress: ProgressCallback) -> list[str]:
         """Retries the failed erasures, waits for all pending ones, and returns their IDs."""
-        ids = self._call(operations.resume_erasures)
+        ids = self._client._resume_erasures()
         for erasure_id in ids:
             self._wait(erasure_id, on_progress)
         return ids
@@ -85,20 +79,22 @@ class RemoteEraser:
     def readmit(self, entity: str, read_keys: Callable[[Entity], Subject]) -> Readmission:
         """Accepts erased keys' rows without times again."""
         keys = sorted(self.select(entity, read_keys).keys)
-        return self._call(operations.readmit, request={"entity": entity, "keys": keys})
+        return self._client._readmit(entity, [*map(list, keys)])
 
     def forget_lost(self) -> list[str]:
         """Stops keeping out the keys whose secret has been lost, and returns their entities."""
-        return self._call(operations.forget_lost_keys)
+        return self._client._forget_lost_keys()
 
     def states(self) -> list[ErasureStatus]:
         """Returns the state of every erasure, newest first."""
-        return self._call(operations.erasure_states)
+        return self._client._erasure_states()
 
     def _wait(self, erasure_id: str, on_progress: ProgressCallback) -> ErasureResult:
         on_progress(f"waiting for erasure {erasure_id}", 0, 0)
         while True:
-            state = self._read(operations.erasure_progress, id=erasure_id)
+            state = self._client._transport.retrying(
+                lambda: self._client._erasure_progress(erasure_id)
+            )
             if state["result"] is not None:
                 return state["result"]
             if state["error"]:

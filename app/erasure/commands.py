@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from tondo.app.client.command_options import ProjectOption
 from tondo.app.client.session import current_client, parse_pairs, platform
 from tondo.app.errors import AppError, BadInput, Usage, usage
 from tondo.app.installation.variables import remote_endpoint
@@ -22,11 +23,10 @@ from tondo.app.terminal.output import (
     show_result,
 )
 from tondo.app.terminal.progress import progress
-from tondo.app.terminal.shared_options import ProjectOption
 from tondo.app.terminal.text import align_columns, format_count
 
 if TYPE_CHECKING:
-    from tondo.app.client.remote import Remote
+    from tondo.app.client.store import Store
     from tondo.app.erasure.results import AcceptedErasure, ErasurePlan, ErasureResult, ErasureStatus
     from tondo.features.definitions.sources import Entity
     from tondo.features.definitions.subject import Subject
@@ -140,11 +140,9 @@ def _key_reader(key: list[str], keys: Path | None) -> Callable[[Entity], Subject
     return read_keys
 
 
-def _remote_client() -> Remote | None:
-    from tondo.app.client.remote import Remote
-
+def _remote_client() -> Store | None:
     client = current_client() if remote_endpoint() else None
-    return client if isinstance(client, Remote) else None
+    return client if client and not client._transport.is_local else None
 
 
 def _show_finished(result: ErasureResult, output: Output) -> None:

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import Field
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.erasure.results import (
@@ -35,6 +35,9 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.handover_marker import refuse_during_handover
 from tondo.app.installation.pending_erasures import read_pending
 from tondo.app.operations.declaring import operation
+from tondo.app.operations.fields import (
+    Request,
+)
 from tondo.app.operations.permissions import scope_to_caller
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Entity
@@ -46,10 +49,8 @@ _log = logging.getLogger("tondo.erasure")
 _ACROSS_PROJECTS_HINT = "Set acrossProjects to true."
 
 
-class EntityToErase(BaseModel):
+class EntityToErase(Request):
     """The name of an applied entity."""
-
-    model_config = ConfigDict(extra="forbid")
 
     entity: str
 
@@ -80,7 +81,9 @@ class KeysToErase(EntityKeys):
     across_projects: bool = Field(False, alias="acrossProjects")
 
 
-@operation("POST", "/erasures/entity", Role.OPERATOR, changes=False)
+@operation(
+    "POST", "/erasures/entity", Role.OPERATOR, changes=False, python="_erasable_entity(entity)"
+)
 def erasable_entity(platform: Platform, who: Identity, request: EntityToErase) -> ErasableEntity:
     """Returns an entity's definition, with which a client reads the keys to erase."""
     with _private_errors(platform):
@@ -88,7 +91,7 @@ def erasable_entity(platform: Platform, who: Identity, request: EntityToErase) -
         return {"definition": to_data(platform.library().entity(name))}
 
 
-@operation("POST", "/erasures/plan", Role.OPERATOR, changes=False)
+@operation("POST", "/erasures/plan", Role.OPERATOR, changes=False, python="_plan_erasure(request)")
 def plan_erasure(
     platform: Platform, who: Identity, request: KeysToErase, check: bool = False
 ) -> ErasureReview:
@@ -97,7 +100,7 @@ def plan_erasure(
         return _select(platform, who, request).review(_ACROSS_PROJECTS_HINT, dry_run=not check)
 
 
-@operation("POST", "/erasures", Role.OPERATOR)
+@operation("POST", "/erasures", Role.OPERATOR, python="_request_erasure(request)")
 def request_erasure(
     platform: Platform, who: Identity, request: KeysToErase, until_hidden: bool = True
 ) -> AcceptedErasure:
@@ -108,32 +111,34 @@ def request_erasure(
         return eraser.accept(until_hidden=until_hidden)
 
 
-@operation("POST", "/erasures/resume", Role.OPERATOR, noted=PLATFORM_KIND)
+@operation(
+    "POST", "/erasures/resume", Role.OPERATOR, noted=PLATFORM_KIND, python="_resume_erasures()"
+)
 def resume_erasures(platform: Platform) -> list[str]:
     """Retries the failed erasures now, and returns the IDs of all that are pending."""
     return requests.retry_now(platform.home)
 
 
-@operation("POST", "/erasures/readmit", Role.OPERATOR)
+@operation("POST", "/erasures/readmit", Role.OPERATOR, python="_readmit(entity, keys)")
 def readmit(platform: Platform, who: Identity, request: EntityKeys) -> Readmission:
     """Accepts erased keys' rows without times again. Their earlier events still stay out."""
     with _private_errors(platform):
         return readmit_keys(scope_to_caller(platform, who), request.entity, request.subject)
 
 
-@operation("POST", "/erasures/forget-lost", Role.OPERATOR)
+@operation("POST", "/erasures/forget-lost", Role.OPERATOR, python="_forget_lost_keys()")
 def forget_lost_keys(platform: Platform) -> list[str]:
     """Stops keeping out the keys whose secret has been lost, and returns their entities."""
     return remembering.forget_lost_keys(platform)
 
 
-@operation("GET", "/erasures/states", Role.OPERATOR)
+@operation("GET", "/erasures/states", Role.OPERATOR, python="_erasure_states()")
 def erasure_states(platform: Platform) -> list[ErasureStatus]:
     """Lists erasures and their states, newest first."""
     return requests.list_erasures(platform.home)
 
 
-@operation("GET", "/erasures/{id}", Role.OPERATOR)
+@operation("GET", "/erasures/{id}", Role.OPERATOR, python="_erasure_progress(id)")
 def erasure_progress(platform: Platform, id: str) -> ErasureProgress:
     """Returns an erasure's proof once it has ended, or the error of its last attempt."""
     if request := read_pending(platform.home).requests.get(id):

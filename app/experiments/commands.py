@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from tondo.app.client.command_options import with_options
 from tondo.app.client.session import current_client
 from tondo.app.terminal.output import Output, OutputOption, print_note, show_result
 from tondo.app.terminal.progress import progress
@@ -19,22 +20,18 @@ app = typer.Typer(help="Compare versions of a served model.", no_args_is_help=Tr
 
 
 @app.command("report")
+@with_options("experiment")
 def report_command(
     name: Annotated[str, typer.Argument(help="The name of an experiment.")],
-    until: Annotated[
-        str | None, typer.Option(metavar="TIME", help="Use only data before this time.")
-    ] = None,
-    segment: Annotated[
-        str, typer.Option(metavar="FIELD", help="Break down results by this key or field.")
-    ] = "",
     html: Annotated[
         Path | None, typer.Option(metavar="FILE", help="Also write an HTML report with charts.")
     ] = None,
     output: OutputOption = Output.table,
+    **options: Any,
 ) -> None:
     """Validate an experiment's traffic assignment and show which arm is better."""
     with progress(f"report {name}"):
-        result = current_client().experiment(name, until=until, segment=segment)
+        result = current_client().experiment(name, **options)
     show_result(result, output, lambda: _format_report(result))
     if html is not None:
         from tondo.app.experiments.service.page import write_report
@@ -43,17 +40,14 @@ def report_command(
 
 
 @app.command()
+@with_options("decide")
 def decide(
     name: Annotated[str, typer.Argument(help="The name of a running experiment.")],
-    arm: Annotated[str, typer.Option(help="The arm whose version should receive all traffic.")],
-    reason: Annotated[str, typer.Option(help="The reason, for the audit log.")],
-    force: Annotated[
-        bool, typer.Option("--force", help="Deploy the version without its check.")
-    ] = False,
     output: OutputOption = Output.table,
+    **options: Any,
 ) -> None:
     """End an experiment and deploy the chosen arm's version."""
-    result = current_client().decide(name, arm, reason, force=force)
+    result = current_client().decide(name, **options)
     text = (
         f"Experiment/{result['experiment']} has ended, "
         f"and Deployment/{result['deployment']} now targets version {result['version']}"

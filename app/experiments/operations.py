@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from pydantic import BaseModel, ConfigDict, Field
-
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.served_models import deployment_of
 from tondo.app.catalog.specs import ExperimentSpec
@@ -14,31 +12,48 @@ from tondo.app.experiments.service.deciding import adapt, decide
 from tondo.app.experiments.service.report import build_report
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import operation
+from tondo.app.operations.fields import (
+    Option,
+    Reason,
+    Request,
+    Time,
+    doc,
+)
 from tondo.app.operations.permissions import check_alias_owner, require_role
 from tondo.app.times import parse_time
 from tondo.features.system.progress import ignore_progress
 
 
-class Decision(BaseModel):
-    """A request to end an experiment, with the winning arm and the reason for choosing it."""
+class Decision(Request):
+    """A request to end an experiment."""
 
-    model_config = ConfigDict(extra="forbid")
-
-    arm: str
-    reason: str
-    force: Annotated[bool, Field(description="Deploy the version without its check.")] = False
+    arm: Annotated[str, doc("The arm whose version should get all traffic.")]
+    reason: Reason
+    force: Annotated[bool, doc("Deploy the version without its check.")] = False
 
 
-@operation("GET", "/experiments/{experiment}/report", Role.VIEWER)
+@operation(
+    "GET", "/experiments/{experiment}/report", Role.VIEWER, python="experiment(name=experiment)"
+)
 def experiment_report(
-    platform: Platform, experiment: str, until: str = "", segment: str = ""
+    platform: Platform,
+    experiment: str,
+    until: Annotated[Time, doc("Use only data before this time. Default: now.")] = "",
+    segment: Annotated[
+        str, doc("Break down the results by this key or field."), Option(metavar="FIELD")
+    ] = "",
 ) -> ExperimentReport:
     """Validates an experiment's traffic assignment and compares its arms."""
     end = parse_time(until) if until else None
     return build_report(platform, experiment, ignore_progress, end, segment)
 
 
-@operation("POST", "/experiments/{experiment}/decision", Role.OWNER)
+@operation(
+    "POST",
+    "/experiments/{experiment}/decision",
+    Role.OWNER,
+    python="decide(experiment, arm, reason)",
+)
 def decide_experiment(
     platform: Platform, who: Identity, experiment: str, request: Decision
 ) -> DecidedExperiment:
@@ -51,7 +66,7 @@ def decide_experiment(
     return decide(platform, experiment, request.arm, request.reason, force=request.force)
 
 
-@operation("POST", "/experiments/{experiment}/adaptation", Role.OWNER)
+@operation("POST", "/experiments/{experiment}/adaptation", Role.OWNER, python="adapt(experiment)")
 def adapt_experiment(platform: Platform, experiment: str) -> AdaptedExperiment:
     """Shifts an experiment's traffic toward its better-performing arms."""
     return adapt(platform, experiment)

@@ -4,26 +4,22 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from tondo.app.client.arguments import VersionLike, format_version_arg
+from tondo.app.client.arguments import (
+    VersionLike,
+    format_version_arg,
+)
 from tondo.app.client.display import Listing, to_frame
-from tondo.app.client.lazy_operations import lazy_operations
 from tondo.app.client.summarized import ComparisonListing
 from tondo.app.errors import Usage
-from tondo.app.inspection.results import ROW_INDEX, ComparedRun, VersionEvaluation
+from tondo.app.inspection.results import ROW_INDEX, ComparedRun
 from tondo.app.models.client import ModelMethods
 
 if TYPE_CHECKING:
     import pandas as pd
 
-    from tondo.app.inspection import operations
-    from tondo.app.runs import operations as run_operations
-else:
-    operations = lazy_operations("tondo.app.inspection.operations")
-    run_operations = lazy_operations("tondo.app.runs.operations")
-
 
 class InspectionMethods(ModelMethods):
-    """Methods of ``Store`` and ``Remote`` that take a run's result, its ID or its version."""
+    """Methods of ``Store`` that take a run's result, its ID or its version."""
 
     def compare_runs(self, *runs: VersionLike) -> Listing[ComparedRun]:
         """Compares runs with the first one, on the test rows that all of them share.
@@ -36,19 +32,18 @@ class InspectionMethods(ModelMethods):
         if not runs:
             raise Usage("there are no runs to compare", "Pass them, as in compare_runs(a, b).")
         first, *others = map(self._version_of, runs)
-        result = self._run_long_operation(
-            operations.compare_runs, "compare", reference=first, request={"others": others}
-        )
-        return ComparisonListing(result["runs"])
+        return ComparisonListing(self._compare_runs(first, others)["runs"])
 
     def importances(self, run: VersionLike) -> pd.DataFrame:
         """Returns each feature's permutation, SHAP and gain importance, most important first."""
-        frame = to_frame(self._evaluation(run)["importances"]).set_index("feature")
+        frame = to_frame(self._evaluation(self._version_of(run))["importances"]).set_index(
+            "feature"
+        )
         return frame.astype(dict.fromkeys(("permutation", "shap", "gain"), float))
 
     def segments(self, run: VersionLike) -> pd.DataFrame:
         """Returns the metrics of all test rows, and of each of the model's segments."""
-        evaluation = self._evaluation(run)
+        evaluation = self._evaluation(self._version_of(run))
         return to_frame(
             {
                 "segment": each["segment"],
@@ -77,7 +72,7 @@ class InspectionMethods(ModelMethods):
 
     def test_inputs(self, run: VersionLike, *, held_out: bool = False) -> pd.DataFrame:
         """Returns the test rows as the matrix that ``fitted_model`` takes, with column names."""
-        return self._read_test_rows(run, content="inputs", heldOut=held_out)
+        return self._read_test_rows(run, content="inputs", held_out=held_out)
 
     def fitted_model(self, run: VersionLike, *, held_out: bool = False) -> Any:
         """Returns an XGBoost or LightGBM booster, a PyTorch module or an ONNX Runtime session.
@@ -90,27 +85,18 @@ class InspectionMethods(ModelMethods):
         from tondo.training.package import load_package
         from tondo.training.package.library_models import load_library_model
 
-        with self._scratch_directory() as folder:
+        with self._transport.scratch_directory() as folder:
             self.export_model(self._version_of(run), folder / "model.tondo")
             with open_bundle(folder / "model.tondo") as bundle:
                 bundle.extract(folder)
             package = load_package(folder / "package", bundle.record["version"]["digest"])
             return load_library_model(package.held_out() if held_out else package)
 
-    def _evaluation(self, run: VersionLike) -> VersionEvaluation:
-        return self._run_operation(operations.evaluation, reference=self._version_of(run))
-
     def _read_test_rows(self, run: VersionLike, **request: Any) -> pd.DataFrame:
         from tondo.app.client.arrow_tables import read_arrow
 
-        with self._scratch_directory() as folder:
-            result = self._run_long_operation(
-                operations.write_test_rows,
-                "test rows",
-                out=folder / "rows.arrow",
-                reference=self._version_of(run),
-                request=request,
-            )
+        with self._transport.scratch_directory() as folder:
+            result = self._write_test_rows(self._version_of(run), folder / "rows.arrow", **request)
             frame = read_arrow(folder / "rows.arrow").to_pandas()
         if request["content"] == "explanations":
             frame.attrs["unit"] = result["unit"] or "prediction"
@@ -124,4 +110,4 @@ class InspectionMethods(ModelMethods):
             )
         if ":" in reference or "@" in reference:
             return reference
-        return format_version_arg(self._run_operation(run_operations.show_run, run=reference))
+        return format_version_arg(self._show_run(reference))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated, Literal
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import Field
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.model_versions import find_version
@@ -17,6 +17,10 @@ from tondo.app.inspection.service.evaluations import describe_evaluation
 from tondo.app.inspection.service.holdout import load_holdout
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import NewFile, Scope, check_caller, operation
+from tondo.app.operations.fields import (
+    Request,
+    doc,
+)
 from tondo.app.operations.reading import name_data, returns_data
 from tondo.app.operations.requests import OutputType
 from tondo.features.offline.outputs import write_tables
@@ -24,34 +28,34 @@ from tondo.features.system.progress import ProgressCallback
 from tondo.training.gallery import ModelVersion
 
 
-class HoldoutRequest(BaseModel):
+class HoldoutRequest(Request):
     """A request for the predictions, explanations or inputs of a version's test rows."""
-
-    model_config = ConfigDict(extra="forbid")
 
     content: Literal["predictions", "explanations", "inputs"] = "predictions"
     limit: Annotated[int, Field(ge=1, description="The number of rows to explain.")] = 200
-    held_out: Annotated[
-        bool, Field(alias="heldOut", description="Return the held-out model's inputs.")
-    ] = False
+    held_out: Annotated[bool, doc("Return the held-out model's inputs.")] = False
     type: OutputType = "parquet"
 
 
-class OtherVersions(BaseModel):
+class OtherVersions(Request):
     """The versions to compare with the one in the path."""
-
-    model_config = ConfigDict(extra="forbid")
 
     others: Annotated[list[str], Field(max_length=49)]
 
 
-@operation("GET", "/models/{reference}/evaluation", Role.VIEWER)
+@operation("GET", "/models/{reference}/evaluation", Role.VIEWER, python="_evaluation(reference)")
 def evaluation(platform: Platform, reference: str) -> VersionEvaluation:
     """Returns a version's feature importances, and its test metrics by segment."""
     return describe_evaluation(platform, _find_version(platform, reference))
 
 
-@operation("POST", "/models/{reference}/test-rows", Role.DEVELOPER, changes=False)
+@operation(
+    "POST",
+    "/models/{reference}/test-rows",
+    Role.DEVELOPER,
+    changes=False,
+    python="_write_test_rows(reference, out)",
+)
 @returns_data("export")
 def write_test_rows(
     platform: Platform,
@@ -80,7 +84,13 @@ def write_test_rows(
     return {"version": version.name, "rows": table.num_rows, "unit": unit, "out": out}
 
 
-@operation("POST", "/models/{reference}/differences", Role.DEVELOPER, changes=False)
+@operation(
+    "POST",
+    "/models/{reference}/differences",
+    Role.DEVELOPER,
+    changes=False,
+    python="_compare_runs(reference, others)",
+)
 def compare_runs(
     platform: Platform,
     who: Identity,

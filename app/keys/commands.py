@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import hashlib
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from tondo.app.access.roles import ROLES
+from tondo.app.client.command_options import with_options
 from tondo.app.client.session import current_client
 from tondo.app.errors import usage
 from tondo.app.terminal.output import Columns, Output, OutputOption, echo, print_note, show_list
@@ -24,47 +24,15 @@ KeyNameArgument = Annotated[
 
 
 @app.command()
-def create(
-    name: KeyNameArgument,
-    only: Annotated[
-        list[str] | None,
-        typer.Option(
-            metavar="KIND/NAME",
-            help="Limit the key to these models, features or sources, or let it follow a "
-            "deployment: follow/NAME.",
-        ),
-    ] = None,
-    length: Annotated[
-        str | None, typer.Option("--for", metavar="TIME", help="Key lifetime, e.g. 90d.")
-    ] = None,
-    role: Annotated[
-        str, typer.Option(help=f"Create a control API key with this role: {', '.join(ROLES)}.")
-    ] = "",
-    project: Annotated[
-        list[str] | None,
-        typer.Option(
-            help="The project that the key reaches; may be repeated. Default: the one that --only "
-            "names, the current project, or the only project."
-        ),
-    ] = None,
-    all_projects: Annotated[
-        bool, typer.Option("--all-projects", help="Reach every present and future project.")
-    ] = False,
-) -> None:
+@with_options("create_key")
+def create(name: KeyNameArgument, **options: Any) -> None:
     """Create an API key. The secret is shown only once.
 
     A key is limited to one project, unless an operator names several or asks for all of them.
     """
     client = current_client()
     with usage():
-        secret = client.create_key(
-            name,
-            role=role,
-            projects=project or (),
-            only=only or (),
-            length=length,
-            all_projects=all_projects,
-        )
+        secret = client.create_key(name, **options)
     print_note(f"Created key {name}. Save it now: it cannot be shown again.")
     echo(secret)
     digest = hashlib.sha256(secret.encode()).hexdigest()

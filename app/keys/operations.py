@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from pydantic import BaseModel, ConfigDict, Field
-
 from tondo.app.access.keys import validate_key_options
-from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
+from tondo.app.access.roles import ALL_PROJECTS, ROLES, Identity, Role
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.keys.results import CreatedApiKey, ListedApiKey, RevokedApiKey
@@ -16,6 +14,13 @@ from tondo.app.keys.service.api_keys import active_keys
 from tondo.app.keys.service.api_keys import create_key as make_key
 from tondo.app.keys.service.api_keys import revoke_key as revoke
 from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.fields import (
+    Duration,
+    Names,
+    Option,
+    Request,
+    doc,
+)
 from tondo.app.operations.route import ESCAPED_SLASH
 from tondo.features.durations import parse_duration
 from tondo.features.findings import Finding
@@ -25,20 +30,36 @@ from tondo.features.values.naming import did_you_mean
 from tondo.serving.web.project_keys import NO_PROJECT, project_of_key
 
 
-class NewKey(BaseModel):
-    """A request to create an API key; see ``tondo keys create``."""
+class NewKey(Request):
+    """A request to create an API key."""
 
-    model_config = ConfigDict(extra="forbid")
+    name: Annotated[str, doc("The key's name, or `PROJECT/NAME` for a project's key.")]
+    only: Annotated[
+        Names,
+        doc(
+            "Limit the key to these models, features or sources, such as `models/fraud*`, or let "
+            "it follow a deployment: `follow/NAME`."
+        ),
+        Option(metavar="KIND/NAME"),
+    ] = []
+    length: Annotated[
+        Duration | None, doc("The key's lifetime, such as `90d`. Default: no limit.", alias="for")
+    ] = None
+    role: Annotated[str, doc(f"Create a control API key with this role: {', '.join(ROLES)}.")] = ""
+    projects: Annotated[
+        Names,
+        doc(
+            "The projects that the key reaches. Default: the one that `only` names, the current "
+            "project, or the only project."
+        ),
+        Option("--project"),
+    ] = []
+    all_projects: Annotated[
+        bool, doc("Reach every present and future project.", alias="all_projects")
+    ] = False
 
-    name: str
-    only: list[str] = []
-    length: Annotated[str | None, Field(alias="for")] = None
-    role: str = ""
-    projects: list[str] = []
-    all_projects: bool = False
 
-
-@operation("GET", "/keys", Role.OWNER, Scope.CHOSEN)
+@operation("GET", "/keys", Role.OWNER, Scope.CHOSEN, python="keys()")
 def list_keys(platform: Platform, who: Identity) -> list[ListedApiKey]:
     """Lists the active API keys, without their secrets. Owners see their projects' keys."""
     keys = active_keys(platform)
@@ -52,7 +73,7 @@ def list_keys(platform: Platform, who: Identity) -> list[ListedApiKey]:
     ]
 
 
-@operation("POST", "/keys", Role.OWNER, Scope.CHOSEN)
+@operation("POST", "/keys", Role.OWNER, Scope.CHOSEN, python="create_key(name) -> key")
 def create_key(platform: Platform, who: Identity, request: NewKey) -> CreatedApiKey:
     """Creates an API key. Its secret is returned only once.
 
@@ -126,9 +147,9 @@ def _unknown_project_warnings(
     ]
 
 
-@operation("DELETE", "/keys/{key}", Role.OWNER, Scope.CHOSEN)
+@operation("DELETE", "/keys/{key}", Role.OWNER, Scope.CHOSEN, python="revoke_key(name=key) -> None")
 def revoke_key(platform: Platform, who: Identity, key: str) -> RevokedApiKey:
-    """Revokes an API key. Owners can revoke the keys of their projects."""
+    """Revokes an API key within a second. Owners can revoke the keys of their projects."""
     key = key.replace(ESCAPED_SLASH, "/")
     revoke(platform, owners.stored_key_name(who, key))
     return {"revoked": key}

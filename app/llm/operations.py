@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Annotated, Any
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import BaseModel, ConfigDict
 
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.deployments.results import UndoneRollout
@@ -33,6 +33,13 @@ from tondo.app.llm.service import spending
 from tondo.app.llm.service.keys import LlmKeyFile
 from tondo.app.llm.service.propagation import wait_for_replicas
 from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.fields import (
+    Accepts,
+    Names,
+    Reason,
+    Request,
+    doc,
+)
 from tondo.app.operations.permissions import require_role, scope_to_caller
 from tondo.app.operations.requests import VersionUndo
 from tondo.app.operations.route import ESCAPED_SLASH
@@ -43,24 +50,25 @@ from tondo.genai_gateway.prompts.store import PRODUCTION_LABEL
 from tondo.genai_gateway.prompts.template import PromptTemplate, prompt_project, read_template
 from tondo.serving.errors import Forbidden
 
+Force = Annotated[bool, doc("Go on even if it breaks callers or scores worse. Needs a reason.")]
 
-class NewLlmKey(BaseModel):
-    """A request to create a gateway API key. A limit of 0 means unlimited.
 
-    Without a project, the key reaches only what is open to all projects.
-    """
+class NewLlmKey(Request):
+    """A request to create a gateway API key."""
 
-    model_config = ConfigDict(extra="forbid")
+    model_config = ConfigDict(alias_generator=None)
 
     name: str
-    project: str = ""
-    user: str = ""
-    models: list[str] = ["*"]
-    scopes: list[str] = ["chat", "embeddings", "models"]
-    usd_per_month: Annotated[float, Field(ge=0)] = 0.0
-    requests_per_minute: Annotated[int, Field(ge=0)] = 0
-    tokens_per_minute: Annotated[int, Field(ge=0)] = 0
-    days: Annotated[int, Field(ge=0, description="The key's lifetime in days.")] = 0
+    project: Annotated[
+        str, doc("The project whose rights and budget the key has. Default: only what all may use.")
+    ] = ""
+    user: Annotated[str, doc("Also charge usage to this user's budget.")] = ""
+    models: Annotated[Names, doc("The models that it may use, as patterns.")] = ["*"]
+    scopes: Annotated[Names, doc("The routes that it may use.")] = ["chat", "embeddings", "models"]
+    usd_per_month: Annotated[float, doc("Monthly budget in USD; 0 for no limit.", ge=0)] = 0.0
+    requests_per_minute: Annotated[int, doc("Request rate limit; 0 for no limit.", ge=0)] = 0
+    tokens_per_minute: Annotated[int, doc("Token rate limit; 0 for no limit.", ge=0)] = 0
+    days: Annotated[int, doc("The key's lifetime in days; 0 for no limit.", ge=0)] = 0
 
 
 class Prompt(BaseModel):
@@ -69,23 +77,21 @@ class Prompt(BaseModel):
     model_config = ConfigDict(extra="allow")
 
 
-class Promotion(BaseModel):
-    """The label to assign to a prompt version. ``force`` overrides a failed check."""
+class Promotion(Request):
+    """The label to assign to a prompt version."""
 
-    model_config = ConfigDict(extra="forbid")
-
-    label: str = PRODUCTION_LABEL
-    force: bool = False
-    reason: str = ""
+    label: Annotated[str, doc("The label to assign.")] = PRODUCTION_LABEL
+    force: Force = False
+    reason: Reason = ""
 
 
 class PromptUndo(VersionUndo):
     """A rollback of a prompt's label. Repeating it changes nothing."""
 
-    label: str = PRODUCTION_LABEL
+    label: Annotated[str, doc("The label to move back.")] = PRODUCTION_LABEL
 
 
-@operation("GET", "/llm/models", Role.VIEWER, Scope.CHOSEN)
+@operation("GET", "/llm/models", Role.VIEWER, Scope.CHOSEN, python="llm_models()")
 def list_models(platform: Platform, who: Identity) -> list[LlmModel]:
     """Lists the gateway's models with their targets and policies."""
     from tondo.app.llm.service.assembly import describe_models, open_route_table
@@ -95,7 +101,7 @@ def list_models(platform: Platform, who: Identity) -> list[LlmModel]:
     return describe_models(route for route in routes if any(map(route.is_open_to, projects)))
 
 
-@operation("GET", "/llm/spend", Role.VIEWER, Scope.CHOSEN)
+@operation("GET", "/llm/spend", Role.VIEWER, Scope.CHOSEN, python="llm_spend(unlimited)")
 def spend(platform: Platform, who: Identity, unlimited: bool = False) -> list[LlmAccount]:
     """Lists each account's spend and limit.
 
@@ -107,12 +113,14 @@ def spend(platform: Platform, who: Identity, unlimited: bool = False) -> list[Ll
     return spending.project_accounts(platform, who.roles.keys(), unlimited)
 
 
-@operation("GET", "/llm/costs", Role.VIEWER, Scope.CHOSEN)
+@operation("GET", "/llm/costs", Role.VIEWER, Scope.CHOSEN, python="llm_costs(by, days)")
 def costs(
     platform: Platform,
     who: Identity,
     by: str = "project,model",
-    days: Annotated[int, Field(ge=1)] = 30,
+    days: Annotated[
+        int, Accepts("day_count", "int"), doc("The number of days, including today.", ge=1)
+    ] = 30,
 ) -> list[LlmCost]:
     """Returns requests, tokens and costs for the caller's projects over the last ``days``.
 
@@ -125,14 +133,14 @@ def costs(
     )
 
 
-@operation("GET", "/llm/keys", Role.OWNER, Scope.CHOSEN)
+@operation("GET", "/llm/keys", Role.OWNER, Scope.CHOSEN, python="llm_keys()")
 def list_llm_keys(platform: Platform, who: Identity) -> list[ListedLlmKey]:
     """Lists gateway API keys, without their secrets. Owners see their projects' keys."""
     entries = _key_file(platform).entries()
     return [entry for entry in entries if who.may(Role.OWNER, entry.get("project", ALL_PROJECTS))]
 
 
-@operation("POST", "/llm/keys", Role.OPERATOR, noted="LlmKey")
+@operation("POST", "/llm/keys", Role.OPERATOR, noted="LlmKey", python="create_llm_key(name) -> key")
 def create_llm_key(platform: Platform, request: NewLlmKey) -> CreatedLlmKey:
     """Creates a gateway API key. Its secret is returned only once."""
     expires_at = platform.clock.now() + request.days * DAY if request.days else 0
@@ -151,7 +159,13 @@ def create_llm_key(platform: Platform, request: NewLlmKey) -> CreatedLlmKey:
     return {"name": request.name, "key": secret}
 
 
-@operation("DELETE", "/llm/keys/{key}", Role.OPERATOR, noted="LlmKey")
+@operation(
+    "DELETE",
+    "/llm/keys/{key}",
+    Role.OPERATOR,
+    noted="LlmKey",
+    python="revoke_llm_key(name=key) -> None",
+)
 def revoke_llm_key(platform: Platform, key: str) -> RevokedLlmKey:
     """Revokes a gateway API key. The gateway rejects the key within a second."""
     _key_file(platform).revoke(key)
@@ -159,7 +173,7 @@ def revoke_llm_key(platform: Platform, key: str) -> RevokedLlmKey:
     return {"revoked": key}
 
 
-@operation("GET", "/llm/prompts", Role.VIEWER, Scope.CHOSEN)
+@operation("GET", "/llm/prompts", Role.VIEWER, Scope.CHOSEN, python="prompts()")
 def list_prompts(platform: Platform, who: Identity) -> list[ListedPrompt]:
     """Lists stored prompts, each with its latest version and evaluation score."""
     from tondo.app.llm.service.assembly import open_prompt_store, open_run_store
@@ -184,9 +198,11 @@ def list_prompts(platform: Platform, who: Identity) -> list[ListedPrompt]:
     return rows
 
 
-@operation("GET", "/llm/prompts/{prompt}", Role.VIEWER, Scope.CHOSEN)
+@operation(
+    "GET", "/llm/prompts/{prompt}", Role.VIEWER, Scope.CHOSEN, python="prompt(reference=prompt)"
+)
 def show_prompt(platform: Platform, who: Identity, prompt: str) -> PromptVersion:
-    """Returns a prompt version, given as ``NAME`` or ``NAME@VERSION``."""
+    """Returns a prompt version, given as ``NAME``, ``NAME@VERSION`` or ``NAME@LABEL``."""
     template = resolve_prompt(platform, who, prompt)
     source: Any = template.source  # the author's JSON, which the store has validated
     content: PromptContent = source
@@ -198,16 +214,26 @@ def show_prompt(platform: Platform, who: Identity, prompt: str) -> PromptVersion
     }
 
 
-@operation("POST", "/llm/prompts/{prompt}", Role.DEVELOPER, Scope.CHOSEN, noted="Prompt")
+@operation(
+    "POST",
+    "/llm/prompts/{prompt}",
+    Role.DEVELOPER,
+    Scope.CHOSEN,
+    noted="Prompt",
+    python="add_prompt(name=prompt, content=request) -> stored",
+)
 def add_prompt(
     platform: Platform,
     who: Identity,
     prompt: str,
     request: Prompt,
-    force: bool = False,
-    reason: str = "",
+    force: Force = False,
+    reason: Reason = "",
 ) -> StoredPrompt:
     """Stores a prompt as a new version, unless its content is unchanged.
+
+    The result is ``NAME@VERSION``. The content has ``model`` and ``messages``, and may have
+    ``variables``, ``settings``, ``features`` and ``caller_features``.
 
     ``PROJECT/NAME`` belongs to a project, which must be allowed to use its model and features.
     Only operators can store platform-wide prompts, which have the rights of their callers.
@@ -231,7 +257,14 @@ def add_prompt(
     return {"stored": template.label}
 
 
-@operation("POST", "/llm/prompts/{prompt}/label", Role.DEVELOPER, Scope.CHOSEN, noted="Prompt")
+@operation(
+    "POST",
+    "/llm/prompts/{prompt}/label",
+    Role.DEVELOPER,
+    Scope.CHOSEN,
+    noted="Prompt",
+    python="promote_prompt(reference=prompt, label)",
+)
 def promote_prompt(
     platform: Platform, who: Identity, prompt: str, request: Promotion
 ) -> PromotedPrompt:
@@ -253,7 +286,14 @@ def promote_prompt(
     return result
 
 
-@operation("POST", "/llm/prompts/{prompt}/undo", Role.DEVELOPER, Scope.CHOSEN, noted="Prompt")
+@operation(
+    "POST",
+    "/llm/prompts/{prompt}/undo",
+    Role.DEVELOPER,
+    Scope.CHOSEN,
+    noted="Prompt",
+    python="undo_prompt(name=prompt, label)",
+)
 def undo_prompt(
     platform: Platform, who: Identity, prompt: str, request: PromptUndo
 ) -> UndoneRollout:

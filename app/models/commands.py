@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from tondo.app.client.command_options import with_options
 from tondo.app.client.session import current_client, parse_pairs
 from tondo.app.errors import NotFound, TondoError, usage
 from tondo.app.runs.commands.training import format_omitted_features, format_training_result
@@ -23,7 +24,6 @@ from tondo.app.terminal.output import (
     show_result,
 )
 from tondo.app.terminal.progress import progress
-from tondo.app.terminal.shared_options import with_file_format_options
 from tondo.app.terminal.text import (
     align_columns,
     format_cell,
@@ -78,11 +78,12 @@ def list_models(
     output: OutputOption = Output.table,
 ) -> None:
     """List model versions."""
-    rows = current_client().models(family)
+    rows = current_client().models(family or "")
     show_list(rows, _model_columns(rows), output, none=_NO_MODELS_MESSAGE)
 
 
 @app.command()
+@with_options("search_models")
 def search(
     conditions: Annotated[
         list[str] | None,
@@ -90,15 +91,8 @@ def search(
             metavar="[CONDITION]…", help="Filters such as 'auc>0.7', team=eta or alias=champion."
         ),
     ] = None,
-    sort: Annotated[
-        str, typer.Option(metavar="NAME", help="Sort by a metric (best first) or a parameter.")
-    ] = "",
-    limit: Annotated[int, typer.Option(min=1, help="Maximum number of results.")] = 50,
-    after: Annotated[
-        str,
-        typer.Option(metavar="FAMILY:VERSION", help="Show results after this version."),
-    ] = "",
     output: OutputOption = Output.table,
+    **options: Any,
 ) -> None:
     """Find versions by metrics, parameters, labels, aliases, data and other metadata.
 
@@ -107,16 +101,14 @@ def search(
     from tondo.app.runs.service.run_search import get_run_value
 
     with usage():
-        rows = current_client().search_models(
-            *(conditions or ()), sort=sort, limit=limit, after=after
-        )
-    columns = dict(_model_columns(rows))
+        rows = current_client().search_models(*(conditions or ()), **options)
+    columns, sort = dict(_model_columns(rows)), options["sort"]
     if sort and sort.upper() not in columns:
         columns[sort.upper()] = lambda row: row["labels"].get(sort) or get_run_value(row, sort)
-    is_filtered = conditions or after
+    is_filtered = conditions or options["after"]
     empty_message = "No matching versions." if is_filtered else _NO_MODELS_MESSAGE
     show_list(rows, columns, output, none=empty_message)
-    if len(rows) == limit:
+    if len(rows) == options["limit"]:
         print_note(f"For the next page, add --after {rows[-1]['family']}:{rows[-1]['version']}.")
 
 
@@ -187,14 +179,14 @@ def show(reference: VersionArgument, output: OutputOption = Output.table) -> Non
 
 
 @app.command()
+@with_options("_report")
 def report(
     reference: VersionArgument,
     out: Annotated[
         Path | None, typer.Option(help="Output file. Default: FAMILY-VERSION.html.")
     ] = None,
-    false_alarm: Annotated[float, typer.Option(min=0, help="Cost of a false positive.")] = 1.0,
-    miss: Annotated[float, typer.Option(min=0, help="Cost of a false negative.")] = 1.0,
     open_it: Annotated[bool, typer.Option("--open", help="Open the report in a browser.")] = False,
+    **options: Any,
 ) -> None:
     """Write a version's evaluation report as HTML.
 
@@ -202,7 +194,7 @@ def report(
     """
     version = current_client().model(reference)
     path = out or Path(f"{version['family']}-{version['version']}.html")
-    echo(str(current_client().write_report(reference, path, false_alarm=false_alarm, miss=miss)))
+    echo(str(current_client().write_report(reference, path, **options)))
     if open_it:
         typer.launch(path.absolute().as_uri())
 
@@ -294,25 +286,21 @@ _ALIAS_MOVE_COLUMNS: Columns[ListedAliasMove] = {
 
 
 @app.command()
+@with_options("prune_models")
 def prune(
-    keep: Annotated[
-        int, typer.Option(min=1, help="Number of recent versions to retain per family.")
-    ] = 10,
-    older_than: Annotated[
-        str, typer.Option(metavar="TIME", help="Only prune versions older than this.")
-    ] = "90d",
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Only show what would be deleted.")
     ] = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     output: OutputOption = Output.table,
+    **options: Any,
 ) -> None:
     """Delete the packages of old, unused versions.
 
     Their metadata, metrics and lineage are retained.
     """
     with progress("find old versions"):
-        data = current_client().prune_models(keep=keep, older_than=older_than, dry_run=True)
+        data = current_client().prune_models(dry_run=True, **options)
     columns: Columns[ModelPruningCandidate] = {
         "OLD VERSION": lambda row: row["version"],
         "CREATED": lambda row: format_short_time(row["createdAt"]),
@@ -327,20 +315,18 @@ def prune(
         if not yes:
             confirm(f"Delete {summary}?")
         with progress("prune"):
-            data = current_client().prune_models(keep=keep, older_than=older_than)
+            data = current_client().prune_models(dry_run=False, **options)
         text = f"deleted {data['freed'] / 1e6:,.1f} MB"
     show_result(data, output, lambda: text)
 
 
 @app.command()
+@with_options("_promote", without=("version",))
 def promote(
     reference: VersionArgument,
     alias: Annotated[str, typer.Option(help="The alias to move.")] = "champion",
-    reason: Annotated[str, typer.Option(help="The reason, for the audit log.")] = "",
-    force: Annotated[
-        bool, typer.Option("--force", help="Promote without the check. Requires --reason.")
-    ] = False,
     output: OutputOption = Output.table,
+    **options: Any,
 ) -> None:
     """Point an alias at a version.
 
@@ -348,7 +334,7 @@ def promote(
     then switch to it.
     """
     with usage():
-        result = current_client().promote(reference, alias, reason, force=force)
+        result = current_client().promote(reference, alias, options.pop("reason") or "", **options)
     if result.get("nothingToDo"):
         echo(f"nothing to do: {alias} of {result['family']} is already version {result['to']}")
         return
@@ -375,16 +361,9 @@ def rebuild(reference: VersionArgument, output: OutputOption = Output.table) -> 
 
 
 @app.command()
+@with_options("compress")
 def compress(
-    reference: VersionArgument,
-    max_loss: Annotated[
-        float | None,
-        typer.Option(min=0, help="Maximum loss in the primary metric. Default: 0.5% of its value."),
-    ] = None,
-    register: Annotated[
-        bool, typer.Option("--register", help="Register the selected variant as a new version.")
-    ] = False,
-    output: OutputOption = Output.table,
+    reference: VersionArgument, output: OutputOption = Output.table, **options: Any
 ) -> None:
     """Evaluate compressed variants of a version and select the cheapest acceptable one.
 
@@ -392,11 +371,12 @@ def compress(
     small model and, for large networks, shrinking the weights.
     """
     with usage():
-        result = current_client().compress(reference, max_loss=max_loss, register=register)
+        result = current_client().compress(reference, **options)
     show_result(result, output, lambda: _format_variants(result))
 
 
 @app.command("import")
+@with_options("_import_model")
 def import_model(
     family: Annotated[str, typer.Argument(help="The family to add the version to.")],
     file: Annotated[
@@ -405,58 +385,19 @@ def import_model(
             help="A joblib, XGBoost, LightGBM, ONNX or PyTorch file, MLflow folder or Tondo export."
         ),
     ],
-    project: Annotated[
-        Path | None, typer.Option(help="Project directory that contains the family's model.py.")
-    ] = None,
-    promote: Annotated[
-        bool, typer.Option("--promote", help="Make the version champion if it passes its gates.")
-    ] = False,
-    fill: Annotated[
-        str,
-        typer.Option(
-            metavar="median|NUMBER", help="Fill value for an ONNX model's missing numeric inputs."
-        ),
-    ] = "",
-    learned_until: Annotated[
-        str,
-        typer.Option(metavar="TIME", help="Timestamp of the model's newest training row."),
-    ] = "",
-    trust: Annotated[
-        list[str] | None,
-        typer.Option(metavar="KEY", help="Trust exports signed with this key."),
-    ] = None,
-    positive_class: Annotated[
-        str, typer.Option(metavar="NAME", help="The positive class of a binary classifier.")
-    ] = "",
     classes: Annotated[
         str,
         typer.Option(metavar="A,B,…", help="The family's classes, in the model's output order."),
     ] = "",
     output: OutputOption = Output.table,
-    model_output: Annotated[
-        str,
-        typer.Option(
-            metavar="NAME,…",
-            help="The model output to serve. For a multi-part prediction, list one per part.",
-        ),
-    ] = "",
+    **options: Any,
 ) -> None:
     """Register an externally trained model.
 
     The model is evaluated on the family's test rows, and compared with the champion.
     """
-    result = current_client().import_model(
-        family,
-        file,
-        project=project,
-        learned_until=learned_until or None,
-        trust=trust or (),
-        promote=promote,
-        fill=fill,
-        positive_class=positive_class,
-        classes=[name.strip() for name in classes.split(",")] if classes else (),
-        model_output=model_output,
-    )
+    names = [name.strip() for name in classes.split(",")] if classes else ()
+    result = current_client().import_model(family, file, classes=names, **options)
     show_result(result, output, lambda: _format_import_result(result))
 
 
@@ -496,7 +437,7 @@ def _format_export(result: ExportedModel, out: Path) -> str:
 
 
 @app.command()
-@with_file_format_options
+@with_options("write_predictions")
 def predict(
     reference: VersionArgument,
     out: Annotated[
@@ -510,39 +451,11 @@ def predict(
             "Spine(every=…), defaults to all active entities.",
         ),
     ] = None,
-    at: Annotated[
-        str,
-        typer.Option(
-            metavar="TIME",
-            help="When to score the active entities. Defaults to now, or to the end of older data.",
-        ),
-    ] = "",
-    time: Annotated[
-        str, typer.Option(metavar="COLUMN", help="The timestamp column.")
-    ] = "event_time",
-    run_id: Annotated[str, typer.Option("--run", help="ID of this prediction run.")] = "",
-    part: Annotated[
-        str,
-        typer.Option(
-            metavar="query|item", help="Output this tower's embeddings instead of predictions."
-        ),
-    ] = "",
-    k: Annotated[
-        int | None,
-        typer.Option(
-            "--k",
-            "-k",
-            min=1,
-            help="For a model with candidates, write this many items for each user. Without "
-            "--spine, defaults to 10.",
-        ),
-    ] = None,
     output: OutputOption = Output.table,
-    written: Any = None,
+    **options: Any,
 ) -> None:
     """Run batch prediction with point-in-time features."""
-    options = {"time": time, "part": part, "run": run_id, "at": at}
-    result = current_client().write_predictions(reference, spine, out, k=k, **options, **written)
+    result = current_client().write_predictions(reference, spine, out, **options)
     version = f"{result['family']}:{result['version']}"
     target = result["out"] if out.startswith("lake.") else out  # a table's name may have a prefix
     text = f"{result['rows']:,} rows scored by {version}, saved to {target} (run {result['run']})"

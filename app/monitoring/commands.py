@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from tondo.app.client.command_options import with_options
 from tondo.app.client.session import current_client, platform
 from tondo.app.terminal.output import Output, OutputOption, print_note, show_list, show_result
 from tondo.app.terminal.progress import progress
@@ -64,29 +65,14 @@ def _check_and_act(name: str, until: str | None) -> MonitorCheck:
 
 
 @app.command()
+@with_options("quality")
 def quality(
     family: Annotated[str, typer.Argument(help="A model family.")],
-    since: Annotated[
-        str | None,
-        typer.Option("--from", metavar="TIME", help="Ignore predictions before this time."),
-    ] = None,
-    until: Annotated[
-        str | None, typer.Option(metavar="TIME", help="Use only predictions before this time.")
-    ] = None,
-    every: Annotated[
-        str | None, typer.Option(metavar="STEP", help="Group by this interval, such as 1d or 6h.")
-    ] = None,
-    within: Annotated[
-        str | None,
-        typer.Option(
-            metavar="TIME",
-            help="Maximum delay from prediction to outcome. Default: the label's, or else 7d.",
-        ),
-    ] = None,
     output: OutputOption = Output.table,
+    **options: Any,
 ) -> None:
     """Evaluate each version's logged predictions against ground truth."""
-    scores = current_client().quality(family, since=since, until=until, every=every, within=within)
+    scores = current_client().quality(family, **options)
     names = list(dict.fromkeys(name for row in scores["versions"] for name in row["metrics"]))
     columns: dict[str, Callable[[VersionQuality], object]] = {
         "VERSION": lambda row: row["version"],

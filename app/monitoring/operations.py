@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from pydantic import BaseModel, ConfigDict, Field
-
 from tondo.app.access.roles import Identity, Role
 from tondo.app.errors import usage
 from tondo.app.installation.compose import Platform
@@ -16,38 +14,61 @@ from tondo.app.monitoring.service import monitor_checks, served_check
 from tondo.app.monitoring.service.live_quality import EvaluationPeriod, live_quality
 from tondo.app.monitoring.service.model_health import model_health
 from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.fields import (
+    Accepts,
+    Duration,
+    Family,
+    Request,
+    Time,
+    doc,
+)
 from tondo.app.operations.permissions import filter_visible, require_visible
 from tondo.app.operations.project_lookup import projects_by_family
-from tondo.app.operations.requests import Until, parse_cutoff
+from tondo.app.operations.requests import parse_cutoff
 from tondo.app.times import parse_time
 from tondo.features.durations import parse_duration
 from tondo.features.system.progress import ProgressCallback
 
 
-class Quality(BaseModel):
-    """A request to evaluate live quality: the time range, interval and maximum label delay."""
+class Until(Request):
+    """A request to check a monitor."""
 
-    model_config = ConfigDict(extra="forbid")
-
-    since: Annotated[str | None, Field(alias="from")] = None
-    until: str | None = None
-    every: str | None = None
-    within: str | None = None
+    until: Annotated[Time | None, doc("The end of the monitor's window. Default: now.")] = None
 
 
-@operation("POST", "/monitors/{monitor}/check", Role.VIEWER, changes=False)
+class Quality(Request):
+    """A request to evaluate live quality."""
+
+    since: Annotated[Time | None, doc("Ignore predictions before this time.", alias="from")] = None
+    until: Annotated[Time | None, doc("Use only predictions before this time.")] = None
+    every: Annotated[Duration | None, doc("Group by this interval, such as `1d` or `6h`.")] = None
+    within: Annotated[
+        Duration | None,
+        doc("The maximum delay from prediction to outcome. Default: the label's, or else `7d`."),
+    ] = None
+
+
+@operation(
+    "POST",
+    "/monitors/{monitor}/check",
+    Role.VIEWER,
+    changes=False,
+    python="check_monitor(monitor, until)",
+)
 def check_monitor(
     platform: Platform, monitor: str, request: Until, advance: ProgressCallback
 ) -> MonitorCheck:
-    """Compares recent data with the champion's training data."""
+    """Checks for drift by comparing recent data with the champion's training data."""
     return monitor_checks.check_monitor(
         platform, monitor, parse_cutoff(platform.clock, request.until), advance
     )
 
 
-@operation("POST", "/families/{family}/quality", Role.VIEWER, changes=False)
+@operation(
+    "POST", "/families/{family}/quality", Role.VIEWER, changes=False, python="quality(family)"
+)
 def quality(
-    platform: Platform, family: str, request: Quality, advance: ProgressCallback
+    platform: Platform, family: Family, request: Quality, advance: ProgressCallback
 ) -> LiveQuality:
     """Evaluates each version's logged predictions against ground truth."""
     with usage():
@@ -57,14 +78,22 @@ def quality(
     return live_quality(platform, family, period, within, advance)
 
 
-@operation("POST", "/services/{service}/check", Role.VIEWER)
-def check(platform: Platform, service: str, advance: ProgressCallback) -> ConsistencyCheck:
+@operation("POST", "/services/{service}/check", Role.VIEWER, python="check(service)")
+def check(
+    platform: Platform,
+    service: Annotated[str, Accepts("applied", "str | FeatureService")],
+    advance: ProgressCallback,
+) -> ConsistencyCheck:
     """Compares served feature values with their offline recomputation."""
     return served_check.check_consistency(platform, platform.library(), service, advance)
 
 
-@operation("GET", "/health", Role.VIEWER, Scope.CHOSEN)
-def health(platform: Platform, who: Identity, family: str = "") -> list[ModelHealth]:
+@operation("GET", "/health", Role.VIEWER, Scope.CHOSEN, python="model_health(family)")
+def health(
+    platform: Platform,
+    who: Identity,
+    family: Annotated[Family, doc("A model family. Default: all.")] = "",
+) -> list[ModelHealth]:
     """Returns the health findings for each champion, least healthy first."""
     if family:
         require_visible(who, platform, {"family": family})

@@ -1,7 +1,7 @@
 """Declares operations: typed functions with a required role and an API route.
 
 An operation receives the platform and the caller, followed by its own arguments. The control API
-creates a route for each operation. ``Store`` calls it directly, and ``Remote`` calls the route.
+creates a route for each operation. ``Store`` calls it directly, or through that route.
 An operation that returns data also declares that, with ``returns_data`` (see reading.py).
 """
 
@@ -108,6 +108,7 @@ class Operation(Generic[P, R]):
     changes: bool
     noted: str
     metadata_only: bool = False
+    python: str = ""
 
     def __call__(self, *arguments: P.args, **kwargs: P.kwargs) -> R:
         if not self.changes:
@@ -371,14 +372,20 @@ def operation(
     changes: bool | None = None,
     noted: str = "",
     metadata_only: bool = False,
+    python: str = "",
 ) -> Callable[[Callable[P, R]], Operation[P, R]]:
     """Declares an ``Operation``. By default, only GET operations are treated as read-only.
 
     Set ``metadata_only`` if the result has nothing that was read or computed from stored values.
+
+    ``python`` declares the method of ``Store``, as in ``"get(service=features, keys) -> values"``.
+    It lists the positional parameters, and after a ``*`` any others that are renamed. All other
+    arguments and fields become keywords. The arrow selects a key of the result, or ``None``. A
+    private method is for a subject's ``client.py``. After a change, run ``make docs``.
     """
     is_write = method != "GET" if changes is None else changes
     return lambda function: Operation(
-        function, method, path, role, scope, is_write, noted, metadata_only
+        function, method, path, role, scope, is_write, noted, metadata_only, python
     )
 
 

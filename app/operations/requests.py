@@ -4,24 +4,40 @@ from __future__ import annotations
 
 from typing import Annotated, Any, Literal
 
-from pydantic import BaseModel, ConfigDict, Field
-
 from tondo.app.errors import usage
+from tondo.app.operations.fields import (
+    Accepts,
+    Internal,
+    Option,
+    Reason,
+    Request,
+    doc,
+)
 from tondo.app.times import parse_time
 from tondo.features.reading.format import Format
 from tondo.features.system.clock import Clock
 
 
-class Written(BaseModel):
+class Written(Request):
     """File format options that override auto-detection. See ``tondo features preview``."""
 
-    model_config = ConfigDict(extra="forbid")
-
-    times: str | None = None
-    dates: str | None = None
-    decimal: str | None = None
-    encoding: str | None = None
-    sheet: str | None = None
+    times: Annotated[
+        str | None,
+        doc("Time zone for naive timestamps, or unit for numeric timestamps (s, ms, us)."),
+        Option(metavar="ZONE"),
+    ] = None
+    dates: Annotated[
+        str | None,
+        doc("The field order in dates such as 01/02/25: day-first, month-first or year-first."),
+        Option(metavar="ORDER"),
+    ] = None
+    decimal: Annotated[str | None, doc("The decimal separator: . or ,"), Option(metavar="CHAR")] = (
+        None
+    )
+    encoding: Annotated[
+        str | None, doc("The encoding of a text file, such as cp1252."), Option(metavar="NAME")
+    ] = None
+    sheet: Annotated[str | None, doc("The workbook sheet to read."), Option(metavar="NAME")] = None
 
     @property
     def format(self) -> Format:
@@ -30,20 +46,15 @@ class Written(BaseModel):
             return Format(**self.model_dump())
 
 
-OutputType = Literal["parquet", "csv", "arrow"]
-"""The supported output file types."""
+OutputType = Annotated[Literal["parquet", "csv", "arrow"], Internal()]
+"""The supported output file types. The client takes it from the file's name."""
+FormatField = Annotated[Written, doc("Parsing options, such as `times`, the time zone.")]
 DefinitionsField = Annotated[
     list[Any],
-    Field(max_length=20_000, description="Overrides the currently applied definitions."),
+    doc("A project's definitions, to use instead of the applied ones.", max_length=20_000),
+    Accepts("project", "str | Path | None"),
+    Option("--project"),
 ]
-
-
-class Until(BaseModel):
-    """A request with an optional cutoff time, which defaults to now."""
-
-    model_config = ConfigDict(extra="forbid")
-
-    until: str | None = None
 
 
 def parse_cutoff(clock: Clock, until: str | None) -> int:
@@ -57,16 +68,16 @@ def parse_optional_time(text: str | None) -> int | None:
     return parse_time(text) if text else None
 
 
-class VersionUndo(BaseModel):
+class VersionUndo(Request):
     """A rollback, with its reason. Repeating it changes nothing."""
 
-    model_config = ConfigDict(extra="forbid")
-
-    reason: str = ""
+    reason: Reason = ""
     from_version: Annotated[
         int | None,
-        Field(alias="from", ge=1, description="The version to roll back, if it is still current."),
+        doc(
+            "The version to undo. It is an error if a newer one has taken over.", alias="from", ge=1
+        ),
     ] = None
     to_version: Annotated[
-        int | None, Field(alias="to", ge=1, description="The earlier version to return to.")
+        int | None, doc("The earlier version to return to.", alias="to", ge=1)
     ] = None

@@ -8,10 +8,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from tondo.app.catalog.kinds import KINDS
-from tondo.app.client.arguments import WrongType, project_paths
+from tondo.app.client.arguments import (
+    WrongType,
+    flatten,
+    is_definition,
+    is_model,
+    project_paths,
+)
+from tondo.app.client.base import Client
 from tondo.app.client.display import as_result
-from tondo.app.client.lazy_operations import lazy_operations
-from tondo.app.client.objects import ObjectClient, flatten, is_definition, is_model
 from tondo.app.client.summarized import as_plan
 from tondo.app.errors import DefinitionError
 from tondo.features.findings import Finding
@@ -24,14 +29,11 @@ if TYPE_CHECKING:
     from tondo.app.catalog.results import (
         ChangeSet,
     )
-    from tondo.app.client.local import Store
-    from tondo.app.projects import operations
-    from tondo.app.projects.results import ProjectDiff, UndoResult, WrittenProject
+    from tondo.app.client.store import Store
+    from tondo.app.projects.results import ProjectDiff, WrittenProject
     from tondo.app.starter.results import DeployedProject
     from tondo.features.definitions.views import Definition
     from tondo.training.canvas import CanvasModel
-else:
-    operations = lazy_operations("tondo.app.projects.operations")
 
 
 Changes = TypeVar("Changes", "ChangeSet", "ProjectDiff")
@@ -61,22 +63,18 @@ class PendingChange:
         return self._apply(position if planned_at is None else min(position, planned_at), reason)
 
 
-class ProjectMethods(ObjectClient):
-    """Plan, apply and undo methods shared by ``Store`` and ``Remote``."""
+class ProjectMethods(Client):
+    """Plan, apply and undo methods of ``Store``."""
 
     def plan(self, *paths: str | Path | Definition | CanvasModel) -> ChangeSet:
         """Returns the changes that applying these projects, files or objects would make."""
         body, warnings = self._build_apply_request(paths)
-        return as_plan(
-            _with_warnings(self._run_operation(operations.plan, wanted=body), warnings, paths)
-        )
+        return as_plan(_with_warnings(self._plan(body), warnings, paths))
 
     def diff(self, *paths: str | Path | Definition | CanvasModel) -> ProjectDiff:
         """Compares projects, files or objects with the applied resources, field by field."""
         body, warnings = self._build_apply_request(paths)
-        return as_plan(
-            _with_warnings(self._run_operation(operations.diff, wanted=body), warnings, paths)
-        )
+        return as_plan(_with_warnings(self._diff(body), warnings, paths))
 
     def apply(self, *paths: str | Path | Definition | CanvasModel, reason: str = "") -> ChangeSet:
         """Applies definitions and resources, and returns the changes.
@@ -93,21 +91,16 @@ class ProjectMethods(ObjectClient):
     def change(self, *paths: str | Path | Definition | CanvasModel) -> PendingChange:
         """Plans changes from projects, files or objects. Call ``apply()`` on the result."""
         folder_names = " ".join(path.resolve().name for path in _paths(paths))
-        with self._audit_failure("Platform", "resources", "apply", folder_names):
+        with self._transport.audit_failure("Platform", "resources", "apply", folder_names):
             body, warnings = self._build_apply_request(paths)
-            change_set = self._run_operation(operations.plan, wanted=body)
+            change_set = self._plan(body)
 
         def apply(position: int, reason: str) -> ChangeSet:
             request = {**body, "plannedAt": position, "reason": reason}
-            self._upload_model_code(body["resources"], change_set)
-            return _with_warnings(
-                self._run_operation(operations.apply, wanted=request), warnings, paths
-            )
+            self._transport.upload_model_code(body["resources"], change_set)
+            return _with_warnings(self._apply(request), warnings, paths)
 
         return PendingChange(_with_warnings(change_set, warnings, paths), apply)
-
-    def _upload_model_code(self, resources: Sequence[Any], planned: ChangeSet) -> None:
-        """Sends the code of the models that a plan changes, unless the platform is local."""
 
     def write_project(
         self, folder: str | Path, *objects: Definition | CanvasModel, overwrite: bool = False
@@ -155,7 +148,7 @@ class ProjectMethods(ObjectClient):
         """Warns if the folder lacks parts of its project, which applying it would delete."""
         try:
             body = self._build_apply_request([folder])[0]
-            changes = self._run_operation(operations.plan, wanted=body)["changes"]
+            changes = self._plan(body)["changes"]
         except DefinitionError as error:
             problem = f"{folder} cannot be applied as it is: {error.what}"
         else:
@@ -165,30 +158,6 @@ class ProjectMethods(ObjectClient):
             problem = f"applying or deploying {folder} would delete {', '.join(deleted)}"
         hint = "Pass the project's other definitions too, or copy the new code into its files."
         return [Finding("not-applied", problem, hint, subject=str(folder))]
-
-    def undo(
-        self,
-        kind: str,
-        name: str,
-        to: int | None = None,
-        reason: str = "",
-        *,
-        dry_run: bool = False,
-    ) -> UndoResult:
-        """Restores an earlier spec of a resource as a new generation.
-
-        Args:
-            kind: The resource kind, such as ``"Deployment"``.
-            name: The resource name.
-            to: The generation to restore. Defaults to the previous one, unless the last change
-                was an undo: then nothing changes.
-            reason: The reason to record with the change.
-            dry_run: Return the changes without applying them.
-        """
-        request = {"to": to, "reason": reason, "dryRun": dry_run}
-        return as_result(
-            self._run_operation(operations.undo, kind=kind, name=name, request=request)
-        )
 
     def _build_apply_request(self, paths: Sequence[object]) -> tuple[dict[str, Any], list[Finding]]:
         """Loads ``paths`` and returns the request body and any warnings about the files."""
@@ -201,10 +170,13 @@ class ProjectMethods(ObjectClient):
                 from tondo.app.projects.service.model_objects import with_written_code
 
                 resources = [*with_written_code(resources, models)]
-            documents = self._encode_resources(resources)
+            documents = self._transport.encode_resources(resources)
             return {"resources": documents, "updateDependents": True}, loaded.warnings
         resources, full_projects, warnings = self._load(_paths(paths))
-        return {"resources": self._encode_resources(resources), "whole": full_projects}, warnings
+        return {
+            "resources": self._transport.encode_resources(resources),
+            "whole": full_projects,
+        }, warnings
 
 
 def _is_object(value: object) -> bool:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from tondo.app.catalog.kinds import parse_kind
+from tondo.app.client.command_options import with_options
 from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.session import current_client
 from tondo.app.errors import TondoError, Usage, usage
@@ -93,17 +94,12 @@ def apply(
     suggest_next_command()
 
 
+@with_options("undo", without=("dry_run",))
 def undo(
     address: AddressArgument,
-    to: Annotated[
-        int | None,
-        typer.Option(
-            min=1, metavar="GENERATION", help="The generation to restore (default: previous)."
-        ),
-    ] = None,
-    reason: Annotated[str, typer.Option(help="A reason to record in the audit log.")] = "",
     yes: YesOption = False,
     output: OutputOption = Output.table,
+    **options: Any,
 ) -> None:
     """Restore a resource's earlier spec, or a deleted resource.
 
@@ -111,6 +107,7 @@ def undo(
     undo changes nothing: name a generation with --to to redo the change, or to go further back.
     """
     kind, name = parse_address(address)
+    to = options["to"]
     preview = current_client().undo(kind, name, to, dry_run=True)
     generation = preview["generation"]
     if not preview["fields"]:
@@ -125,7 +122,7 @@ def undo(
     print_message(format_diff(preview["fields"], read_findings(preview)))
     if not yes:
         confirm(f"Restore generation {generation}?")
-    result = current_client().undo(kind, name, generation, reason)
+    result = current_client().undo(kind, name, **options | {"to": generation})
     show_result(result, output, lambda: f"{kind}/{name} restored to generation {generation}")
     print_note(
         "Update the project's files too, or the next tondo apply will overwrite this change."

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Annotated, Any
 
-from pydantic import BaseModel, ConfigDict, Field, ValidatorFunctionWrapHandler, field_validator
+from pydantic import Field, ValidatorFunctionWrapHandler, field_validator
 
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.definitions import refresh_nested_definitions
@@ -21,6 +21,13 @@ from tondo.app.catalog.visibility import Visibility
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.fields import (
+    Option,
+    Reason,
+    Request,
+    ResourceKind,
+    doc,
+)
 from tondo.app.operations.permissions import strip_suggestions
 from tondo.app.projects.results import ProjectDiff, UndoResult
 from tondo.app.projects.service.applying import (
@@ -41,10 +48,8 @@ from tondo.features.findings.results import read_findings, set_findings, with_fi
 from tondo.features.findings.severities import with_severities
 
 
-class Wanted(BaseModel):
+class Wanted(Request):
     """The desired resources, in the format that ``tondo get -o json`` prints."""
-
-    model_config = ConfigDict(extra="forbid")
 
     resources: Annotated[
         list[Any],
@@ -56,11 +61,7 @@ class Wanted(BaseModel):
         list[str], Field(description="Projects sent in full; their unlisted resources are deleted.")
     ] = []
     update_dependents: Annotated[
-        bool,
-        Field(
-            alias="updateDependents",
-            description="Also update the views and services that contain these definitions.",
-        ),
+        bool, doc("Also update the views and services that contain these definitions.")
     ] = False
 
     @field_validator("resources", mode="wrap")
@@ -74,25 +75,32 @@ class Wanted(BaseModel):
 class ApplyRequest(Wanted):
     """A request to apply resources."""
 
-    planned_at: Annotated[
+    planned_at: Annotated[int | None, doc("The catalog position of the approved plan.")] = None
+    reason: str = ""
+
+
+class Undoing(Request):
+    """A request to roll a resource back to an earlier generation."""
+
+    to: Annotated[
         int | None,
-        Field(alias="plannedAt", description="The catalog position of the approved plan."),
+        doc(
+            "The generation to restore. Default: the previous one, unless the last change was an "
+            "undo.",
+            ge=1,
+        ),
+        Option(metavar="GENERATION"),
     ] = None
-    reason: str = ""
+    reason: Reason = ""
+    dry_run: Annotated[bool, doc("Only show the changes.")] = False
 
 
-class Undoing(BaseModel):
-    """A request to roll a resource back to an earlier generation (default: the previous one)."""
-
-    model_config = ConfigDict(extra="forbid")
-
-    to: Annotated[int | None, Field(ge=1)] = None
-    reason: str = ""
-    dry_run: Annotated[bool, Field(alias="dryRun", description="Only show the changes.")] = False
-
-
-@operation("POST", "/resources/{kind}/{name}/undo", Role.DEVELOPER)
-def undo(platform: Platform, who: Identity, kind: str, name: str, request: Undoing) -> UndoResult:
+@operation(
+    "POST", "/resources/{kind}/{name}/undo", Role.DEVELOPER, python="undo(kind, name, to, reason)"
+)
+def undo(
+    platform: Platform, who: Identity, kind: ResourceKind, name: str, request: Undoing
+) -> UndoResult:
     """Restores an earlier spec of a resource as a new generation."""
     with open_undo(_as_caller(platform, who), parse_kind(kind), name, request.to, "tondo undo") as (
         generation,
@@ -114,7 +122,7 @@ def undo(platform: Platform, who: Identity, kind: str, name: str, request: Undoi
         }
 
 
-@operation("POST", "/plan", Role.VIEWER, Scope.CHOSEN, changes=False)
+@operation("POST", "/plan", Role.VIEWER, Scope.CHOSEN, changes=False, python="_plan(wanted)")
 def plan(platform: Platform, who: Identity, wanted: Wanted) -> ChangeSet:
     """Returns the changes that applying the resources would make, and their consequences."""
     resources = _parse_resources(platform, who, wanted)
@@ -123,7 +131,7 @@ def plan(platform: Platform, who: Identity, wanted: Wanted) -> ChangeSet:
     return _finish(platform, who, wanted, resources, change_set)
 
 
-@operation("POST", "/diff", Role.VIEWER, Scope.CHOSEN, changes=False)
+@operation("POST", "/diff", Role.VIEWER, Scope.CHOSEN, changes=False, python="_diff(wanted)")
 def diff(platform: Platform, who: Identity, wanted: Wanted) -> ProjectDiff:
     """Compares the given resources with the applied resources, field by field."""
     resources = _parse_resources(platform, who, wanted)
@@ -131,7 +139,7 @@ def diff(platform: Platform, who: Identity, wanted: Wanted) -> ProjectDiff:
     return _finish(platform, who, wanted, resources, differences)
 
 
-@operation("POST", "/apply", Role.DEVELOPER, Scope.CHOSEN)
+@operation("POST", "/apply", Role.DEVELOPER, Scope.CHOSEN, python="_apply(wanted)")
 def apply(platform: Platform, who: Identity, wanted: ApplyRequest) -> ChangeSet:
     """Applies resources atomically."""
     resources = _parse_resources(platform, who, wanted)
@@ -147,7 +155,7 @@ def apply(platform: Platform, who: Identity, wanted: ApplyRequest) -> ChangeSet:
         return _finish(platform, who, wanted, resources, with_findings(applied, warnings))
 
 
-@operation("GET", "/definitions", Role.VIEWER, Scope.CHOSEN)
+@operation("GET", "/definitions", Role.VIEWER, Scope.CHOSEN, python="_definitions()")
 def definitions(platform: Platform, who: Identity) -> list[ResourceDocument]:
     """Lists the feature definitions visible to the caller, including replaced view versions."""
     with platform.catalog() as catalog:

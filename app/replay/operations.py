@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from contextlib import suppress
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import Field
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.specs import parse_version_reference
@@ -15,12 +15,20 @@ from tondo.app.errors import NotFound, Usage, usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.data_access import DataAccess
 from tondo.app.operations.declaring import file_field, operation
+from tondo.app.operations.fields import (
+    Duration,
+    Internal,
+    Names,
+    Option,
+    Request,
+    TimeOrLookback,
+    doc,
+)
 from tondo.app.operations.permissions import require_visible
 from tondo.app.operations.reading import (
     name_data,
     returns_data,
 )
-from tondo.app.operations.requests import DefinitionsField
 from tondo.app.replay.results import ReplayReport
 from tondo.app.replay.service.model_summary import ModelFileSummary
 from tondo.app.replay.service.project_data import DataFileSummary
@@ -40,35 +48,55 @@ _COMPARISON_FIELDS = (
 )
 
 
-class Replay(BaseModel):
-    """A request to replay a period. The fields match the options of ``tondo replay``.
+class Replay(Request):
+    """A request to replay a period.
 
     A project is sent as its resources in ``definitions``, digests of its ``models`` and
     ``data``, and its ``code``, which is unpacked only to train a candidate.
     """
 
-    model_config = ConfigDict(extra="forbid")
+    since: Annotated[TimeOrLookback, doc("The start: a time, or a duration such as `7d`.")] = "30d"
+    until: Annotated[TimeOrLookback | None, doc("The end of the period. Default: now.")] = None
+    version: Annotated[
+        int | str | None, doc("Compare with this version or alias."), Option(metavar="N")
+    ] = None
+    definitions: Annotated[list[Any], Field(max_length=20_000), Internal()] = []
+    models: Annotated[list[ModelFileSummary], Internal()] = []
+    data: Annotated[list[DataFileSummary], Internal()] = []
+    code: Annotated[str, Internal()] = file_field("", description="The id of an uploaded project.")
+    train: Annotated[
+        bool | None, doc("Train the project's model. Default: if the change needs it.")
+    ] = None
+    threshold: Annotated[
+        float | None, doc("The score from which a decision is yes. Default: 0.5 for probabilities.")
+    ] = None
+    top: Annotated[int | None, doc("The number of items in a ranking's decision. Default: 3.")] = (
+        None
+    )
+    tolerance: Annotated[float, doc("Ignore differences up to this size.")] = 0.0
+    segments: Annotated[
+        Names, doc("Report by these keys, fields or features."), Option("--segment", "NAME")
+    ] = []
+    within: Annotated[Duration | None, doc("The maximum delay from prediction to outcome.")] = None
+    max_changed: Annotated[
+        int | str | None,
+        doc("Fail if more predictions change, such as 0 or 5%."),
+        Option(metavar="LIMIT"),
+    ] = None
+    max_decisions: Annotated[
+        int | str | None, doc("Fail if more decisions change."), Option(metavar="LIMIT")
+    ] = None
+    max_difference: Annotated[float | None, doc("Fail if any prediction changes by more.")] = None
+    allow_worse: Annotated[bool, doc("Pass even if known outcomes get worse.")] = False
 
-    since: str = "30d"
-    until: str | None = None
-    version: int | str | None = None
-    definitions: DefinitionsField = []
-    models: list[ModelFileSummary] = []
-    data: list[DataFileSummary] = []
-    code: str = file_field("", description="The id of an uploaded project archive.")
-    train: bool | None = None
-    threshold: float | None = None
-    top: int | None = None
-    tolerance: float = 0.0
-    segments: list[str] = []
-    within: str | None = None
-    max_changed: Annotated[int | str | None, Field(alias="maxChanged")] = None
-    max_decisions: Annotated[int | str | None, Field(alias="maxDecisions")] = None
-    max_difference: Annotated[float | None, Field(alias="maxDifference")] = None
-    allow_worse: Annotated[bool, Field(alias="allowWorse")] = False
 
-
-@operation("POST", "/deployments/{deployment}/replay", Role.VIEWER, changes=False)
+@operation(
+    "POST",
+    "/deployments/{deployment}/replay",
+    Role.VIEWER,
+    changes=False,
+    python="_replay_deployment(deployment)",
+)
 @returns_data("replay")
 def replay(
     platform: Platform, who: Identity, deployment: str, request: Replay, advance: ProgressCallback

@@ -28,6 +28,10 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.operations.change_permissions import required_role_for_kind
 from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.fields import (
+    ResourceKind,
+    ResourceName,
+)
 from tondo.app.operations.permissions import filter_visible, require_role
 from tondo.app.operations.project_lookup import projects_by_family, resource_project
 from tondo.app.operations.project_quotas import projects_under_quota
@@ -41,7 +45,7 @@ from tondo.features.findings.results import with_findings
 _LOCK_HOLDER = "the control API"
 
 
-@operation("GET", "/resources/{kind}", Role.VIEWER, Scope.CHOSEN)
+@operation("GET", "/resources/{kind}", Role.VIEWER, Scope.CHOSEN, python="_list_resources(kind)")
 def list_resources(
     platform: Platform,
     who: Identity,
@@ -66,9 +70,11 @@ def list_resources(
     return page
 
 
-@operation("GET", "/resources/{kind}/{name}", Role.VIEWER)
-def show(platform: Platform, who: Identity, kind: str, name: str) -> ResourceDetails:
-    """Returns a resource with its status and history."""
+@operation("GET", "/resources/{kind}/{name}", Role.VIEWER, python="resource(kind, name)")
+def show(
+    platform: Platform, who: Identity, kind: ResourceKind, name: ResourceName
+) -> ResourceDetails:
+    """Returns a resource with its status and history (``events``)."""
     with platform.catalog() as catalog:
         stored_resource = catalog.get(parse_kind(kind), name)
         events = resource_history(catalog, stored_resource.resource.kind, name)
@@ -96,8 +102,12 @@ def _document_for_caller(
     return document
 
 
-@operation("DELETE", "/resources/{kind}/{name}", Role.DEVELOPER)
-def delete(platform: Platform, who: Identity, kind: str, name: str) -> DeletedResource:
+@operation(
+    "DELETE", "/resources/{kind}/{name}", Role.DEVELOPER, python="delete(kind, name) -> None"
+)
+def delete(
+    platform: Platform, who: Identity, kind: ResourceKind, name: ResourceName
+) -> DeletedResource:
     """Deletes a resource, unless other resources depend on it."""
     with platform.catalog() as catalog:
         resource = catalog.get(parse_kind(kind), name).resource

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from abc import abstractmethod
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from importlib import import_module
@@ -14,14 +13,10 @@ from typing import TYPE_CHECKING, Any
 from tondo.app.catalog.run_phases import ACTIVE_PHASES, CANCELLED, FAILED
 from tondo.app.client.arguments import (
     DurationLike,
-    family_name,
-    format_duration_arg,
     is_model,
     stringify_values,
 )
-from tondo.app.client.display import Listing, as_result
-from tondo.app.client.lazy_operations import lazy_operations
-from tondo.app.client.objects import ObjectClient
+from tondo.app.client.base import Client
 from tondo.app.client.summarized import as_run
 from tondo.app.errors import AppError, TondoError, Usage
 from tondo.app.installation.cluster import in_ray_job
@@ -34,18 +29,14 @@ from tondo.features.system.progress import ProgressCallback, ignore_progress
 from tondo.features.system.project_folders import model_files
 
 if TYPE_CHECKING:
-    from tondo.app.catalog.results import ResourceDocument
-    from tondo.app.runs import operations
-    from tondo.app.runs.results import FinishedRun, ListedRun, ResultOnlyKeys, RunDetails, RunState
+    from tondo.app.runs.results import FinishedRun, ResultOnlyKeys, RunDetails
     from tondo.training.canvas import CanvasModel
-else:
-    operations = lazy_operations("tondo.app.runs.operations")
 
 _POLL_INTERVAL_S = 0.5
 
 
-class RunMethods(ObjectClient):
-    """Training run methods shared by ``Store`` and ``Remote``."""
+class RunMethods(Client):
+    """Training run methods of ``Store``."""
 
     def train(
         self,
@@ -109,13 +100,13 @@ class RunMethods(ObjectClient):
             resume: Resume the last search with its original options.
             ranges: The search space, such as ``max_depth="2..8"``. Defaults to the model's ranges.
         """
-        search_options = {"trials": trials, "method": method, "asha": asha, "resume": resume}
-        search_options |= {"maxTime": format_duration_arg(max_time), "maxCost": max_cost}
+        search = {"trials": trials, "method": method, "asha": asha, "resume": resume}
+        search |= {"max_time": max_time, "max_cost": max_cost}
         request = {
             "promote": promote,
             "why": why,
             "settings": stringify_values(ranges),
-            "search": search_options,
+            "search": self._fields("Search", search),
         }
         return self._train_and_wait(model, request, project, local)
 
@@ -131,41 +122,19 @@ class RunMethods(ObjectClient):
                 directory.
         """
         body = {**request, "family": model}
-        with self._audit_failure("", model, "train"):
-            if code := self._resolve_code(model, request, project):
+        with self._transport.audit_failure("", model, "train"):
+            if code := self._transport.training_code(self, model, request, project):
                 body["code"] = code
-        return self._run_operation(operations.train, request=body)["run"]
+        return self._start_run(body)["run"]
 
-    @abstractmethod
     def await_training(self, run: str, advance: ProgressCallback = ignore_progress) -> FinishedRun:
-        """Waits for a run to finish and returns it. Raises the run's error on failure."""
+        """Waits for a training run to finish and returns it. Raises its error if it failed.
 
-    @abstractmethod
-    def _resolve_code(
-        self, model: str, request: Mapping[str, Any], project: str | Path | None
-    ) -> str:
-        """Returns a local project path or an upload ID, or "" to use the platform's code."""
-
-    def _is_job_driver(self) -> bool:
-        """Whether this process is a Ray job with direct access to the platform."""
-        return False
-
-    def _train_in_process(
-        self,
-        model: str,
-        request: Mapping[str, Any],
-        project: str | Path | None = None,
-        advance: ProgressCallback = ignore_progress,
-    ) -> FinishedRun:
-        """Trains in this process. ``request`` contains the remaining ``POST /runs`` fields."""
-        message = "the data is remote, so the model cannot be trained in this process"
-        raise Usage(message, "Remove the local option to train on the platform.")
-
-    def _why_here(
-        self, model: str, request: Mapping[str, Any], project: str | Path | None = None
-    ) -> str:
-        """Returns the reason to train in this process, or "" to use a Ray job."""
-        return ""
+        Args:
+            run: The run ID.
+            advance: A progress callback that takes (step, completed, total).
+        """
+        return self._to_finished_run(self._transport.wait_for_run(self, run, advance))
 
     def _warn_if_code_differs(self, model: str, project: str | Path | None) -> None:
         """Warns if training will use the applied code instead of the current directory's code."""
@@ -177,11 +146,12 @@ class RunMethods(ObjectClient):
         except TondoError:  # the family is not applied, or training will report this error
             return
         origin, owner = family["metadata"]["origin"], family["metadata"]["project"]
-        if (
-            origin
-            and owner == detect_project(Path.cwd())
-            and self._is_outside_local_project(Path(origin))
-        ):
+        # Over HTTP, the origin is a path on the server.
+        is_elsewhere = not self._transport.is_local or (
+            Path(origin).exists()
+            and not Path(origin).resolve().is_relative_to(Path.cwd().resolve())
+        )
+        if origin and owner == detect_project(Path.cwd()) and is_elsewhere:
             report_findings(
                 [
                     Finding(
@@ -192,14 +162,6 @@ class RunMethods(ObjectClient):
                     )
                 ]
             )
-
-    @abstractmethod
-    def resource(self, kind: str, name: str) -> ResourceDocument:
-        """Returns a resource with its status and history."""
-
-    def _is_outside_local_project(self, origin: Path) -> bool:
-        """Returns whether the applied model file exists outside the current directory."""
-        return origin.exists() and not origin.resolve().is_relative_to(Path.cwd().resolve())
 
     def _train_and_wait(
         self,
@@ -212,7 +174,7 @@ class RunMethods(ObjectClient):
             return self._train_draft(model, request, project, is_local)
         self._warn_if_code_differs(model, project)
         if is_local is None:
-            is_local = bool(self._why_here(model, request, project))
+            is_local = bool(self._transport.local_training_reason(model, request, project))
         with progress(f"train {model}") as on_progress:
             return self._run_to_completion(
                 model,
@@ -241,7 +203,7 @@ class RunMethods(ObjectClient):
         loaded = self._load_objects([model])
         definitions = filter(None, (each.definition for each in loaded.resources))
         report_findings([*loaded.warnings, *draft_warnings(definitions)])
-        request = {**request, "definitions": self._encode_resources(loaded.resources)}
+        request = {**request, "definitions": self._transport.encode_resources(loaded.resources)}
         with TemporaryDirectory() as folder:
             write_files(Path(folder), project_files(loaded.project, [model], deployments=False))
             return self._train_and_wait(model.family, request, folder, is_local)
@@ -261,7 +223,12 @@ class RunMethods(ObjectClient):
         If Ctrl-C interrupts the wait for a job, ``on_interrupt`` is called with the run ID.
         """
         if is_local:
-            return self._train_in_process(model, request, project, on_progress)
+            platform = self._transport.training_platform()
+            from tondo.app.runs.service.training import run_accepted
+
+            run_id = self.start_training(model, {**request, "inJob": True}, project)
+            run_accepted(platform, run_id, on_progress)
+            return self._to_finished_run(self.run(run_id))
         run_id = self.start_training(model, request, project)
         try:
             return self.await_training(run_id, on_progress)
@@ -282,27 +249,16 @@ class RunMethods(ObjectClient):
         finished_run: FinishedRun = {**run, **run.get("result", empty_result)}
         return as_run(finished_run, self)
 
-    def runs(self, family: str | CanvasModel = "", limit: int = 100) -> Listing[ListedRun]:
-        """Lists training runs, newest first."""
-        return Listing(
-            self._run_operation(operations.list_runs, family=family_name(family), limit=limit)
-        )
-
     def run(self, name: str) -> RunDetails:
         """Returns a run's details. ``name`` is its ID, an ID suffix or its model version."""
-        return as_run(self._run_operation(operations.show_run, run=name), self)
+        return as_run(self._show_run(name), self)
 
     def follow_run(self, name: str, advance: ProgressCallback = ignore_progress) -> RunDetails:
         """Waits for a run to finish, reporting progress to ``advance``. Returns its details."""
-
-        while (run := self._read_with_retry(operations.show_run, run=name))[
+        while (run := self._transport.retrying(lambda: self._show_run(name)))[
             "phase"
         ] in ACTIVE_PHASES:
             if run["progress"]:
                 advance(*run["progress"])
             sleep(_POLL_INTERVAL_S)
         return as_run(run, self)
-
-    def cancel_run(self, name: str) -> ListedRun | RunState:
-        """Cancels a training run. No model version is registered."""
-        return as_result(self._run_operation(operations.cancel, run=name))

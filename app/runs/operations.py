@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import Field
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.resources import Resource
@@ -17,6 +17,15 @@ from tondo.app.installation.compose import Platform
 from tondo.app.operations.code_permission import authorize_code_upload
 from tondo.app.operations.data_access import DataAccess
 from tondo.app.operations.declaring import Scope, file_field, operation
+from tondo.app.operations.fields import (
+    Duration,
+    Family,
+    Internal,
+    Option,
+    Reason,
+    Request,
+    doc,
+)
 from tondo.app.operations.permissions import require_role, require_visible, scope_to_caller
 from tondo.app.operations.project_lookup import projects_by_family, resource_project
 from tondo.app.projects.service.permissions import resolve_resources
@@ -51,55 +60,56 @@ from tondo.features.durations import parse_duration
 from tondo.serving.errors import Forbidden
 from tondo.training.tuning.space import read_space
 
+Step = Literal["", "prepare", "train", "assemble", "evaluate"]
 
-class Search(BaseModel):
-    """Hyperparameter search options; see ``tondo tune``."""
 
-    model_config = ConfigDict(extra="forbid")
+class Search(Request):
+    """The options of a hyperparameter search."""
 
-    trials: Annotated[int, Field(ge=1)] = 50
-    method: Literal["tpe", "random", "pbt"] = "tpe"
-    asha: bool = False
-    max_time: Annotated[str | None, Field(alias="maxTime")] = None
-    max_cost: Annotated[float | None, Field(alias="maxCost", ge=0)] = None
-    resume: Annotated[bool, Field(description="Resume the last search with the same options.")] = (
-        False
+    trials: Annotated[int, doc("The number of trials.", ge=1)] = 50
+    method: Annotated[
+        Literal["tpe", "random", "pbt"],
+        doc("Tree-structured Parzen estimator, random, or population-based."),
+        Option("--search"),
+    ] = "tpe"
+    asha: Annotated[bool, doc("Stop unpromising trials early.")] = False
+    max_time: Annotated[Duration | None, doc("A time limit, such as `2h`.")] = None
+    max_cost: Annotated[float | None, doc("A cost limit, by the prices in the settings.", ge=0)] = (
+        None
     )
+    resume: Annotated[bool, doc("Resume the last search with its original options.")] = False
 
 
-class Training(BaseModel):
+class Training(Request):
     """A training request. ``settings`` contains parameters such as ``{"max_depth": 4}``."""
-
-    model_config = ConfigDict(extra="forbid")
 
     family: str
     settings: dict[str, str | int | float | bool] = {}
-    promote: bool = False
-    why: str = ""
-    code: str = file_field(
+    promote: Annotated[bool, doc("Make the new version champion if it passes its gates.")] = False
+    why: Reason = ""
+    code: Annotated[str, Internal()] = file_field(
         "", description="The ID of an uploaded .tar.gz of the model's project, if any."
     )
-    first: Annotated[str, Field(alias="from", description="The first step to rerun.")] = ""
-    last: Annotated[str, Field(alias="to", description="The last step to run.")] = ""
-    sample: Annotated[str, Field(description="Sample size, e.g. `1%`. Skips registration.")] = ""
-    if_new: Annotated[bool, Field(alias="ifNew")] = False
-    run: Annotated[
-        str, Field(pattern=r"^([\w][\w.-]{0,200})?$", description="The ID to assign to the run.")
+    first: Annotated[Step, doc("Rerun this step and all later steps.", alias="from")] = ""
+    last: Annotated[Step, doc("Stop after this step and skip registration.", alias="to")] = ""
+    sample: Annotated[
+        str, doc("Train on a sample (`1%`, or `5000` rows) and skip registration.")
     ] = ""
+    if_new: Annotated[bool, doc("Skip training if data, code and parameters are unchanged.")] = (
+        False
+    )
+    run: Annotated[str, doc("The run's ID.", pattern=r"^([\w][\w.-]{0,200})?$"), Internal()] = ""
     search: Search | None = None
     backtest: Backtest | None = None
     definitions: Annotated[
         list[Any],
-        Field(
+        doc(
+            "For a draft run: the family in `code`, and features that replace the applied ones.",
             max_length=20_000,
-            description="For a draft run: the family in `code`, and features that replace the "
-            "applied ones.",
         ),
+        Internal(),
     ] = []
-    in_job: Annotated[
-        bool,
-        Field(alias="inJob", description="Set by a caller that will train in its own process."),
-    ] = False
+    in_job: Annotated[bool, doc("The caller will train in its own process."), Internal()] = False
 
     def to_run_request(self, family: str, project: Path | None, actor: str = "") -> RunRequest:
         """Converts this request to a RunRequest. Raises Usage for invalid options.
@@ -123,11 +133,11 @@ class Training(BaseModel):
                 sample=self.sample,
                 if_new=self.if_new,
                 search=self._build_search_plan({name: settings[name] for name in search_space}),
-                backtest=self._build_backtest(),
+                backtest=self._build_backtest(has_code=bool(self.code)),
                 draft=bool(self.definitions),
             )
 
-    def _build_backtest(self) -> BacktestOptions | None:
+    def _build_backtest(self, has_code: bool) -> BacktestOptions | None:
         if self.backtest is None:
             return None
         if any((self.promote, self.first, self.last, self.sample, self.if_new, self.search)):
@@ -135,7 +145,7 @@ class Training(BaseModel):
                 "a backtest cannot be combined with promote, from, to, sample, ifNew or search",
                 "Remove these fields. Its dates go into backtest.from and backtest.to.",
             )
-        return self.backtest.to_options(self.settings)
+        return self.backtest.to_options(self.settings, has_code=has_code)
 
     def _build_search_plan(self, space: Mapping[str, str]) -> SearchPlan | None:
         if (search := self.search) is None:
@@ -146,11 +156,11 @@ class Training(BaseModel):
         )
 
 
-@operation("GET", "/runs", Role.VIEWER, Scope.CHOSEN)
+@operation("GET", "/runs", Role.VIEWER, Scope.CHOSEN, python="runs(family, limit)")
 def list_runs(
     platform: Platform,
     who: Identity,
-    family: str = "",
+    family: Family = "",
     limit: Annotated[int, Field(ge=1, le=10_000)] = 100,
 ) -> list[ListedRun]:
     """Lists training runs, newest first."""
@@ -163,13 +173,13 @@ def list_runs(
     return runs.list_runs(platform, is_listed, limit)
 
 
-@operation("GET", "/runs/{run}", Role.VIEWER, metadata_only=True)
+@operation("GET", "/runs/{run}", Role.VIEWER, metadata_only=True, python="_show_run(run)")
 def show_run(platform: Platform, run: str) -> RunDetails:
     """Returns a run's details."""
     return runs.describe(platform, runs.find_run(platform, run))
 
 
-@operation("POST", "/runs", Role.DEVELOPER, Scope.CHOSEN)
+@operation("POST", "/runs", Role.DEVELOPER, Scope.CHOSEN, python="_start_run(request)")
 def train(platform: Platform, who: Identity, request: Training) -> StartedRun:
     """Starts a training run, using uploaded code or the code already on the server."""
     drafts = _accept_drafts(platform, who, request) if request.definitions else []
@@ -288,7 +298,7 @@ def _resolve_project(
     raise NotFound(message, "Run tondo train in the project's folder to upload the code.")
 
 
-@operation("DELETE", "/runs/{run}", Role.DEVELOPER, noted="Run")
+@operation("DELETE", "/runs/{run}", Role.DEVELOPER, noted="Run", python="cancel_run(name=run)")
 def cancel(platform: Platform, run: str) -> ListedRun | RunState:
     """Cancels a training run. No model version is registered."""
     return runs.cancel(platform, run)

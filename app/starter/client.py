@@ -12,7 +12,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any, Unpack
 
-from tondo.app.client.arguments import DurationLike, Written, WrongType, format_duration_arg
+from tondo.app.client.arguments import DurationLike, WrongType, format_duration_arg
+from tondo.app.client.declarations import parameters_of
 from tondo.app.client.display import Result
 from tondo.app.client.input_files import as_paths
 from tondo.app.client.python_wording import init_options_to_kwargs, reword_error
@@ -31,6 +32,7 @@ from tondo.features.values.naming import did_you_mean
 from tondo.training.drafting.options.arguments import skip_prompt
 
 if TYPE_CHECKING:
+    from tondo.app.client.methods import WrittenOptions
     from tondo.features.definitions.views import FeatureView, RequestView
     from tondo.training.drafting.read.table_files import TablePaths
     from tondo.training.drafting.write.report import DraftReport
@@ -106,7 +108,7 @@ def init(
     answer: str = "",
     blank_is_no: bool = False,
     template: str = "classification",
-    **written: Unpack[Written],
+    **written: Unpack[WrittenOptions],
 ) -> DraftProject:
     """Creates a project like ``tondo init``, and returns its model, sources, views and data.
 
@@ -127,8 +129,9 @@ def init(
     durations = {"next": next, "every": every, "ahead": ahead, "label_delay": label_delay}
     options |= {name: format_duration_arg(value) for name, value in durations.items()}
     options["blank_is_no"] = blank_is_no
-    for name in written.keys() - Written.__annotations__:
-        hint = did_you_mean(name, [*options, *Written.__annotations__], "options")
+    formats = [each.name for each in parameters_of("Written")]
+    for name in written.keys() - formats:
+        hint = did_you_mean(name, [*options, *formats], "options")
         raise WrongType(f"init has no option {name}=", hint)
     options |= {"horizon": options.pop("next"), "ids": options.pop("id")}
     project = _write_project(Path(folder), data, options, written, template)

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
+from tondo.app.client.command_options import with_options
 from tondo.app.client.session import current_client
 from tondo.app.terminal.output import Output, OutputOption, show_result
 from tondo.app.terminal.text import format_count, one_line
@@ -36,23 +37,12 @@ def replay(source: SourceArgument, output: OutputOption = Output.table) -> None:
 
 
 @app.command()
-def resume(
-    source: SourceArgument,
-    start: Annotated[
-        str,
-        typer.Option(
-            "--from",
-            metavar="POSITION",
-            help="Where to resume if offsets were reset or the topic is new: earliest, latest, "
-            "or partitions with offsets, as in 0:120,1:95.",
-        ),
-    ] = "",
-    output: OutputOption = Output.table,
-) -> None:
+@with_options("resume")
+def resume(source: SourceArgument, output: OutputOption = Output.table, **options: Any) -> None:
     """Resume reading a stopped topic.
 
     Without --from, moves pending invalid messages to the dead-letter table and acknowledges alerts,
     such as for messages lost to retention.
     """
-    result = current_client().resume(source, start)
+    result = current_client().resume(source, **options)
     show_result(result, output, lambda: "\n".join(result["actions"]) or "nothing to do")

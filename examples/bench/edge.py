@@ -21,7 +21,8 @@ import pyarrow as pa
 import xgboost
 
 import tondo
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
+from tondo.app.client.store import Store
 from tondo.app.cluster.service.ports import find_free_port
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
@@ -118,7 +119,11 @@ def _train(folder: Path, entities: int) -> tuple[Store, Platform]:
         (folder / "shop" / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / "shop" / name).write_text(text)
     platform = Platform(load_settings(environ={"TONDO_HOME": str(folder / "home")}))
-    store, rng, rows = Store(platform), np.random.default_rng(SEED), entities * _ORDERS_PER_ENTITY
+    store, rng, rows = (
+        local_store(platform),
+        np.random.default_rng(SEED),
+        entities * _ORDERS_PER_ENTITY,
+    )
     amount, discount, weight = rng.normal(size=(3, rows))
     times = platform.clock.now() - np.sort(rng.integers(1, _HISTORY_DAYS * DAY, rows))[::-1]
     orders = {

@@ -13,7 +13,7 @@ import httpx
 import orjson
 import psutil
 
-from tondo.app.client.remote import Remote
+from tondo.app.client.opening import connect
 from tondo.app.cluster.service.ports import find_free_port
 from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
@@ -77,7 +77,7 @@ def _server_command(spec: ServerSpec) -> list[str]:
 
 def _measure_serving(sandbox: Sandbox, model: str, command: Sequence[str], tokens: int) -> Json:
     url, port = f"http://{HOST}:{sandbox.environment['TONDO_HTTP_PORT']}", find_free_port()
-    remote = Remote(url, sandbox.platform().home.operator_key.read_text().strip())
+    remote = connect(url, sandbox.platform().home.operator_key.read_text().strip())
     headers = {"authorization": f"Bearer {remote.create_llm_key('bench', project='bench')}"}
     command, server_url = [*command, str(port)], f"http://{HOST}:{port}"
     with (

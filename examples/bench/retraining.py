@@ -25,7 +25,8 @@ import pyarrow as pa
 import xgboost
 
 from tondo import features as f
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
+from tondo.app.client.store import Store
 from tondo.examples.bench.temporary_stores import open_installation
 from tondo.examples.demo.plain import fit_booster
 from tondo.features.offline.retrieval.splits import select_split
@@ -63,7 +64,7 @@ def compare_retraining(rows: int, seed: int, repeats: int = 5) -> dict[str, floa
     """
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as temp_dir:
         platform = open_installation(Path(temp_dir, "home"), {})
-        store = Store(platform)
+        store = local_store(platform)
         store.ingest(_ORDERS, _generate_orders(rows, seed))
         first = _measure(partial(_train, store), 0)
         (training_set,) = list_training_sets(platform.home.training_sets)

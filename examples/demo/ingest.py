@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.data.service.large_work import ingest_files
 from tondo.examples.demo.report import DemoStepResult
 from tondo.examples.demo.stage import PROJECT_DIR, SOURCES, DemoContext
@@ -63,7 +63,7 @@ class IngestStepResult(DemoStepResult):
 
 def apply_definitions(context: DemoContext) -> ApplyStepResult:
     """Applies the project, as ``tondo apply examples/flights`` does."""
-    changes = Store(context.platform).apply(PROJECT_DIR)["changes"]
+    changes = local_store(context.platform).apply(PROJECT_DIR)["changes"]
     kept = [change for change in changes if change["action"] != "delete"]
     return ApplyStepResult(len(kept), sum(change["action"] != "unchanged" for change in changes))
 

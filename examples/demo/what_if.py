@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.replay.service.reports.sentences import describe_changes, describe_outcomes
 from tondo.examples.demo.report import DemoStepResult
 from tondo.examples.demo.stage import DEPLOYMENT, PROJECT_DIR, DemoContext, ReplayPeriod
@@ -51,7 +51,7 @@ def replay_change(context: DemoContext, period: ReplayPeriod) -> WhatIfStepResul
     page.parent.mkdir(parents=True, exist_ok=True)
     context.advance("replaying the prediction log", 0, 0)
     with TemporaryDirectory() as folder:
-        report = Store(context.platform).replay_deployment(
+        report = local_store(context.platform).replay_deployment(
             DEPLOYMENT,
             since=period.start,
             project=_copy_with_change(Path(folder)),

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.client_routes import ROUTES_FILE, routes_text
+from tests.client_methods import OPERATIONS_FILE, STUB_FILE, operations_text, stub_text
 
 UNWANTED = ["jsonschema", "python_calamine", "pyarrow.parquet", "tondo.genai_gateway.exchange"]
 
@@ -67,5 +67,6 @@ def test_connecting_loads_no_engine_and_no_command_line(root: Path) -> None:
     assert loaded_modules(root, code, ["numpy", "pyarrow", "pydantic", "ray", "typer"]) == []
 
 
-def test_the_clients_routes_are_current() -> None:
-    assert ROUTES_FILE.read_text() == routes_text(), "Run: make docs"
+def test_the_clients_methods_are_current() -> None:
+    assert OPERATIONS_FILE.read_text() == operations_text(), "Run: make docs"
+    assert STUB_FILE.read_text() == stub_text(), "Run: make docs"

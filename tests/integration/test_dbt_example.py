@@ -15,7 +15,7 @@ import pytest
 
 from tests.conftest import Tondo
 from tests.servers import dbt
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.installation.compose import open_platform
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "warehouse"
@@ -42,7 +42,7 @@ def test_the_refresh_after_a_dbt_run_is_incremental_and_exact(
     assert [load.get("updatedKeys") for load in loads] == [None, len(changed)]
     flights = Counter(row["tailnum"] for row in rows)
     late = Counter(row["tailnum"] for row in rows if row["arr_delay"] > 15)
-    store = Store(open_platform())
+    store = local_store(open_platform())
     for tail in [*sorted(changed)[::40], *sorted(flights.keys() - changed)[::200]]:
         assert store.get("punctuality:*", {"tailnum": tail})["values"] == {
             "punctuality__flights": flights[tail],

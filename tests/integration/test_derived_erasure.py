@@ -26,7 +26,7 @@ from tests.support.app.derived_shop import (
     write_project,
 )
 from tests.support.app.lineage_shop import LineageShop
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.data.service import lake as lake_service
 from tondo.app.data.service.origins import RowLineage, origin_summary_entry, record_origin
 from tondo.app.derived.service.table_run import TableRun, derive_table
@@ -222,7 +222,7 @@ def test_a_key_that_comes_back_from_an_unknown_column_is_reported(
     tondo: Tondo, tmp_path: Path
 ) -> None:
     """The key is too short for the search of the home to notice."""
-    store = Store(open_platform())
+    store = local_store(open_platform())
     edits = [('"customer_id": str', '"who": str'), ("customer_id AS buyer", "who AS customer_id")]
     store.apply(write_project(tmp_path / "shop", *edits, ("source=lines", "source=baskets")))
     store.ingest(

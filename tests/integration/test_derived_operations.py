@@ -29,7 +29,7 @@ from tondo.app.api.application import build_app
 from tondo.app.automation.service.backlogs import Backlogs
 from tondo.app.automation.service.external_changes import ExternalChanges
 from tondo.app.automation.service.refresh_schedules import DERIVED_TABLES, RefreshScheduler
-from tondo.app.client.calls import as_documents
+from tondo.app.client.transport import as_documents
 from tondo.app.data.service import lake as lake_service
 from tondo.app.data.service.large_work import create_join
 from tondo.app.derived.service.ray_job import derive_in_job, job_folders

@@ -16,7 +16,7 @@ from tondo.app.alerts.service.automation_alerts import refresh_alerts
 from tondo.app.automation.service.backlogs import Backlogs
 from tondo.app.automation.service.external_changes import ExternalChanges
 from tondo.app.automation.service.refresh_schedules import DERIVED_TABLES, RefreshScheduler
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.data.service.derived_state import behind_reason
 from tondo.app.installation.compose import open_platform
 from tondo.app.installation.jobs.outcomes import JobOutcome
@@ -42,7 +42,7 @@ class Loop:
     def start(self, name: str, *flags: str) -> bool:
         self.started.append(name)
         if name == "baskets":
-            Store(self.platform).derive(name, skip_check=True)
+            local_store(self.platform).derive(name, skip_check=True)
         return True
 
     def outcome(self, name: str) -> JobOutcome:

@@ -14,11 +14,11 @@ import pytest
 
 import tondo
 import tondo.features as f
+from tests.support.app.local_callers import store_of
 from tests.support.features.label_data import TIME, day, micros
 from tests.support.loopback import on_port
 from tondo.app.access.roles import Identity, Role
 from tondo.app.api.application import build_app
-from tondo.app.client.local import Store
 from tondo.app.installation.compose import open_platform
 from tondo.features.definitions.schedule import Schedule
 from tondo.features.labels.engine import label_rows
@@ -127,12 +127,9 @@ def test_remote_viewer_joins_a_label(project):
 
 
 def test_label_cannot_read_the_table_of_another_project(project):
-    class Outsider(Store):
-        _identity = Identity("ann", {"other": Role.VIEWER})
-
     view, store = (
         f.RequestView("r", {"k": str}, {"n": f.col("k").length()}),
-        Outsider(open_platform()),
+        store_of(Identity("ann", {"other": Role.VIEWER})),
     )
     assert store.join(ROWS, view).num_rows == 4
     with pytest.raises((Forbidden, f.NotFound)):

@@ -10,7 +10,7 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.runs.commands.training import format_training_result
@@ -98,7 +98,9 @@ class River:
         (project / "definitions.py").write_text(_DEFINITIONS)
         text = _MODEL.format(options=options, spine=spine, service=service, split=split)
         (project / "models/level/model.py").write_text(text)
-        store = Store(Platform(load_settings(environ={"TONDO_HOME": str(self.folder / "home")})))
+        store = local_store(
+            Platform(load_settings(environ={"TONDO_HOME": str(self.folder / "home")}))
+        )
         store.apply(project)
         source = spine.partition(",")[0]
         store.ingest(source, rows.drop(columns=["at", "arrived"] if source == "facts" else []))

@@ -11,6 +11,7 @@ import pytest
 
 from tests.support.app.replay_shop import FAMILY, FILES, ReplayShop, orders
 from tondo.app.access.roles import Identity, Role
+from tondo.app.client.transport import as_documents
 from tondo.app.erasure.service.job import erase
 from tondo.app.errors import NotFound
 from tondo.app.projects.service.sending import pack_project
@@ -194,7 +195,7 @@ def test_a_viewer_can_replay_but_not_train(tmp_path: Path) -> None:
         operations.replay.check(shop.platform, caller, deployment="returns")
         with pack_project(project) as archive:
             request = {
-                "definitions": shop.store._definitions(project),
+                "definitions": as_documents(shop.store._load([project])[0]),
                 "models": [*summarize_models(project)],
                 "code": str(archive),
                 **options,

@@ -25,14 +25,15 @@ from tests.support.app.code_project import (
 from tests.support.loopback import on_port
 from tondo.app.api.application import build_app
 from tondo.app.client.connection import Connection
-from tondo.app.client.remote import Remote
+from tondo.app.client.store import Store
+from tondo.app.client.transport import as_documents
 from tondo.app.errors import AppError, BadInput
 from tondo.app.installation.compose import open_platform
 from tondo.app.projects.service.loading.paths import load_library
 
 __all__ = ["cache", "project"]
 pytestmark = pytest.mark.thorough
-Connect = Callable[..., Remote]
+Connect = Callable[..., Store]
 DERIVED = """
 def keep(payments):
     return payments.limit(10)
@@ -50,7 +51,7 @@ def connect(project: Path, tmp_path: Path) -> Iterator[Connect]:
         tondo.open().apply(folder / "project.yaml")
     with ExitStack() as stack:
 
-        def connect_as(role: str, name: str = "shop") -> Remote:
+        def connect_as(role: str, name: str = "shop") -> Store:
             platform = open_platform()
             key = platform.keys().create(f"{name}-{role}", role=role, projects=[name])
             port = stack.enter_context(on_port(build_app(platform)))
@@ -102,9 +103,11 @@ def test_a_developer_can_use_code_but_not_change_it(connect: Connect, project: P
     for call in (developer.plan, developer.diff, developer.apply):
         with pytest.raises(AppError, match=r"\(function convert\).*owner role in project shop"):
             call(project)
-    services = [each for each in owner._definitions(project) if each["kind"] == "FeatureService"]
+    services = [
+        each for each in as_documents(owner._load([project])[0]) if each["kind"] == "FeatureService"
+    ]
     with pytest.raises(AppError, match="upload code"):  # a service has a copy of its views
-        developer.ask("POST", "/apply", {"resources": services})
+        developer._transport.connection.ask("POST", "/apply", {"resources": services})
     with pytest.raises(AppError, match="upload code"):
         last_amount(developer, project=project)
     owner.apply(project)
@@ -137,21 +140,26 @@ def test_code_of_another_project_is_not_approved(connect: Connect, project: Path
     tondo.open().apply(project)
     garden = project.with_name("garden")
     owner, developer = connect("owner", "garden"), connect("developer", "garden")
-    documents = owner._definitions(garden)
+    documents = as_documents(owner._load([garden])[0])
     with pytest.raises(AppError, match="upload code"):
-        developer.ask("POST", "/apply", {"resources": documents})
+        developer._transport.connection.ask("POST", "/apply", {"resources": documents})
     with pytest.raises(BadInput, match=r"function convert .* is not stored"):
-        owner.ask("POST", "/diff", {"resources": documents})
+        owner._transport.connection.ask("POST", "/diff", {"resources": documents})
     (garden / "shared.py").write_text(
         'from tondo import features as f\nrisk = f.FeatureService("risk", ["shop/spending:last"])'
     )
     assert developer.apply(garden / "shared.py")["counts"]["create"] == 1
     assert "garden.spending" in [each["name"] for each in owner.apply(garden)["changes"]]
     assert developer.change(garden).is_empty
-    document = developer.ask("GET", "/resources/FeatureView/garden.spending")
+    document = developer._transport.connection.ask("GET", "/resources/FeatureView/garden.spending")
     del document["events"]
     view = yaml.safe_load(yaml.safe_dump(document))
-    assert developer.ask("POST", "/apply", {"resources": [view]})["counts"]["unchanged"] == 1
+    assert (
+        developer._transport.connection.ask("POST", "/apply", {"resources": [view]})["counts"][
+            "unchanged"
+        ]
+        == 1
+    )
 
 
 def test_unapplied_views_are_joined_remotely(connect: Connect, project: Path) -> None:
@@ -188,9 +196,9 @@ def test_bad_uploads_are_refused(connect: Connect, project: Path) -> None:
     assert listing is not None
     request, checksums = {"digest": listing.digest, "listing": listing.data()}, [*listing.sizes]
     with pytest.raises(AppError, match="upload code"):
-        connect("developer").ask("POST", "/code", request)
-    assert owner.ask("POST", "/code", request) == {"checksums": checksums}
-    file = owner._connection.send_chunks("code", iter([b"3"]))
+        connect("developer")._transport.connection.ask("POST", "/code", request)
+    assert owner._transport.connection.ask("POST", "/code", request) == {"checksums": checksums}
+    file = owner._transport.connection.send_chunks("code", iter([b"3"]))
     changes = {
         "digest does not match": {"digest": "0" * 64},
         "code does not match": {"listing": listing.data() | {"code": {"captured_code.py": ""}}},
@@ -200,5 +208,7 @@ def test_bad_uploads_are_refused(connect: Connect, project: Path) -> None:
     }
     for message, change in changes.items():
         with pytest.raises(BadInput, match=message):
-            owner.ask("POST", "/code", request | change)
-    assert owner.ask("POST", "/code/missing", {"digests": [listing.digest]})["digests"]
+            owner._transport.connection.ask("POST", "/code", request | change)
+    assert owner._transport.connection.ask("POST", "/code/missing", {"digests": [listing.digest]})[
+        "digests"
+    ]

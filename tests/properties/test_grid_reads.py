@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from tests.support.app.lineage_shop import KEYS, LineageShop
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.edge.service.model_file import ModelFile
 from tondo.app.installation.freshness_file import read_freshness
 from tondo.features.durations import HOUR
@@ -31,7 +31,7 @@ def test_unmarked_values_are_those_of_the_grid_time(tmp_path, seed):
     shop.train()
     clock = ManualClock(shop.platform.clock.now())
     platform, plan = replace(shop.platform, clock=clock), shop.package().plan
-    store, files, rows = Store(platform), [], [{"cid": key} for key in KEYS]
+    store, files, rows = local_store(platform), [], [{"cid": key} for key in KEYS]
     store.materialize("v")
 
     def now():

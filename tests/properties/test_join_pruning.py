@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 
 import tondo.features as f
 from tests.conftest import Tondo
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.installation.compose import open_platform
 from tondo.features.batch.join import join_in_memory
 from tondo.features.definitions.library import Library, resolve
@@ -104,7 +104,7 @@ def join_two_days(at: Any, **options: Any) -> list[int]:
     source = f.Source("s", at=at, event_time="ts", schema=TYPES, **options)
     features = {"n": f.sum(X).where(X == 1).over(f.days(2))}
     view = f.FeatureView("v", entity=CARD, source=source, features=features)
-    return Store(open_platform()).join(to_spine([50]), view)["v__n"].to_pylist()
+    return local_store(open_platform()).join(to_spine([50]), view)["v__n"].to_pylist()
 
 
 @pytest.mark.thorough

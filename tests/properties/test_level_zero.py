@@ -15,7 +15,7 @@ import pyarrow as pa
 import pytest
 
 import tondo.features as f
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.cluster.service.replica import create_replica
 from tondo.app.data.service.view_freshness import publish_freshness
 from tondo.app.edge.service.embedded import LocalModel
@@ -126,7 +126,7 @@ class World:
         self.folder, self.case, self.now, self.lake = folder, case, TRAINED_AT, []
         self.clock = ManualClock(micros(self.now))
         self.platform = Platform(load_settings(environ={"TONDO_HOME": str(folder)}), self.clock)
-        self.store, model = Store(replace(self.platform, project="p")), case.model()
+        self.store, model = local_store(replace(self.platform, project="p")), case.model()
         self.store.apply(model)
         self.load()
         self.store.train(model, local=True)

@@ -16,7 +16,7 @@ from tests.support.app.follower_world import World
 from tests.support.app.installation import assert_eventually
 from tests.support.app.replay_shop import FAMILY, START, orders
 from tondo.app.automation.service.freshness_watch import FreshnessWatch
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.cluster.service.replica import create_replica
 from tondo.app.data.service.view_freshness import publish_freshness
 from tondo.app.edge.service.embedded import LocalModel
@@ -52,7 +52,7 @@ class Shop:
         self.folder, self.times, self.loaded = folder, times, 0
         self.clock = ManualClock(TRAINED_AT)
         self.platform = Platform(load_settings(environ={"TONDO_HOME": str(folder)}), self.clock)
-        self.store = store = Store(replace(self.platform, project="p"))
+        self.store = store = local_store(replace(self.platform, project="p"))
         schema = {"k": int, "t": datetime, "y": float}
         events, visits = (
             f.Source(name, table=f"lake.{name}", event_time="t", schema=schema)

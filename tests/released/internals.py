@@ -43,9 +43,9 @@ def command_tree() -> Any:
 
 def remote_class() -> type[Any]:
     """The class of what ``tondo.connect()`` returns."""
-    from tondo.app.client.remote import Remote
+    from tondo.app.client.store import Store
 
-    return Remote
+    return Store
 
 
 def unexported_classes() -> dict[str, type[Any]]:

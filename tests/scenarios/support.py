@@ -28,7 +28,9 @@ def apply(platform: Installation, kind: str, name: str, spec: Mapping[str, Any])
     """Creates or changes a resource of the shop."""
     metadata = {"name": name, "project": PROJECT}
     resource = {"apiVersion": "tondo/v1", "kind": kind, "metadata": metadata, "spec": spec}
-    platform.api.ask("POST", "/apply", {"resources": [resource], "reason": "a test"})
+    platform.api._transport.connection.ask(
+        "POST", "/apply", {"resources": [resource], "reason": "a test"}
+    )
 
 
 def change_deployment(platform: Installation, **changes: Any) -> None:

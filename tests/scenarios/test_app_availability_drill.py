@@ -79,7 +79,7 @@ class Drill:
         try:
             if not both_replicas_are_up(self.platform):
                 return "HAProxy does not have two replicas"
-            alerts = self.platform.api.ask("GET", "/alerts")
+            alerts = self.platform.api._transport.connection.ask("GET", "/alerts")
         except (httpx.HTTPError, Unavailable) as error:
             return repr(error)
         on_parts = [each for each in alerts if each["resource"] != DEPLOYMENT]

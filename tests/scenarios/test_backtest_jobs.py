@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.app.backtest_shop import DELAYED, BacktestShop, sale_rows
 from tests.support.app.installation import installed
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 
@@ -31,7 +31,7 @@ def test_folds_on_ray_equal_local_ones(tmp_path: Path) -> None:
     expected = shop.backtest(predictions=tmp_path / "local.parquet")
     (tmp_path / "team").mkdir()
     with installed(tmp_path / "team", TONDO_HTTP_API="on") as platform:
-        store = Store(Platform(load_settings(environ=platform.environment)))
+        store = local_store(Platform(load_settings(environ=platform.environment)))
         store.apply(shop.project)
         store.ingest("sales", pa.Table.from_pylist(sale_rows()))
         platform.tondo("up")

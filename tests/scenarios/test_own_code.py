@@ -81,7 +81,9 @@ def check_fallback_alert(team: Installation, path: str) -> None:
         metadata = {name: deployment["metadata"][name] for name in ("name", "project")}
         resource = {"apiVersion": "tondo/v1", "kind": "Deployment", "metadata": metadata}
         resource["spec"] = {**deployment["spec"], **changes}
-        team.api.ask("POST", "/apply", {"resources": [resource], "reason": "a test"})
+        team.api._transport.connection.ask(
+            "POST", "/apply", {"resources": [resource], "reason": "a test"}
+        )
 
     def is_open() -> bool:
         return any(a["kind"] == "fallback" and a["ended"] is None for a in team.api.alerts())

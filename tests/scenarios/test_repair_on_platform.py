@@ -32,8 +32,10 @@ def test_a_running_platform_loads_a_lost_store_again(tmp_path, settings):
     with installed(tmp_path, TONDO_SERVING_REPLICAS="1", **settings) as platform:
         platform.tondo("up")
         Redis.from_url(settings["TONDO_ONLINE_REDIS_URL"]).flushall()
-        assert find_repairs(lab.store._platform)
-        assert_eventually(lambda: not find_repairs(lab.store._platform), 600, "the repair")
+        assert find_repairs(lab.store._transport.platform)
+        assert_eventually(
+            lambda: not find_repairs(lab.store._transport.platform), 600, "the repair"
+        )
         assert count(lab) == 1
 
 
@@ -47,7 +49,7 @@ def test_a_second_installation_is_refused_until_it_takes_over(tmp_path, settings
         count(second)
     assert count(first) == 1
     # An id of its own would keep a standby machine from receiving the primary's.
-    assert not second.store._platform.home.installation_id.exists()
+    assert not second.store._transport.platform.home.installation_id.exists()
     second.store.materialize("v", full=True)
     assert count(second) == 2
     with pytest.raises(Conflict, match="another installation"):

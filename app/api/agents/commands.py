@@ -12,4 +12,4 @@ def mcp() -> None:
     """
     from tondo.app.api.agents.server import serve_stdio
 
-    serve_stdio(current_client()._start_operation)
+    serve_stdio(current_client()._transport.start)

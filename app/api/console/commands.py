@@ -27,7 +27,7 @@ def console(
 
 def _sign_in_url() -> str:
     """Returns a sign-in URL for the current user, valid for one minute."""
-    from tondo.app.client.opening import connect
+    from tondo.app.client.opening import http_transport
     from tondo.app.errors import Unavailable
     from tondo.app.installation.variables import remote_endpoint
 
@@ -39,5 +39,5 @@ def _sign_in_url() -> str:
                 "the control API is not running", "Set http.api to on, then run: tondo up"
             )
         endpoint = (cluster.http, key_path.read_text().strip())
-    ticket: ConsoleTicket = connect(*endpoint).ask("POST", "/tickets")
+    ticket: ConsoleTicket = http_transport(*endpoint).connection.ask("POST", "/tickets")
     return f"{endpoint[0].rstrip('/')}{ticket['path']}"

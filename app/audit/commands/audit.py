@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from tondo.app.client.command_options import with_options
 from tondo.app.client.session import current_client
 from tondo.app.errors import DamagedData, NotFound, usage
 from tondo.app.terminal.output import Columns, Output, OutputOption, echo, show_list
@@ -19,30 +20,21 @@ app = typer.Typer(help="Show and verify the audit log.", invoke_without_command=
 
 
 @app.callback()
+@with_options("audit")
 def changes(
     context: typer.Context,
-    of: Annotated[
-        str,
-        typer.Option(
-            metavar="SUBJECT",
-            help="Filter by KIND, KIND/NAME, FAMILY, FAMILY:VERSION or FAMILY@ALIAS.",
-        ),
-    ] = "",
-    actor: Annotated[str, typer.Option(help="Show only the entries of this user.")] = "",
-    since: Annotated[
-        str, typer.Option(metavar="TIME", help="Start timestamp, or a lookback such as 7d.")
-    ] = "",
     reads: Annotated[
         bool, typer.Option("--reads", help="List who read which data, instead of the changes.")
     ] = False,
     output: OutputOption = Output.table,
+    **options: Any,
 ) -> None:
     """List changes and attempted changes with their outcomes, oldest first."""
     if context.invoked_subcommand is not None:
         return
     with usage():
         client = current_client()
-        rows = (client.audit_reads if reads else client.audit)(of, actor, since)
+        rows = (client.audit_reads if reads else client.audit)(**options)
     columns: Columns[AuditLogEntry] = {
         "TIME": lambda row: format_short_time(row["at"]),
         "WHO": lambda row: row["actor"] or "-",
@@ -53,7 +45,7 @@ def changes(
         "REASON": lambda row: row["reason"],
     }
     show_list(rows, columns, output, none=f"No matching {'reads' if reads else 'changes'}.")
-    if output is Output.table and not (reads or of or actor or since):
+    if output is Output.table and not (reads or any(options.values())):
         with suppress(NotFound):  # a platform of an earlier release
             if readers := {row["actor"] for row in client.audit_reads(since="1d")}:
                 count = format_count(len(readers), "caller")

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from tondo.app.client.command_options import with_options
 from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.python_wording import reword_error
 from tondo.app.client.session import current_client, parse_pairs
@@ -21,7 +22,6 @@ from tondo.app.data.service.ingest_text import format_ingest_result
 from tondo.app.errors import TondoError, Usage
 from tondo.app.terminal.output import Output, OutputOption, print_note, show_result
 from tondo.app.terminal.progress import progress
-from tondo.app.terminal.shared_options import ProjectOption, with_file_format_options
 from tondo.app.terminal.text import align_columns, format_count, format_yaml
 
 if TYPE_CHECKING:
@@ -34,31 +34,12 @@ app.command()(stats)
 
 
 @app.command()
-@with_file_format_options
+@with_options("_ingest")
 def ingest(
     source: Annotated[str, typer.Argument(help="The source to load the rows into.")],
     files: Annotated[list[Path], typer.Argument(help="Files, or folders of files.")],
-    stream: Annotated[
-        bool, typer.Option("--stream", help="Send the rows through the source's event log.")
-    ] = False,
-    again: Annotated[
-        bool, typer.Option("--again", help="Read a file even if it was loaded before.")
-    ] = False,
-    allow_duplicates: Annotated[
-        bool,
-        typer.Option("--allow-duplicates", help="Add rows without an id that equal stored rows."),
-    ] = False,
-    replace: Annotated[
-        str | None,
-        typer.Option(
-            metavar="RANGE",
-            help="Replace all rows whose event time is in this range: a day in the source's time "
-            "zone, FROM/UNTIL, or all.",
-        ),
-    ] = None,
-    project: ProjectOption = None,
     output: OutputOption = Output.table,
-    written: Any = None,
+    **options: Any,
 ) -> None:
     """Load files into a source's lake table.
 
@@ -66,17 +47,9 @@ def ingest(
     be read.
     """
     try:
-        result = current_client().ingest(
-            source,
-            files,
-            stream=stream,
-            again=again,
-            allow_duplicates=allow_duplicates,
-            replace=replace,
-            project=project,
-            **written,
-        )
+        result = current_client().ingest(source, files, **options)
     except TondoError as error:  # a server knows only the names of its uploads
+        project = options["project"]
         arguments = shlex.join(map(str, [*files, *(["--project", project] if project else [])]))
         reword_error(error, error.what, error.hint.replace(" FILE ", f" {arguments} "))
         raise
@@ -89,27 +62,15 @@ def ingest(
 
 
 @app.command()
+@with_options("materialize")
 def materialize(
     view: Annotated[list[str] | None, typer.Argument(help="The views to materialize.")] = None,
     all_views: Annotated[bool, typer.Option("--all", help="Load every applied view.")] = False,
-    until: Annotated[
-        str | None,
-        typer.Option(metavar="TIME", help="Only load rows that were available before this time."),
-    ] = None,
-    full: Annotated[
-        bool, typer.Option("--full", help="Rebuild from the entire history, not just the new rows.")
-    ] = False,
-    force: Annotated[
-        bool,
-        typer.Option(
-            "--force",
-            help="Go on if that empties a view, or takes over another installation's store.",
-        ),
-    ] = False,
     concurrency: Annotated[
         int, typer.Option(min=1, help="The maximum number of views to load at once.")
     ] = 2,
     output: OutputOption = Output.table,
+    **options: Any,
 ) -> None:
     """Load the history of views into the online store.
 
@@ -123,27 +84,22 @@ def materialize(
         raise Usage("pass either views or --all", "For example: tondo features materialize buying")
     view = view or [each["metadata"]["name"] for each in current_client().resources("FeatureView")]
     if len(view) == 1 and not all_views:
-        result = current_client().materialize(view[0], until, full=full, force=force)
+        result = current_client().materialize(view[0], **options)
         _print_materialize_notes(result)
         show_result(result, output, lambda: _format_materialize_result(result))
     else:
-        _materialize_several(list(dict.fromkeys(view)), until, full, force, concurrency, output)
+        _materialize_several(list(dict.fromkeys(view)), options, concurrency, output)
     suggest_next_command()
 
 
 def _materialize_several(
-    views: Sequence[str],
-    until: str | None,
-    full: bool,
-    force: bool,
-    concurrency: int,
-    output: Output,
+    views: Sequence[str], options: Mapping[str, Any], concurrency: int, output: Output
 ) -> None:
     from tondo.app.data.service.concurrent_loads import load_concurrently
 
     # Import in this thread: other threads could see a partly initialized module.
     import_module("tondo.app.data.operations.features")
-    load, loads = partial(current_client().materialize, until=until, full=full, force=force), {}
+    load, loads = partial(current_client().materialize, **options), {}
     with progress("materialize") as on_progress:
         for view, future in load_concurrently(views, load, concurrency):
             loads[view] = future
@@ -195,6 +151,7 @@ def snapshot(output: OutputOption = Output.table) -> None:
 
 
 @app.command()
+@with_options("get", without=("text",))
 def get(
     service: Annotated[str, typer.Argument(help="The name of the feature service.")],
     key: Annotated[
@@ -205,17 +162,12 @@ def get(
         list[str] | None,
         typer.Option(metavar="K=V", help="A request field and its value. Repeatable."),
     ] = None,
-    at: Annotated[
-        str | None, typer.Option(metavar="TIME", help="Read the values as of this time.")
-    ] = None,
-    explain: Annotated[
-        bool, typer.Option("--explain", help="Show where each value came from.")
-    ] = False,
     output: OutputOption = Output.json,
+    **options: Any,
 ) -> None:
     """Read the online features of one entity."""
     keys, fields = parse_pairs(key or (), "--key"), parse_pairs(request or (), "--request")
-    data = current_client().get(service, keys, request=fields, at=at, explain=explain, text=True)
+    data = current_client().get(service, keys, request=fields, text=True, **options)
     data.pop("remarks", None)  # the output has only the values
     data.pop("findings", None)
     show_result(data, output, lambda: _format_values(data))

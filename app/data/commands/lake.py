@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from tondo.app.client.command_options import with_options
 from tondo.app.client.session import current_client
 from tondo.app.terminal.output import Columns, Output, OutputOption, print_note, show_list
 from tondo.app.terminal.text import format_short_time
@@ -75,27 +75,20 @@ def publish(output: OutputOption = Output.table) -> None:
 
 
 @app.command()
+@with_options("maintain")
 def maintain(
     table: Annotated[
         str | None, typer.Argument(help="The table to maintain. Default: all tables.")
     ] = None,
-    dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Show the changes without applying them.")
-    ] = False,
-    project: Annotated[
-        Path | None,
-        typer.Option(
-            "--project", help="Use this project's retention (keep=) instead of the applied values."
-        ),
-    ] = None,
     output: OutputOption = Output.table,
+    **options: Any,
 ) -> None:
     """Compact small files and expire old snapshots.
 
     Tags the last snapshot of each day, and deletes rows that are older than the source's keep=. A
     running platform does this automatically (setting lake.maintain_s).
     """
-    results = current_client().maintain(table, dry_run=dry_run, project=project)
+    results = current_client().maintain(table, **options)
     columns: Columns[MaintainedTable] = {
         "TABLE": lambda row: row["table"],
         "ROWS REMOVED": lambda row: row.get("rows"),

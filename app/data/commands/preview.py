@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from tondo.app.client.command_options import with_options
 from tondo.app.client.session import current_client
 from tondo.app.terminal.output import (
     Columns,
@@ -18,7 +19,6 @@ from tondo.app.terminal.output import (
     show_list,
     show_result,
 )
-from tondo.app.terminal.shared_options import ProjectOption, with_file_format_options
 from tondo.app.terminal.text import one_line
 
 if TYPE_CHECKING:
@@ -29,34 +29,33 @@ _MAX_CELL_CHARS = 24
 
 def register(features: typer.Typer) -> None:
     """Adds the ``preview`` command to ``tondo features``."""
-    features.command()(with_file_format_options(preview))
+    features.command()(preview)
 
 
+@with_options("preview")
 def preview(
     file: Annotated[Path, typer.Argument(help="A file, or a folder of files.")],
-    source: Annotated[
-        str | None, typer.Option(metavar="SOURCE", help="Parse the file with this source's schema.")
-    ] = None,
-    rows: Annotated[int, typer.Option(min=1, max=100, help="Number of rows to show.")] = 3,
-    project: ProjectOption = None,
     output: OutputOption = Output.table,
-    written: Any = None,
+    **options: Any,
 ) -> None:
     """Show how a file would be parsed.
 
     Lists the columns with their types and sample values, and explains any ambiguities. Without
     --source, also suggests a schema and validation rules.
     """
-    data = current_client().preview(file, source, limit=rows, project=project, **written)
+    data = current_client().preview(file, **options)
     if output is not Output.table:
         show_result(data, output, str)
         return
     echo(f"{data['file']}: {data['form']}\n")
-    row_count = min(rows, max((len(column["values"]) for column in data["columns"]), default=0))
+    row_count = max((len(column["values"]) for column in data["columns"]), default=0)
     columns: Columns[PreviewedColumn] = {
         "COLUMN": lambda column: column["name"],
         "TYPE": lambda column: column["type"] or "?",
-        **{f"ROW {row + 1}": partial(_format_cell, row) for row in range(row_count)},
+        **{
+            f"ROW {row + 1}": partial(_format_cell, row)
+            for row in range(min(row_count, options["limit"]))
+        },
     }
     show_list(data["columns"], columns, output, none="The file has no columns.")
     for column in data["columns"]:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from enum import StrEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from tondo.app.client.command_options import with_options
 from tondo.app.client.session import current_client, parse_pairs
 from tondo.app.errors import Usage
 from tondo.app.terminal.output import (
@@ -17,7 +17,6 @@ from tondo.app.terminal.output import (
     show_list,
     show_result,
 )
-from tondo.app.terminal.shared_options import ProjectOption, with_file_format_options, with_options
 from tondo.app.terminal.text import format_count, format_yaml
 
 if TYPE_CHECKING:
@@ -28,92 +27,34 @@ sets_app = typer.Typer(help="Create, inspect and rebuild training sets.", no_arg
 FeaturesOption = Annotated[
     str, typer.Option(metavar="REFS", help="A feature service, or view:feature,view:*,…")
 ]
-
-
-class UnlabeledPolicy(StrEnum):
-    """The policy for rows whose label did not arrive in time."""
-
-    null = "null"
-    drop = "drop"
-
-
-def _string_option(help: str, metavar: str, *names: str) -> Any:
-    return Annotated[str | None, typer.Option(*names, help=help, metavar=metavar)]
-
-
-_with_join_options = with_options(
-    "rows",
-    {
-        "spine": Annotated[
-            Path | None,
-            typer.Option(help="A file of rows to join, with entity keys and a time column."),
-        ],
-        "time": _string_option("The spine's time column. Default: event_time.", "COLUMN"),
-        "inclusive": Annotated[
-            bool | None,
-            typer.Option("--inclusive", help="Include events with the same timestamp as the row."),
-        ],
-        "since": _string_option(
-            "Without a spine, generate rows starting at this time.", "TIME", "--from"
-        ),
-        "until": _string_option("Without a spine, generate rows up to this time.", "TIME"),
-        "every": _string_option(
-            "Generate a row per entity at this interval (1d, 6h). Default: one row at --until "
-            "for each entity seen since --from.",
-            "STEP",
-        ),
-        "label": _string_option(
-            "Add a label: the name of a Label in the project, or the next value of SOURCE:COLUMN.",
-            "LABEL",
-        ),
-        "within": _string_option(
-            "The maximum delay between a row and its label. Default: 7d.", "TIME"
-        ),
-        "label_on": _string_option(
-            "The columns to join labels on. Default: the entity keys.", "COLUMN,…"
-        ),
-        "label_id": _string_option(
-            "Match labels by this request id column, and use the newest label.", "COLUMN"
-        ),
-        "unlabelled": Annotated[
-            UnlabeledPolicy | None,
-            typer.Option(help="How to handle unlabeled rows: null (default) or drop."),
-        ],
-        "project": ProjectOption,
-    },
-)
-"""Adds the options that select the rows and the label to join."""
-AsOfOption = Annotated[
-    str | None,
-    typer.Option(metavar="TIME", help="Read the lake as of this time; a date means end of day."),
+SpineOption = Annotated[
+    Path | None, typer.Option(help="A file of rows to join, with entity keys and a time column.")
 ]
 
 
 def register(features: typer.Typer) -> None:
     """Adds the ``join`` command to ``tondo features``."""
-    features.command()(with_file_format_options(_with_join_options(join)))
+    features.command()(join)
 
 
+@with_options("write_join")
 def join(
     features: FeaturesOption,
     out: Annotated[Path, typer.Option(help="The file to write: .parquet, .csv or .arrow.")],
-    as_of: AsOfOption = None,
+    spine: SpineOption = None,
     output: OutputOption = Output.table,
-    rows: Any = None,
-    written: Any = None,
+    **options: Any,
 ) -> None:
     """Add point-in-time correct feature values to rows."""
-    result = current_client().write_join(
-        rows.pop("spine", None), features, out, as_of=as_of, **rows, **written
-    )
+    result = current_client().write_join(spine, features, out, **options)
     show_result(result, output, lambda: _format_join_summary(result))
 
 
 @sets_app.command()
-@with_file_format_options
-@_with_join_options
+@with_options("create_training_set", without=("as_of",))
 def create(
     features: FeaturesOption,
+    spine: SpineOption = None,
     split: Annotated[
         list[str] | None,
         typer.Option(
@@ -127,8 +68,7 @@ def create(
         ),
     ] = None,
     output: OutputOption = Output.table,
-    rows: Any = None,
-    written: Any = None,
+    **options: Any,
 ) -> None:
     """Create a reproducible training set.
 
@@ -142,8 +82,9 @@ def create(
         name: _parse_percent(name, text)
         for name, text in parse_pairs(share or [], "--share").items()
     }
-    options = {"splits": periods, "shares": fractions, **rows, **written}
-    result = current_client().create_training_set(options.pop("spine", None), features, **options)
+    result = current_client().create_training_set(
+        spine, features, splits=periods, shares=fractions, **options
+    )
     show_result(result, output, lambda: f"training set {result['id']}: {result['rows']:,} rows")
 
 

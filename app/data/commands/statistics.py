@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from tondo.app.client.command_options import with_options
 from tondo.app.client.session import current_client
 from tondo.app.terminal.output import Output, OutputOption, show_result
 from tondo.app.terminal.text import align_columns, format_count, format_short_time
@@ -34,20 +35,14 @@ _TABLE_HEADER = [
 ]
 
 
+@with_options("stats")
 def stats(
     view: Annotated[str, typer.Argument(help="The name of the feature view.")],
-    since: Annotated[
-        str | None,
-        typer.Option("--from", metavar="TIME", help="Only sample events at or after this time."),
-    ] = None,
-    until: Annotated[
-        str | None, typer.Option(metavar="TIME", help="Only sample events before this time.")
-    ] = None,
-    rows: Annotated[int, typer.Option(min=1, help="Sample at most this many events.")] = 50_000,
     output: OutputOption = Output.table,
+    **options: Any,
 ) -> None:
     """Compute and store statistics of a view's features."""
-    result = current_client().stats(view, since=since, until=until, rows=rows)
+    result = current_client().stats(view, **options)
     show_result(result, output, lambda: format_statistics(result))
 
 

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any
-
-from pydantic import BaseModel, ConfigDict, Field
+from typing import Annotated
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.data.results.online import MaterializeResult, OnlineValues, OutageSnapshot
@@ -18,56 +16,65 @@ from tondo.app.installation import entry_point
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import retry_after_erasures
 from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.fields import (
+    AppliedFeatures,
+    AppliedView,
+    Request,
+    Row,
+    Time,
+    doc,
+)
 from tondo.app.operations.reading import (
     name_features,
     returns_data,
 )
-from tondo.app.operations.requests import Until, parse_cutoff, parse_optional_time
+from tondo.app.operations.requests import parse_cutoff, parse_optional_time
 from tondo.features.definitions.library import resolve
 from tondo.features.findings import Finding
 from tondo.features.findings.results import with_findings
 from tondo.features.system.progress import ProgressCallback
 
 
-class Values(BaseModel):
-    """A request for one entity's online features.
+class Values(Request):
+    """A request for one entity's online features."""
 
-    If ``text`` is true, keys and request fields are parsed from strings.
-    """
-
-    model_config = ConfigDict(extra="forbid")
-
-    features: Annotated[str, Field(description="A feature service, or `view:feature,view:*`.")]
-    keys: dict[str, Any]
-    request: dict[str, Any] = {}
-    at: str | None = None
-    explain: bool = False
-    text: bool = False
+    features: AppliedFeatures
+    keys: Annotated[Row, doc('The entity keys, such as `{"user_id": 7}`.')] = {}
+    request: Annotated[Row, doc("The values of request fields.")] = {}
+    at: Annotated[Time | None, doc("Read the values as of this time. Default: now.")] = None
+    explain: Annotated[bool, doc("Show where each value came from.")] = False
+    text: Annotated[bool, doc("Parse keys and request fields from strings.")] = False
 
 
-class MaterializeRequest(Until):
-    """A request to materialize a view. With ``full``, it is rebuilt from its entire history.
+class MaterializeRequest(Request):
+    """A request to materialize a view."""
 
-    ``force`` confirms that it may become empty, or replace another installation's values.
-    """
-
-    full: bool = False
-    force: bool = False
-
-
-class Sample(BaseModel):
-    """A request for a view's statistics, with the time range and the maximum sample size."""
-
-    model_config = ConfigDict(extra="forbid")
-
-    since: Annotated[str | None, Field(alias="from")] = None
-    until: str | None = None
-    rows: Annotated[int, Field(ge=1)] = 50_000
+    until: Annotated[Time | None, doc("Only load rows that were available before this time.")] = (
+        None
+    )
+    full: Annotated[bool, doc("Rebuild from the entire history, not just the new rows.")] = False
+    force: Annotated[
+        bool, doc("Go on if that empties the view, or takes over another installation's store.")
+    ] = False
 
 
-@operation("POST", "/views/{view}/materialization", Role.DEVELOPER, noted="FeatureView")
+class Sample(Request):
+    """A request for a view's statistics."""
+
+    since: Annotated[Time | None, doc("Only sample events from this time on.", alias="from")] = None
+    until: Annotated[Time | None, doc("Only sample events before this time.")] = None
+    rows: Annotated[int, doc("Sample at most this many events.", ge=1)] = 50_000
+
+
+@operation(
+    "POST",
+    "/views/{view}/materialization",
+    Role.DEVELOPER,
+    noted="FeatureView",
+    python="materialize(view, until)",
+)
 def materialize(
-    platform: Platform, view: str, request: MaterializeRequest, advance: ProgressCallback
+    platform: Platform, view: AppliedView, request: MaterializeRequest, advance: ProgressCallback
 ) -> MaterializeResult:
     """Loads a view's history into the online store."""
     until = parse_cutoff(platform.clock, request.until) if request.until else None
@@ -81,9 +88,9 @@ def materialize(
     return retry_after_erasures(platform.home, load) if entry_point.is_background else load()
 
 
-@operation("POST", "/views/{view}/statistics", Role.DEVELOPER)
+@operation("POST", "/views/{view}/statistics", Role.DEVELOPER, python="stats(view)")
 def compute_statistics(
-    platform: Platform, view: str, request: Sample, advance: ProgressCallback
+    platform: Platform, view: AppliedView, request: Sample, advance: ProgressCallback
 ) -> ComputedStatistics:
     """Computes and stores statistics of a view's features."""
     with usage():
@@ -93,7 +100,7 @@ def compute_statistics(
     )
 
 
-@operation("POST", "/snapshots", Role.OPERATOR)
+@operation("POST", "/snapshots", Role.OPERATOR, python="snapshot()")
 def take_snapshot(platform: Platform, advance: ProgressCallback) -> list[OutageSnapshot]:
     """Saves the features of tier 1 models as a fallback for online store outages."""
 
@@ -103,10 +110,17 @@ def take_snapshot(platform: Platform, advance: ProgressCallback) -> list[OutageS
     return retry_after_erasures(platform.home, take) if entry_point.is_background else take()
 
 
-@operation("POST", "/values", Role.VIEWER, Scope.CHOSEN, changes=False)
+@operation(
+    "POST",
+    "/values",
+    Role.VIEWER,
+    Scope.CHOSEN,
+    changes=False,
+    python="get(service=features, keys)",
+)
 @returns_data("look up")
 def read_values(platform: Platform, who: Identity, request: Values) -> OnlineValues:
-    """Returns one entity's online feature values and the state of each value."""
+    """Returns one entity's online feature ``values`` and their ``states``."""
     library = platform.library()
     with usage():
         timestamp = parse_optional_time(request.at)
@@ -135,7 +149,13 @@ def read_values(platform: Platform, who: Identity, request: Values) -> OnlineVal
     return with_findings(values, remarks)
 
 
-@operation("GET", "/services/{service}/offline", Role.VIEWER, metadata_only=True)
-def offline_views(platform: Platform, service: str) -> list[str]:
+@operation(
+    "GET",
+    "/services/{service}/offline",
+    Role.VIEWER,
+    metadata_only=True,
+    python="offline_views(service)",
+)
+def offline_views(platform: Platform, service: AppliedFeatures) -> list[str]:
     """Lists the service's views that have not been materialized."""
     return online.unmaterialized_views(platform.online(), resolve(platform.library(), service))

@@ -7,8 +7,6 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
-from pydantic import BaseModel, ConfigDict, Field
-
 from tondo.app.access.roles import Identity, Role
 from tondo.app.data.results.joins import (
     CreatedTrainingSet,
@@ -32,13 +30,29 @@ from tondo.app.errors import BadInput, Usage, usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.data_access import DataAccess
 from tondo.app.operations.declaring import NewFile, Scope, file_field, operation
+from tondo.app.operations.fields import (
+    Accepts,
+    AppliedFeatures,
+    Duration,
+    Internal,
+    Option,
+    Request,
+    Time,
+    doc,
+)
 from tondo.app.operations.permissions import mask_not_found, scope_to_caller
 from tondo.app.operations.reading import (
     name_data,
     name_features,
     returns_data,
 )
-from tondo.app.operations.requests import DefinitionsField, OutputType, Written, parse_optional_time
+from tondo.app.operations.requests import (
+    DefinitionsField,
+    FormatField,
+    OutputType,
+    Written,
+    parse_optional_time,
+)
 from tondo.app.times import parse_as_of, parse_time
 from tondo.app.user_code.service.storing import store_plan_functions
 from tondo.features.definitions.library import Library
@@ -53,68 +67,111 @@ from tondo.features.offline.retrieval.splits import Split, entity_splits
 from tondo.features.system.progress import ProgressCallback
 
 _DEFAULT_LABEL_HORIZON = "7d"
+_NO_FILE = NewFile("")
 
 
-class Rows(BaseModel):
-    """The inputs of a join. The fields match the options of ``tondo features join``.
+class Rows(Request):
+    """The inputs of a join: either ``rows``, or a period to generate rows for."""
 
-    Requires either ``rows``, or a period (``from``, ``until``) to generate rows for.
-    """
-
-    model_config = ConfigDict(extra="forbid")
-
-    features: Annotated[str, Field(description="A feature service, or `view:feature,view:*`.")]
-    rows: str | None = file_field(None, description="The id of an uploaded file.")
-    written: Written = Written()
-    since: Annotated[str | None, Field(alias="from")] = None
-    until: str | None = None
-    every: str | None = None
-    time: str = "event_time"
-    inclusive: bool = False
-    label: str | None = None
-    label_definition: Annotated[
-        dict[str, Any] | None,
-        Field(alias="labelDefinition", description="A serialized `Label`, instead of `label`."),
+    features: str
+    rows: str | None = file_field(None, description="A table with entity keys and a time column.")
+    written: FormatField = Written()
+    time: Annotated[str, doc("The rows' time column."), Option(metavar="COLUMN")] = "event_time"
+    inclusive: Annotated[bool, doc("Also use events at exactly the row's time.")] = False
+    since: Annotated[
+        Time | None, doc("Without rows, generate them from this time on.", alias="from")
     ] = None
-    within: str | None = None
-    label_on: Annotated[str | None, Field(alias="labelOn")] = None
-    label_id: Annotated[str | None, Field(alias="labelId")] = None
-    unlabelled: Literal["null", "drop"] = "null"
-    as_of: Annotated[str | None, Field(alias="asOf")] = None
+    until: Annotated[Time | None, doc("Without rows, generate them up to this time.")] = None
+    every: Annotated[
+        Duration | None,
+        doc(
+            "Generate a row per entity at this interval, such as `1d`. Default: one row at the "
+            "end for each entity seen in the period."
+        ),
+    ] = None
+    label: Annotated[
+        str | None,
+        Accepts("label", "Label | str | None"),
+        doc(
+            "Add a column `label`. A `Label`, or its name in the project, is null for immature "
+            "rows. `source:column` gives the first value after the row's time."
+        ),
+        Option(metavar="LABEL"),
+    ] = None
+    label_definition: Annotated[
+        dict[str, Any] | None, doc("A serialized `Label`, instead of `label`."), Internal()
+    ] = None
+    within: Annotated[
+        Duration | None, doc("The maximum delay between a row and its label. Default: `7d`.")
+    ] = None
+    label_on: Annotated[
+        str | None,
+        Accepts("columns", "str | Iterable[str] | None"),
+        doc("The columns to match labels on. Default: the entity keys."),
+        Option(metavar="COLUMN,…"),
+    ] = None
+    label_id: Annotated[
+        str | None,
+        doc("Match labels by this id column, and use the newest label."),
+        Option(metavar="COLUMN"),
+    ] = None
+    unlabelled: Annotated[Literal["null", "drop"], doc("What becomes of rows without a label.")] = (
+        "null"
+    )
+    as_of: Annotated[
+        Time | None, doc("Read the lake as of this time; a date means the end of that day.")
+    ] = None
     definitions: DefinitionsField = []
 
 
 class Join(Rows):
     """A join request, with the format of the output file."""
 
+    features: Annotated[
+        str,
+        Accepts("features_or_drafts", "FeatureSelection"),
+        doc("A feature service, or `view:feature,view:*`."),
+    ]
     type: OutputType = "parquet"
     drafts: Annotated[
         list[Any],
-        Field(
+        doc(
+            "Serialized views and services that need not be applied, and references to applied "
+            "ones. Requires an empty `features`.",
             max_length=1_000,
-            description="Serialized views and services that need not be applied, and references "
-            "to applied ones. Requires an empty `features`.",
         ),
+        Internal(),
     ] = []
 
 
 class NewSet(Rows):
-    """A request to create a training set.
+    """A request to create a training set."""
 
-    ``splits`` maps names to periods such as ``..2013-10-01Z``; ``shares`` maps names to percentages
-    of entities.
-    """
+    # Permissions and erasure find stored sets through the catalog, so drafts would not do.
+    features: AppliedFeatures
+    splits: Annotated[
+        dict[str, str],
+        Accepts(
+            "periods", "Mapping[str, tuple[TimestampLike | None, TimestampLike | None]] | None"
+        ),
+        doc("Maps split names to periods: `(from, until)` in Python, and `FROM..UNTIL` in JSON."),
+    ] = {}
+    shares: Annotated[dict[str, float], doc("Maps split names to percentages of entities.")] = {}
 
-    splits: dict[str, str] = {}
-    shares: dict[str, float] = {}
 
-
-@operation("POST", "/joins", Role.VIEWER, Scope.CHOSEN, changes=False)
+@operation(
+    "POST",
+    "/joins",
+    Role.VIEWER,
+    Scope.CHOSEN,
+    changes=False,
+    python="write_join(rows, features, out, *, project=definitions)",
+)
 @returns_data("join")
 def join(
     platform: Platform, who: Identity, request: Join, advance: ProgressCallback, out: NewFile
 ) -> JoinSummary:
-    """Runs a point-in-time join and writes the result to a file."""
+    """Runs a point-in-time join, and writes the result to a Parquet, CSV or Arrow file."""
     if request.drafts:
         return _join_drafts(platform, who, request, advance, Path(out))
     with usage():
@@ -124,7 +181,13 @@ def join(
     return summary
 
 
-@operation("POST", "/sets", Role.DEVELOPER, Scope.CHOSEN)
+@operation(
+    "POST",
+    "/sets",
+    Role.DEVELOPER,
+    Scope.CHOSEN,
+    python="create_training_set(rows, features, *, project=definitions)",
+)
 @returns_data("join")
 def create_set(
     platform: Platform, who: Identity, request: NewSet, advance: ProgressCallback
@@ -142,12 +205,22 @@ def create_set(
     return training_set
 
 
-@operation("POST", "/sets/{id}/rebuild", Role.VIEWER, Scope.CHOSEN, changes=False)
+@operation(
+    "POST",
+    "/sets/{id}/rebuild",
+    Role.VIEWER,
+    Scope.CHOSEN,
+    changes=False,
+    python="rebuild_set(id, out)",
+)
 @returns_data("rebuild")
 def rebuild_set(
-    platform: Platform, who: Identity, id: str, advance: ProgressCallback, out: NewFile
+    platform: Platform, who: Identity, id: str, advance: ProgressCallback, out: NewFile = _NO_FILE
 ) -> RebuiltTrainingSet:
-    """Rebuilds a training set and compares it with the original."""
+    """Rebuilds a training set and compares it with the original. It can keep the rows as Parquet.
+
+    The result's ``answer`` is ``bit-equal``, ``erased``, ``gone`` or ``different``.
+    """
     training_set = get_visible_training_set(platform, who, id)
     name_table(platform, training_set)
     return retrieval.rebuild_set(platform, training_set.id, Path(out) if out else None, advance)
@@ -332,13 +405,13 @@ def _parse_splits(keys: tuple[str, ...], request: NewSet) -> Mapping[str, Split]
     return {**periods, **entity_splits(keys, bucket_counts)}
 
 
-@operation("GET", "/sets", Role.VIEWER, Scope.CHOSEN)
+@operation("GET", "/sets", Role.VIEWER, Scope.CHOSEN, python="sets()")
 def list_sets(platform: Platform, who: Identity) -> list[TrainingSetRecord]:
     """Lists the training sets in the caller's projects, newest first."""
     return [retrieval.training_set_record(each) for each in visible_training_sets(platform, who)]
 
 
-@operation("GET", "/sets/{id}", Role.VIEWER, Scope.CHOSEN)
+@operation("GET", "/sets/{id}", Role.VIEWER, Scope.CHOSEN, python="training_set(id)")
 def show_set(platform: Platform, who: Identity, id: str) -> TrainingSetRecord:
     """Returns a training set's inputs and location. Accepts an id or a unique prefix."""
     return retrieval.training_set_record(get_visible_training_set(platform, who, id))

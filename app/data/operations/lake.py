@@ -5,8 +5,6 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Annotated
 
-from pydantic import BaseModel, ConfigDict, Field
-
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.names import TABLE
 from tondo.app.data.results.lake import ListedTable, MaintainedTable, PublishedTable, TableSnapshot
@@ -18,33 +16,36 @@ from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import resolve_batch_table
 from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.fields import (
+    Request,
+    Table,
+    doc,
+)
 from tondo.app.operations.permissions import scope_to_caller
 from tondo.app.operations.requests import DefinitionsField
 from tondo.app.operations.route import ESCAPED_SLASH
 from tondo.features.system.progress import ProgressCallback
 
 
-class Maintenance(BaseModel):
-    """A request to maintain one table, or all tables by default."""
+class Maintenance(Request):
+    """A request to maintain the lake."""
 
-    model_config = ConfigDict(extra="forbid")
-
-    table: str | None = None
-    dry_run: Annotated[
-        bool, Field(alias="dryRun", description="Report the changes without applying them.")
-    ] = False
+    table: Annotated[Table | None, doc("The table to maintain. Default: all tables.")] = None
+    dry_run: Annotated[bool, doc("Show the changes without applying them.")] = False
     definitions: DefinitionsField = []
 
 
-@operation("GET", "/tables", Role.VIEWER, Scope.CHOSEN)
+@operation("GET", "/tables", Role.VIEWER, Scope.CHOSEN, python="tables()")
 def list_tables(platform: Platform, who: Identity) -> list[ListedTable]:
     """Lists the tables in the caller's projects, with their sizes and snapshot counts."""
     is_visible = table_filter(platform, who)
     return [row for row in lake.list_tables(platform) if is_visible(row["table"])]
 
 
-@operation("GET", "/tables/{table}/history", Role.VIEWER, Scope.CHOSEN)
-def table_history(platform: Platform, who: Identity, table: str) -> list[TableSnapshot]:
+@operation(
+    "GET", "/tables/{table}/history", Role.VIEWER, Scope.CHOSEN, python="table_history(table)"
+)
+def table_history(platform: Platform, who: Identity, table: Table) -> list[TableSnapshot]:
     """Lists a table's snapshots, newest first."""
     caller_platform, table = scope_to_caller(platform, who), table.replace(ESCAPED_SLASH, "/")
     table = resolve_batch_table(platform, caller_platform.project, table) or table
@@ -57,7 +58,13 @@ def table_history(platform: Platform, who: Identity, table: str) -> list[TableSn
     raise NotFound(f"table {table!r} not found", "List the tables: tondo lake list")
 
 
-@operation("POST", "/tables/maintenance", Role.OPERATOR, noted="Table")
+@operation(
+    "POST",
+    "/tables/maintenance",
+    Role.OPERATOR,
+    noted="Table",
+    python="maintain(table, *, project=definitions)",
+)
 def maintain(
     platform: Platform, who: Identity, request: Maintenance, advance: ProgressCallback
 ) -> list[MaintainedTable]:
@@ -67,8 +74,8 @@ def maintain(
     return lake.maintain(platform, library, table, request.dry_run, advance)
 
 
-@operation("POST", "/tables/publication", Role.OPERATOR, noted="Table")
+@operation("POST", "/tables/publication", Role.OPERATOR, noted="Table", python="publish()")
 def publish(platform: Platform, advance: ProgressCallback) -> list[PublishedTable]:
-    """Publishes the lake's tables to the external catalog."""
+    """Publishes the lake's tables to the external catalog. ``problem`` says why one failed."""
     advance("publish", 0, 0)
     return ExternalCatalogSync(platform).update()

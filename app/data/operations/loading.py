@@ -5,8 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
-from pydantic import BaseModel, ConfigDict, Field
-
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.data.results.loading import FilePreview, IngestResult
 from tondo.app.data.service.caller_features import build_caller_library
@@ -15,23 +13,33 @@ from tondo.app.data.service.previews import preview_file
 from tondo.app.errors import BadInput, usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, file_field, operation
+from tondo.app.operations.fields import (
+    Accepts,
+    Internal,
+    Option,
+    Request,
+    doc,
+)
 from tondo.app.operations.permissions import require_role, require_visible, scope_to_caller
-from tondo.app.operations.requests import DefinitionsField, Written
+from tondo.app.operations.requests import DefinitionsField, FormatField, Written
 from tondo.app.times import parse_time_range
 from tondo.features.findings.finding import Finding, FindingData
 from tondo.features.offline.ingest import ALL_TIME
 from tondo.features.system.progress import ProgressCallback
 
 
-class Preview(BaseModel):
-    """A request to preview a file, using a source's schema or a suggested schema."""
+class Preview(Request):
+    """A request to preview a file."""
 
-    model_config = ConfigDict(extra="forbid")
-
-    rows: str = file_field(description="The id of an uploaded file.")
-    written: Written = Written()
-    source: str | None = None
-    limit: Annotated[int, Field(ge=1, le=100, description="The number of rows to show.")] = 3
+    rows: str = file_field(description="A file, a folder or a table.")
+    written: FormatField = Written()
+    source: Annotated[
+        str | None,
+        Accepts("source_or_draft", "str | Source | None"),
+        doc("Parse the file with this source's schema. By default, one is suggested."),
+        Option(metavar="SOURCE"),
+    ] = None
+    limit: Annotated[int, doc("The number of rows to show.", ge=1, le=100), Option("--rows")] = 3
     definitions: DefinitionsField = []
 
 
@@ -39,28 +47,43 @@ class InputFinding(FindingData):
     """A finding that the client has made about its files or frames."""
 
 
-class Ingest(BaseModel):
+class Ingest(Request):
     """A request to load files into the lake.
 
-    ``replace`` is the event time range to overwrite, or ``all``. A non-empty ``sync`` marks the
-    files as the source's complete, possibly edited data, and lists their names for use in hints.
-    ``findings`` are those that the client has made about the input, such as files that it skipped.
+    A non-empty ``sync`` marks the files as the source's complete, possibly edited data, and lists
+    their names for use in hints. ``findings`` are those that the client has made about the input,
+    such as files that it skipped.
     """
 
-    model_config = ConfigDict(extra="forbid")
-
     rows: list[str] = file_field(min_length=1, description="The ids of uploaded files.")
-    written: Written = Written()
-    stream: bool = False
-    again: bool = False
-    allow_duplicates: bool = False
-    replace: str | None = None
-    sync: list[str] = []
-    findings: list[InputFinding] = []
+    written: FormatField = Written()
+    stream: Annotated[bool, doc("Send the rows through the source's event log.")] = False
+    again: Annotated[bool, doc("Read a file even if it was loaded before.")] = False
+    allow_duplicates: Annotated[
+        bool, doc("Add rows without an id that equal stored rows.", alias="allow_duplicates")
+    ] = False
+    replace: Annotated[
+        str | None,
+        Accepts("range", "TimeRangeLike | None"),
+        doc(
+            "Replace all rows whose event time is in this range: a day in the source's time zone, "
+            "`FROM/UNTIL`, or `all`."
+        ),
+        Option(metavar="RANGE"),
+    ] = None
+    sync: Annotated[list[str], Internal()] = []
+    findings: Annotated[list[InputFinding], Internal()] = []
     definitions: DefinitionsField = []
 
 
-@operation("POST", "/previews", Role.VIEWER, Scope.CHOSEN, changes=False)
+@operation(
+    "POST",
+    "/previews",
+    Role.VIEWER,
+    Scope.CHOSEN,
+    changes=False,
+    python="preview(rows, source, *, project=definitions)",
+)
 def preview(
     platform: Platform, who: Identity, request: Preview, advance: ProgressCallback
 ) -> FilePreview:
@@ -75,7 +98,13 @@ def preview(
     return preview_file(platform, Path(request.rows), request.written.format, source, request.limit)
 
 
-@operation("POST", "/sources/{source}/rows", Role.DEVELOPER, noted="Source")
+@operation(
+    "POST",
+    "/sources/{source}/rows",
+    Role.DEVELOPER,
+    noted="Source",
+    python="_ingest(source, rows, *, project=definitions)",
+)
 def ingest(
     platform: Platform, who: Identity, source: str, request: Ingest, advance: ProgressCallback
 ) -> IngestResult:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import orjson
 import typer
 
+from tondo.app.client.command_options import with_options
 from tondo.app.client.session import current_client
 from tondo.app.errors import Usage
 from tondo.app.installation.entry_point import fast_command_imports
@@ -52,22 +53,21 @@ def predict(
     show_result(response, output, lambda: format_json(response))
 
 
+@with_options("explain")
 def explain(
     request_id: Annotated[
         str,
         typer.Argument(help="The prediction's request_id. Append /N to select row N (zero-based)."),
     ],
-    part: Annotated[
-        str, typer.Option("--of", help="The class, target or quantile to explain.")
-    ] = "",
     output: OutputOption = Output.table,
+    **options: Any,
 ) -> None:
     """Show how each feature contributed to a served prediction.
 
     The base value plus all feature contributions equals the score.
     """
 
-    explanation = current_client().explain(request_id, of=part)
+    explanation = current_client().explain(request_id, **options)
     show_result(explanation, output, lambda: _format_explanation(explanation))
 
 

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Any
 
-import typer
-
+from tondo.app.client.command_options import with_options
 from tondo.app.client.session import current_client, platform
 from tondo.app.terminal.output import Columns, Output, OutputOption, echo, print_note, show_list
 from tondo.app.terminal.text import format_short_time
@@ -15,25 +14,15 @@ if TYPE_CHECKING:
     from tondo.app.diagnostics.results.status import LogEntry
 
 
-def logs(
-    request: Annotated[
-        str,
-        typer.Option(metavar="ID", help="Show only the logs and predictions for this request."),
-    ] = "",
-    since: Annotated[
-        str, typer.Option(metavar="DURATION", help="How far back to look, such as 2h or 7d.")
-    ] = "1d",
-    output: OutputOption = Output.table,
-) -> None:
+@with_options("logs")
+def logs(output: OutputOption = Output.table, **options: Any) -> None:
     """Show the warnings and errors of all processes, oldest first.
 
     Project members see only the logs for their own models, feature services and streams.
     """
-    from tondo.app.client.local import Store
-
-    client = current_client()
-    rows = client.logs(request, since)
-    if isinstance(client, Store) and platform().cluster() is None:
+    client, request = current_client(), options["request_id"]
+    rows = client.logs(**options)
+    if client._transport.is_local and platform().cluster() is None:
         print_note("The platform is down, so process logs are unavailable.")
     columns: Columns[LogEntry] = {
         "TIME": lambda row: format_short_time(row["at"]),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Annotated
+
 from tondo.app.access.hints import adapt_hint_to_role
 from tondo.app.access.roles import Identity, Role
 from tondo.app.alerts.operations import alerts
@@ -11,6 +13,9 @@ from tondo.app.diagnostics.results.overview import DeploymentSlo, PlatformOvervi
 from tondo.app.diagnostics.service.service_levels import collect_traffic, service_levels
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.fields import (
+    doc,
+)
 from tondo.app.operations.permissions import filter_visible, require_role
 from tondo.app.streams.service.overview import list_partition_statuses
 from tondo.app.times import format_time
@@ -19,7 +24,7 @@ _BLOCKED_PHASES = ("Degraded", "Inconclusive", "Paused", "RolledBack")
 """Deployment phases that require manual action."""
 
 
-@operation("GET", "/home", Role.VIEWER, Scope.CHOSEN)
+@operation("GET", "/home", Role.VIEWER, Scope.CHOSEN, python="overview()")
 def home(platform: Platform, who: Identity) -> PlatformOverview:
     """Returns the on-call overview: open issues, service levels, traffic and streams."""
     slo_rows, traffic_by_model = (
@@ -72,8 +77,12 @@ def attention_items(platform: Platform, who: Identity) -> list[AttentionItem]:
     return list(rows.values())
 
 
-@operation("GET", "/slo", Role.VIEWER, Scope.CHOSEN)
-def slo(platform: Platform, who: Identity, project: str = "") -> list[DeploymentSlo]:
+@operation("GET", "/slo", Role.VIEWER, Scope.CHOSEN, python="slo(project)")
+def slo(
+    platform: Platform,
+    who: Identity,
+    project: Annotated[str, doc("The project to report on. Default: all that you can view.")] = "",
+) -> list[DeploymentSlo]:
     """Returns each deployment's SLOs, measured service levels and remaining error budget."""
     if project:
         require_role(who, Role.VIEWER, project)

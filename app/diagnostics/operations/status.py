@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Annotated
+
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.diagnostics.results.status import DoctorFinding, LogEntry, NextStep, ProcessStatus
 from tondo.app.diagnostics.service.doctor import run_doctor_checks
@@ -12,6 +14,11 @@ from tondo.app.diagnostics.service.status import status as processes
 from tondo.app.errors import usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.fields import (
+    Duration,
+    Option,
+    doc,
+)
 from tondo.app.operations.reading import (
     name_data,
     returns_data,
@@ -19,13 +26,13 @@ from tondo.app.operations.reading import (
 from tondo.features.durations import parse_duration
 
 
-@operation("GET", "/status", Role.VIEWER, Scope.CHOSEN)
+@operation("GET", "/status", Role.VIEWER, Scope.CHOSEN, python="status()")
 def status(platform: Platform, who: Identity) -> list[ProcessStatus]:
     """Returns the desired and actual state of each process that the caller may view."""
     return [row.data() for row in visible_rows(platform, who, processes(platform))]
 
 
-@operation("GET", "/findings", Role.VIEWER, Scope.CHOSEN)
+@operation("GET", "/findings", Role.VIEWER, Scope.CHOSEN, python="doctor()")
 def doctor(platform: Platform, who: Identity) -> list[DoctorFinding]:
     """Checks the installation and suggests fixes. Members see only their projects' checks."""
     if who.may(Role.OPERATOR, ALL_PROJECTS):
@@ -38,16 +45,21 @@ def doctor(platform: Platform, who: Identity) -> list[DoctorFinding]:
     return [finding.data() for finding in to_doctor_findings(rows, attention_items(platform, who))]
 
 
-@operation("GET", "/next", Role.VIEWER, Scope.CHOSEN)
+@operation("GET", "/next", Role.VIEWER, Scope.CHOSEN, python="next_command()")
 def next_step(platform: Platform, who: Identity) -> NextStep:
     """Suggests the next command to run to serve a model, or an empty string if none applies."""
     return {"command": next_command(platform, who) or ""}
 
 
-@operation("GET", "/logs", Role.VIEWER, Scope.CHOSEN)
+@operation("GET", "/logs", Role.VIEWER, Scope.CHOSEN, python="logs(request_id=request, since)")
 @returns_data("inspect")
 def read_logs(
-    platform: Platform, who: Identity, request: str = "", since: str = "1d"
+    platform: Platform,
+    who: Identity,
+    request: Annotated[
+        str, doc("Only this request's log lines and predictions."), Option(metavar="ID")
+    ] = "",
+    since: Annotated[Duration, doc("How far back to look, such as `2h` or `7d`.")] = "1d",
 ) -> list[LogEntry]:
     """Returns log entries from all processes, oldest first, optionally for one request.
 

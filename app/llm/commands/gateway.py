@@ -5,10 +5,11 @@ from __future__ import annotations
 from functools import partial
 from operator import itemgetter
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from tondo.app.client.command_options import with_options
 from tondo.app.client.session import current_client, platform
 from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.llm.commands import prompts
@@ -108,17 +109,16 @@ def serve(
     wait: Annotated[bool, typer.Option(help="Wait until the model answers.")] = True,
 ) -> None:
     """Run an open model as a route of the gateway, and start the gateway if necessary."""
-    from tondo.app.client.local import Store
     from tondo.app.installation.services import GATEWAY, enabled_services
 
     client = current_client()
-    if isinstance(client, Store) and platform().cluster() is None:
+    if client._transport.is_local and platform().cluster() is None:
         raise Unavailable("the platform is not running", "Start it: tondo up")
     options = {"min_replicas": min_replicas, "max_replicas": max_replicas, "cpus": cpus}
     options |= {"gpus": gpus, "context_tokens": context_tokens, "concurrency": concurrency}
     fields = {n: v for n, v in {**options, "quantization": quantization}.items() if v is not None}
     name = client.serve_llm(model, name, wait=False, **fields)["metadata"]["name"]
-    if isinstance(client, Store) and GATEWAY not in enabled_services(platform().home):
+    if client._transport.is_local and GATEWAY not in enabled_services(platform().home):
         start()  # while the model starts
     if not wait:
         echo(f"{name} is starting. To follow it, run: tondo why LanguageModel/{name}")
@@ -259,37 +259,22 @@ def audit(output: OutputOption = Output.table) -> None:
 
 
 @keys.command()
+@with_options("create_llm_key")
 def create(
     name: KeyNameArgument,
-    project: Annotated[
-        str, typer.Option(help="The project whose rights and budget the key has. Default: none.")
-    ] = "",
-    user: Annotated[str, typer.Option(help="Also charge usage to this user's budget.")] = "",
-    models: Annotated[str, typer.Option(help="Allowed models, as comma-separated patterns.")] = "*",
-    scopes: Annotated[str, typer.Option(help="Comma-separated scopes.")] = "chat,embeddings,models",
-    usd_per_month: Annotated[
-        float, typer.Option(min=0, help="Monthly budget in USD; 0 for no limit.")
-    ] = 0.0,
-    requests_per_minute: Annotated[
-        int, typer.Option(min=0, help="Request rate limit; 0 for no limit.")
-    ] = 0,
-    tokens_per_minute: Annotated[
-        int, typer.Option(min=0, help="Token rate limit; 0 for no limit.")
-    ] = 0,
-    days: Annotated[int, typer.Option(min=0, help="Key lifetime in days; 0 for no expiry.")] = 0,
+    models: Annotated[
+        str | None, typer.Option(help="Allowed models, as comma-separated patterns. Default: all.")
+    ] = None,
+    scopes: Annotated[
+        str | None,
+        typer.Option(help="Comma-separated scopes. Default: chat, embeddings and models."),
+    ] = None,
+    **options: Any,
 ) -> None:
     """Create an API key and print its secret. The secret is shown only once."""
-    secret = current_client().create_llm_key(
-        name,
-        project=project,
-        user=user,
-        models=_split_commas(models),
-        scopes=_split_commas(scopes),
-        usd_per_month=usd_per_month,
-        requests_per_minute=requests_per_minute,
-        tokens_per_minute=tokens_per_minute,
-        days=days,
-    )
+    for field, text in {"models": models, "scopes": scopes}.items():
+        options[field] = None if text is None else _split_commas(text)
+    secret = current_client().create_llm_key(name, **options)
     print_note(f"Created key {name}. Save it now; it will not be shown again:")
     echo(secret)
 

@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from tondo.app.client.command_options import with_options
 from tondo.app.client.session import current_client, platform
-from tondo.app.deployments.commands.rollouts import FromOption, ReasonOption, ToOption, format_undo
+from tondo.app.deployments.commands.rollouts import format_undo
 from tondo.app.errors import AppError, Usage
 from tondo.app.terminal.output import (
     Columns,
@@ -36,9 +37,6 @@ _MAX_DISPLAY_ROWS = 20
 prompts = typer.Typer(help="Manage stored prompts and their versions.", no_args_is_help=True)
 PromptArgument = Annotated[str, typer.Argument(help="NAME or NAME@VERSION", metavar="PROMPT")]
 NameArgument = Annotated[str, typer.Argument(help="NAME, or PROJECT/NAME.")]
-ForceOption = Annotated[
-    bool, typer.Option("--force", help="Override a failed check. Needs --reason.")
-]
 
 
 def register(app: typer.Typer) -> None:
@@ -49,11 +47,11 @@ def register(app: typer.Typer) -> None:
 
 
 @prompts.command()
+@with_options("add_prompt")
 def add(
     name: NameArgument,
     file: Annotated[Path, typer.Argument(help="A YAML or JSON file that defines the prompt.")],
-    force: ForceOption = False,
-    reason: ReasonOption = "",
+    **options: Any,
 ) -> None:
     """Store a prompt as a new version, unless its content is unchanged.
 
@@ -62,7 +60,7 @@ def add(
     from tondo.app.llm.service.prompt_files import read_prompt
 
     client = current_client()
-    stored = client.add_prompt(name, read_prompt(file), force=force, reason=reason)
+    stored = client.add_prompt(name, read_prompt(file), **options)
     echo(f"{stored} is stored")
     name, _, version = stored.partition("@")
     if (served := client.prompt(name)["version"]) != int(version):
@@ -70,19 +68,17 @@ def add(
 
 
 @prompts.command()
+@with_options("promote_prompt")
 def promote(
-    prompt: Annotated[str, typer.Argument(help="NAME@VERSION", metavar="PROMPT")],
-    label: Annotated[str, typer.Option(help="The label to assign.")] = "production",
-    force: ForceOption = False,
-    reason: ReasonOption = "",
+    prompt: Annotated[str, typer.Argument(help="NAME@VERSION", metavar="PROMPT")], **options: Any
 ) -> None:
     """Label a prompt version. Requests use the version labeled production by default.
 
     The version must not break the callers of the one that has the label now, or score worse on
     the same cases.
     """
-    result = current_client().promote_prompt(prompt, label, force=force, reason=reason)
-    echo(f"assigned label {label} to {prompt}")
+    result = current_client().promote_prompt(prompt, **options)
+    echo(f"assigned label {options['label']} to {prompt}")
     for problem in result.get("forced", ()):
         print_note(f"Forced: {problem}")
     for note in result.get("notes", ()):
@@ -90,21 +86,13 @@ def promote(
 
 
 @prompts.command()
-def undo(
-    name: NameArgument,
-    from_version: FromOption = None,
-    to_version: ToOption = None,
-    label: Annotated[str, typer.Option(help="The label to move back.")] = "production",
-    reason: ReasonOption = "",
-    output: OutputOption = Output.table,
-) -> None:
+@with_options("undo_prompt")
+def undo(name: NameArgument, output: OutputOption = Output.table, **options: Any) -> None:
     """Return a prompt to its previous version.
 
     Repeating an undo changes nothing. To go further back, name a version.
     """
-    result = current_client().undo_prompt(
-        name, label, from_version=from_version, to_version=to_version, reason=reason
-    )
+    result = current_client().undo_prompt(name, **options)
     show_result(result, output, lambda: format_undo(name, result))
 
 

@@ -5,14 +5,15 @@ from __future__ import annotations
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from enum import StrEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from tondo.app.client.command_options import with_options
 from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.session import current_client, parse_pairs
+from tondo.app.installation.cluster import in_ray_job
 from tondo.app.runs.service.run_text import format_outcome
 from tondo.app.terminal.findings import format_findings, print_findings
 from tondo.app.terminal.output import Output, OutputOption, print_note, prompt_yes_no, show_result
@@ -29,9 +30,6 @@ FamilyArgument = Annotated[str, typer.Argument(help="A model family, e.g. flight
 TrainingProjectOption = Annotated[
     Path | None, typer.Option("--project", help="Project directory. Default: the one applied.")
 ]
-PromoteOption = Annotated[
-    bool, typer.Option("--promote", help="Make the new version champion if it passes its gates.")
-]
 LocalOption = Annotated[
     bool | None,
     typer.Option(
@@ -40,18 +38,9 @@ LocalOption = Annotated[
         show_default=False,
     ),
 ]
-ReasonOption = Annotated[str, typer.Option("--why", help="The reason, for the audit log.")]
 
 
-class StepChoice(StrEnum):
-    """The steps of a training run."""
-
-    prepare = "prepare"
-    train = "train"
-    assemble = "assemble"
-    evaluate = "evaluate"
-
-
+@with_options("Training", without=("family",))
 def train(
     model: FamilyArgument,
     settings: Annotated[
@@ -59,40 +48,17 @@ def train(
         typer.Option("--set", metavar="K=V", help="A training parameter; may be repeated."),
     ] = None,
     project: TrainingProjectOption = None,
-    promote: PromoteOption = False,
     local: LocalOption = None,
     run_id: Annotated[str, typer.Option("--run-id", hidden=True, help="The run ID.")] = "",
-    why: ReasonOption = "",
-    if_new: Annotated[
-        bool,
-        typer.Option("--if-new", help="Skip training if data, code and parameters are unchanged."),
-    ] = False,
-    first: Annotated[
-        StepChoice | None, typer.Option("--from", help="Rerun this step and all later steps.")
-    ] = None,
-    last: Annotated[
-        StepChoice | None, typer.Option("--to", help="Stop after this step and skip registration.")
-    ] = None,
-    sample: Annotated[
-        str,
-        typer.Option(help="Train on a sample (1%, or 5000 rows) and skip registration."),
-    ] = "",
     output: OutputOption = Output.table,
+    **options: Any,
 ) -> None:
     """Train a model and register a new version.
 
     A step's cached output is reused if its code, data, parameters and environment are unchanged.
     """
-    request = {
-        "settings": parse_pairs(settings or (), "--set"),
-        "promote": promote,
-        "why": why,
-        "from": first or "",
-        "to": last or "",
-        "sample": sample,
-        "ifNew": if_new,
-        "run": run_id,
-    }
+    options |= {"settings": parse_pairs(settings or (), "--set"), "run": run_id}
+    request = current_client()._fields("Training", options)
     run = run_training("train", model, request, project, is_local=local)
     show_result(run, output, lambda: format_training_result(run))
     suggest_next_command()
@@ -107,17 +73,19 @@ def run_training(
     is_local: bool | None,
 ) -> FinishedRun:
     """Trains a model and shows progress. Ctrl-C cancels the run."""
-    current_client()._warn_if_code_differs(model, project)
+    client = current_client()
+    client._warn_if_code_differs(model, project)
     print_findings()
     if is_local is None:
-        is_local = current_client()._is_job_driver()
-        if not is_local and (reason := current_client()._why_here(model, request, project)):
+        transport = client._transport
+        is_local = transport.is_local and in_ray_job()
+        if not is_local and (reason := transport.local_training_reason(model, request, project)):
             is_local = True
             print_note(
                 f"training in this process because {reason} (use --job to train on the cluster)"
             )
     with progress(f"{verb} {model}", in_logs=True) as on_progress:
-        run = current_client()._run_to_completion(
+        run = client._run_to_completion(
             model, request, project, on_progress, is_local=is_local, on_interrupt=_cancel_or_detach
         )
     for view in run.get("toMaterialize", ()):

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-from enum import StrEnum
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from tondo.app.client.command_options import with_options
 from tondo.app.client.next_hint import suggest_next_command
-from tondo.app.client.session import parse_pairs
+from tondo.app.client.session import current_client, parse_pairs
 from tondo.app.runs.commands.training import (
     FamilyArgument,
     LocalOption,
-    PromoteOption,
-    ReasonOption,
     TrainingProjectOption,
     format_training_result,
     run_training,
@@ -27,14 +25,8 @@ if TYPE_CHECKING:
 _MAX_TRIALS_SHOWN = 10
 
 
-class SearchMethod(StrEnum):
-    """The search algorithm."""
-
-    tpe = "tpe"
-    random = "random"
-    pbt = "pbt"
-
-
+@with_options("Training", without=("family", "first", "last", "sample", "if_new"))
+@with_options("Search")
 def tune(
     model: FamilyArgument,
     settings: Annotated[
@@ -46,47 +38,18 @@ def tune(
             "A single value fixes the parameter. Default: the model's ranges.",
         ),
     ] = None,
-    trials: Annotated[int, typer.Option(min=1, help="Number of trials.")] = 50,
-    search: Annotated[
-        SearchMethod,
-        typer.Option(
-            help="Search method: tree-structured Parzen estimator, random, or population-based."
-        ),
-    ] = SearchMethod.tpe,
-    asha: Annotated[bool, typer.Option("--asha", help="Stop unpromising trials early.")] = False,
-    max_time: Annotated[
-        str | None, typer.Option(metavar="DURATION", help="Time limit, e.g. 2h.")
-    ] = None,
-    max_cost: Annotated[
-        float | None, typer.Option(min=0, help="Cost limit, based on the configured prices.")
-    ] = None,
-    resume: Annotated[
-        bool,
-        typer.Option("--resume", help="Resume the last search with its original options."),
-    ] = False,
     project: TrainingProjectOption = None,
-    promote: PromoteOption = False,
     local: LocalOption = None,
-    why: ReasonOption = "",
     output: OutputOption = Output.table,
+    **options: Any,
 ) -> None:
     """Search hyperparameters, then train and register the best model.
 
     Trials are compared on the validation rows. Only the best one is tested and registered.
     """
-    request = {
-        "settings": parse_pairs(settings or (), "--set"),
-        "promote": promote,
-        "why": why,
-        "search": {
-            "trials": trials,
-            "method": search.value,
-            "asha": asha,
-            "resume": resume,
-            "maxTime": max_time,
-            "maxCost": max_cost,
-        },
-    }
+    client = current_client()
+    options["settings"] = parse_pairs(settings or (), "--set")
+    request = {**client._fields("Training", options), "search": client._fields("Search", options)}
     result = run_training("tune", model, request, project, is_local=local)
     show_result(
         result,

@@ -44,6 +44,7 @@ class BacktestOptions:
     """The options of a backtest, with times and durations in µs, or months as in ``"1mo"``.
 
     A start or end that was given as a date is its midnight in UTC, until the model's zone is known.
+    With ``tests_project``, the features are those in the project's files, applied or not.
     """
 
     every: int | str
@@ -53,6 +54,7 @@ class BacktestOptions:
     predictions: bool = False
     start_is_date: bool = False
     end_is_date: bool = False
+    tests_project: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from contextlib import nullcontext, suppress
 from dataclasses import replace
 from functools import partial
@@ -232,6 +233,18 @@ def follow(platform: Platform, run_id: str, on_progress: ProgressCallback) -> Tr
             raise Cancelled(error.what, error.hint) from None
         raise read_error(folder) or error from None
     return load_training_result(folder)
+
+
+def run_accepted(platform: Platform, run_id: str, advance: ProgressCallback) -> None:
+    """Executes a run that was accepted for this process. One that cannot start leaves nothing."""
+    folder = platform.home.training / run_id
+    try:
+        run_in_process(platform, load_run_request(folder), advance)
+    except TondoError:
+        with platform.catalog() as catalog:
+            if catalog.find("Run", run_id) is None:
+                shutil.rmtree(folder, ignore_errors=True)
+        raise
 
 
 def run_in_process(

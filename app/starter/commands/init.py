@@ -11,12 +11,12 @@ from typing import Annotated, Any
 
 import typer
 
+from tondo.app.client.command_options import with_options
 from tondo.app.errors import BadInput, usage
 from tondo.app.terminal.output import echo, print_note
-from tondo.app.terminal.shared_options import with_file_format_options
 
 
-@with_file_format_options
+@with_options("Written")
 def init(
     folder: Annotated[Path, typer.Argument(metavar="NAME", help="The folder to create.")],
     # The shell expands --data *.csv. The option takes the first file, and the rest end up here.
@@ -108,13 +108,13 @@ def init(
         list[str] | None,
         typer.Option(metavar="TABLE=ACTION", help="How to handle duplicate rows: drop or keep."),
     ] = None,
-    written: Any = None,
     answer: Annotated[
         str, typer.Option(metavar="KIND", help="How to treat an integer label: classes or value.")
     ] = "",
     blank_is_no: Annotated[
         bool, typer.Option("--blank-is-no", help="Treat blank labels as the negative class.")
     ] = False,
+    **written: Any,
 ) -> None:
     """Create a small project, for your own data or with sample data.
 
@@ -145,7 +145,13 @@ def init(
             raise BadInput("no training data specified", "Pass your files with --data.")
         files, now = [*(data or []), *(more or [])], datetime.now(UTC)
         report = init_project(
-            folder, files, options, written=written, template=template, now=now, ask=_prompt_user
+            folder,
+            files,
+            options,
+            written={name: value for name, value in written.items() if value is not None},
+            template=template,
+            now=now,
+            ask=_prompt_user,
         )
     lines, commands = (report.screen(folder), report.commands) if report else ([], ["tondo deploy"])
     for line in lines:

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 import orjson
 import psutil
 
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.cluster.service.ports import find_free_port
 from tondo.app.installation.settings import Settings
 from tondo.examples.bench.blocks.ranking import FAMILY, request
@@ -69,7 +69,7 @@ def _keys(size: int, entities: int) -> list[tuple[int, range]]:
 def _start_replica(stack: ExitStack, home: Path, variables: Variables, entities: int) -> Servers:
     platform = open_installation(home, variables)
     for view in platform.library().views():
-        Store(platform).materialize(view.name, full=True)
+        local_store(platform).materialize(view.name, full=True)
     others = set(psutil.Process().children())
     url = stack.enter_context(run_replica(home, **variables, TONDO_ONLINE_CACHE_S="0"))
     processes, servers = [*set(psutil.Process().children()) - others], {}

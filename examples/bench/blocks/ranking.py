@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.report import Json
 from tondo.features.durations import DAY, MINUTE
@@ -60,7 +60,7 @@ MODEL = CanvasModel(
 
 def build_model(platform: Platform, file: Path, entities: int) -> Package:
     """Trains and promotes the model with that many customers and items, and exports it."""
-    project, store = file.with_name("shop"), Store(platform)
+    project, store = file.with_name("shop"), local_store(platform)
     for name, text in _PROJECT_FILES.items():
         (project / name).parent.mkdir(parents=True, exist_ok=True)
         (project / name).write_text(text)

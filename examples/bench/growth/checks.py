@@ -9,7 +9,7 @@ import psutil
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.monitoring.service.drift import check_drift
@@ -94,7 +94,7 @@ def _apply_project(platform: Platform, folder: Path) -> None:
     for name, text in _PROJECT.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(text)
-    Store(platform).apply(folder)
+    local_store(platform).apply(folder)
 
 
 def _add_orders(platform: Platform, first_id: int, count: int) -> None:

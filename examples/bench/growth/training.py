@@ -18,7 +18,7 @@ import numpy as np
 import psutil
 import pyarrow as pa
 
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
@@ -79,7 +79,7 @@ def measure(folder: Path, entities: int) -> tuple[Json, dict[str, float]]:
         (project / name).parent.mkdir(parents=True, exist_ok=True)
         (project / name).write_text(text)
     platform = Platform(load_settings(environ={"TONDO_HOME": str(folder / "training-home")}))
-    store = Store(platform)
+    store = local_store(platform)
     store.apply(project)
     store.ingest("orders", _generate_orders(entities, rows))
     peaks, data_bytes = _train(platform.home, project), rows * _FEATURE_COUNT * 8

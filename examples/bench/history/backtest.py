@@ -17,7 +17,7 @@ import numpy as np
 import pyarrow as pa
 import xgboost
 
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.times import parse_time
@@ -79,7 +79,7 @@ def measure(folder: Path, rows: int) -> tuple[Json, dict[str, float]]:
         (project / name).parent.mkdir(parents=True, exist_ok=True)
         (project / name).write_text(text)
     platform = Platform(load_settings(environ={"TONDO_HOME": str(folder / "backtest-home")}))
-    store, orders = Store(platform), _generate_orders(rows)
+    store, orders = local_store(platform), _generate_orders(rows)
     store.apply(project)
     store.ingest("orders", orders)
     values, ratio = _compare(platform, orders, _ROUNDS, 0)
@@ -100,7 +100,7 @@ def _compare(
     end = _START_TIME + (_HISTORY_DAYS - 7) * DAY
 
     start_time = time.perf_counter()
-    result = Store(platform).backtest(
+    result = local_store(platform).backtest(
         "shop.returns",
         every="7d",
         start=end - _PERIODS * 7 * DAY,

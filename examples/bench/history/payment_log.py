@@ -17,7 +17,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
@@ -92,7 +92,7 @@ class PaymentLog:
         for name, text in _PROJECT_FILES.items():
             (folder / "bank" / name).parent.mkdir(parents=True, exist_ok=True)
             (folder / "bank" / name).write_text(text)
-        store = Store(self._platform)
+        store = local_store(self._platform)
         store.apply(folder / "bank")
         self.month = self.generate(requests)
         history = self.generate((EVENTS_PER_REQUEST - 1) * requests, _START, LOG_START)

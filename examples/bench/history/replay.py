@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pyarrow.parquet as pq
 
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.errors import DamagedData
 from tondo.examples.bench import report
 from tondo.examples.bench.history.payment_log import (
@@ -57,7 +57,7 @@ def measure(folder: Path, requests: int, seed: int) -> tuple[Json, dict[str, flo
 
 def _measure_join(folder: Path) -> ResourceUsage:
     store, spine, out = (
-        Store(open_installation(folder)),
+        local_store(open_installation(folder)),
         folder / "spine.parquet",
         folder / "joined.parquet",
     )
@@ -66,7 +66,7 @@ def _measure_join(folder: Path) -> ResourceUsage:
 
 
 def _measure_replay(folder: Path, requests: int, version: int | None) -> ResourceUsage:
-    store = Store(open_installation(folder))
+    store = local_store(open_installation(folder))
     store.replay_deployment(DEPLOYMENT, since=LOG_START, until=LOG_START + HOUR, version=version)
     result, usage = report.measure(
         lambda: store.replay_deployment(DEPLOYMENT, since=LOG_START, version=version)

@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.installation.compose import Platform
 from tondo.features.durations import DAY, MINUTE
 from tondo.training.package import Package, load_package
@@ -65,7 +65,7 @@ MODEL = CanvasModel(
 
 def build_shop(platform: Platform, project: Path, item_count: int) -> tuple[Package, Floats]:
     """Trains, promotes and materializes the model. Returns it with the users' unit vectors."""
-    store, rng, now = Store(platform), np.random.default_rng(SEED), platform.clock.now()
+    store, rng, now = local_store(platform), np.random.default_rng(SEED), platform.clock.now()
     for name, text in _PROJECT_FILES.items():
         (project / name).parent.mkdir(parents=True, exist_ok=True)
         (project / name).write_text(text)

@@ -10,7 +10,7 @@ import numpy as np
 import pyarrow as pa
 
 from tests.support.app.labeled_shop import day
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 
@@ -114,7 +114,9 @@ class BacktestShop:
     @classmethod
     def create(cls, folder: Path, rows: list[Row] | None = None, **environ: str) -> BacktestShop:
         settings = load_settings(environ={"TONDO_HOME": str(folder / "home"), **environ})
-        shop = cls(Store(Platform(settings)), write_project(folder / "outlet"), folder / "home")
+        shop = cls(
+            local_store(Platform(settings)), write_project(folder / "outlet"), folder / "home"
+        )
         shop.client.apply(shop.project)
         shop.load("sales", rows or sale_rows())
         return shop

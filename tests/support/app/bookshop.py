@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 
@@ -160,7 +160,7 @@ class Bookshop:
     @classmethod
     def create(cls, folder: Path, seed: int = 0) -> Bookshop:
         platform = Platform(load_settings(environ={"TONDO_HOME": str(folder / "home")}))
-        shop = cls(platform, Store(platform), write_project(folder / "books"))
+        shop = cls(platform, local_store(platform), write_project(folder / "books"))
         shop.store.apply(shop.project)
         for name, rows in tables(seed).items():
             shop.store.ingest(name, pa.Table.from_pylist(rows))

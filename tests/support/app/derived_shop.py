@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.installation.compose import open_platform
 
 KEY = "customer-to-be-erased"
@@ -97,7 +97,7 @@ class DerivedShop:
 
     def __init__(self, folder: Path, *edits: tuple[str, str], **resources: str) -> None:
         self.platform = open_platform()
-        self.store, self.folder = Store(self.platform), folder / "shop"
+        self.store, self.folder = local_store(self.platform), folder / "shop"
         self.lines: list[dict[str, Any]] = []
         self.apply(*edits, **resources)
         self.load(range(6))

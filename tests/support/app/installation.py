@@ -27,7 +27,7 @@ from tests.support.paths import ROOT
 from tests.support.ports import free_ports
 
 if TYPE_CHECKING:
-    from tondo.app.client.remote import Remote
+    from tondo.app.client.store import Store
 
 REPLICA = "ServeReplica:tondo:Predictor"
 _PORTS = (
@@ -76,7 +76,7 @@ class Installation:
         return (self.home / "keys" / "operator").read_text().strip()
 
     @property
-    def api(self) -> Remote:
+    def api(self) -> Store:
         """A client of its control API, in the project of its folder.
 
         Prefer it to a command for setup, checks and polling: it starts no process.

@@ -9,7 +9,7 @@ from pathlib import Path
 import pyarrow as pa
 
 from tests.support.tiny_models import save_tiny_model
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.features.testing import ManualClock
@@ -66,7 +66,7 @@ class LanguageDesk:
         self.clock = ManualClock(int((START + timedelta(days=60)).timestamp()) * 10**6)
         settings = load_settings(environ={"TONDO_HOME": str(folder / "home")})
         self.platform = Platform(settings, self.clock)
-        self.store = Store(self.platform)
+        self.store = local_store(self.platform)
         for name, text in FILES.items():
             (self.project / name).parent.mkdir(parents=True, exist_ok=True)
             (self.project / name).write_text(text)

@@ -62,7 +62,7 @@ class LineageShop:
 
     def open(self) -> None:
         self.store = tondo.open(self.folder / "home")
-        self.platform = self.store._platform
+        self.platform = self.store._transport.platform
 
     def edit(self, *edits: tuple[str, str], apply: bool = True):
         for old, new in edits:

@@ -82,7 +82,7 @@ class Lab:
         self.folder, self.project = folder, folder / "p"
         (self.project / "models" / "m").mkdir(parents=True)
         self.store, self.files = tondo.open(folder / "home", project="p"), Files()
-        self.platform, self.world = self.store._platform, MemoryClusterRuntime()
+        self.platform, self.world = self.store._transport.platform, MemoryClusterRuntime()
         self.rows, self.jobs, self.minutes = orders() if rows is None else rows, [], 0
         self.apply(**files)
         if len(self.rows):

@@ -11,7 +11,7 @@ import numpy as np
 import pyarrow as pa
 
 from tests.unit.conftest import Exporter
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.cluster.service.replica import create_replica
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform
@@ -80,7 +80,7 @@ class ReplayShop:
         self.clock = ManualClock(START + self.day * DAY)
         settings = load_settings(environ={"TONDO_HOME": str(folder / "home"), **variables})
         self.platform = Platform(settings, self.clock)
-        self.store, self.served = Store(self.platform), list[dict[str, Any]]()
+        self.store, self.served = local_store(self.platform), list[dict[str, Any]]()
         for name, text in FILES.items():
             (self.project / name).parent.mkdir(parents=True, exist_ok=True)
             (self.project / name).write_text(text)

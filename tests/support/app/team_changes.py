@@ -12,7 +12,7 @@ import yaml
 from tests.support.app.two_teams import PROMPT, TEAM, Target, resource
 from tondo.app.alerts import operations as alert_operations
 from tondo.app.automation import operations as automation_operations
-from tondo.app.client.remote import Remote
+from tondo.app.client.store import Store
 from tondo.app.data.operations import features as feature_operations
 from tondo.app.data.operations import joins as join_operations
 from tondo.app.data.operations import lake as lake_operations
@@ -47,7 +47,7 @@ class Change:
 
     operation: Operation
     arguments: dict[str, Any]
-    python: Callable[[Remote], Any]
+    python: Callable[[Store], Any]
     command: str
     outcome: str = DONE
     outcome_elsewhere: str = REFUSED
@@ -71,12 +71,10 @@ def platform_changes() -> list[Change]:
     """The changes that concern all projects, and so are not for teams."""
     prune = {"keep": 1, "olderThan": "1s", "dryRun": False}
     return [
-        Change(feature_operations.take_snapshot, {}, Remote.snapshot, "features snapshot", REFUSED),
-        Change(
-            lake_operations.maintain, {"request": {}}, Remote.maintain, "lake maintain", REFUSED
-        ),
-        Change(derived_operations.repair, {}, Remote.repair, "features repair", REFUSED),
-        Change(lake_operations.publish, {}, Remote.publish, "lake publish", REFUSED),
+        Change(feature_operations.take_snapshot, {}, Store.snapshot, "features snapshot", REFUSED),
+        Change(lake_operations.maintain, {"request": {}}, Store.maintain, "lake maintain", REFUSED),
+        Change(derived_operations.repair, {}, Store.repair, "features repair", REFUSED),
+        Change(lake_operations.publish, {}, Store.publish, "lake publish", REFUSED),
         Change(
             follower_operations.remove_follower,
             {"follower": "store-1"},
@@ -84,11 +82,11 @@ def platform_changes() -> list[Change]:
             "followers remove store-1",
             REFUSED,
         ),
-        Change(alert_operations.test_alerts, {}, Remote.test_alerts, "alerts test", REFUSED),
+        Change(alert_operations.test_alerts, {}, Store.test_alerts, "alerts test", REFUSED),
         Change(
             model_operations.prune_models,
             {"request": prune},
-            lambda remote: remote.prune_models(keep=1, older_than="1s"),
+            lambda remote: remote.prune_models(keep=1, older_than="1s", dry_run=False),
             "models prune --keep 1 --older-than 1s --yes",
             REFUSED,
         ),
@@ -199,7 +197,7 @@ def _models(target: Target, exported: Path) -> list[Change]:
         Change(
             automation_operations.backfill,
             {"schedule": schedule, "request": {"span": "2024-01-01", "dryRun": False}},
-            lambda remote: remote.backfill(schedule, "2024-01-01"),
+            lambda remote: remote.backfill(schedule, "2024-01-01", dry_run=False),
             f"runs backfill {schedule} 2024-01-01 --yes",
             FAILED,  # the model has fixed periods
         ),

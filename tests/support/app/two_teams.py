@@ -16,7 +16,7 @@ from tondo.app.catalog.documents import to_resource_document
 from tondo.app.catalog.run_phases import RUNNING
 from tondo.app.catalog.run_status import build_run_status, save_run
 from tondo.app.cli import run
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.data.operations import features as feature_operations
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.keys import operations as key_operations
@@ -94,7 +94,7 @@ def resource(kind: str, name: str, project: str, **spec: Any) -> dict[str, Any]:
 
 def build(folder: Path) -> None:
     """Fills the installation in TONDO_HOME, from projects that it creates in a folder."""
-    Store(open_platform()).serve_llm("owner/model", "base", wait=False)
+    local_store(open_platform()).serve_llm("owner/model", "base", wait=False)
     for team in (FIRST, TEAM, LAST):
         _add_team(folder / team, Target(team, f"{team}/"))
     _tondo("models", "export", f"{TEAM}.returns:1", "--out", folder / "exported.tondo")

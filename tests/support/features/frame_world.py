@@ -282,7 +282,7 @@ def _orders(random: Random) -> tuple[Case, list[Row]]:
 def ingest(world: World, random: Random) -> Call:
     """``ingest``: the table gains exactly these rows, or none if they are refused."""
     (case, rows), source = _orders(random), f"loads_{random.randrange(20)}"
-    lake = world.store._platform.lake()
+    lake = world.store._transport.platform.lake()
 
     def stored() -> Counter[Any]:
         if f"lake.{source}" not in lake.tables():

@@ -256,7 +256,7 @@ def optional_event_id(lab):
         lab, views="v", feature="count()" + lab(".including_request()", ""), source="event_id='s'"
     )
     train(lab.load(row()).store)
-    platform = store._platform
+    platform = store._transport.platform
     with platform.gallery() as gallery:
         return optional_field_remarks(platform, gallery.get("p.m", 1))
 

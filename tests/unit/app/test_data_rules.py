@@ -15,7 +15,7 @@ from tondo.app.alerts.service.background_check import refresh
 from tondo.app.automation.service.backlogs import Backlogs
 from tondo.app.automation.service.external_changes import ExternalChanges
 from tondo.app.automation.service.repair_scheduler import RepairScheduler
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.data.service.repairs import find_repairs
 from tondo.app.errors import TondoError
 from tondo.app.times import parse_time
@@ -115,6 +115,13 @@ def test_training_refuses_to_ignore_an_edit(tmp_path):
     assert len(shop.store.models("p.m")) == 1
 
 
+def test_a_local_run_that_cannot_start_leaves_nothing(tmp_path):
+    shop = LineageShop(tmp_path)
+    with pytest.raises(TondoError, match="rounds"):
+        shop.store.train("p.m", local=True, rounds="many")
+    assert [*shop.platform.home.training.glob("*/")] == []
+
+
 @pytest.mark.parametrize("on_grid", [True, False])
 def test_a_forecast_ignores_the_events_since_its_last_regular_time(tmp_path, on_grid):
     shop = LineageShop(tmp_path, spine=FORECAST.format("" if on_grid else "on_grid=False, "))
@@ -136,7 +143,7 @@ def test_a_forecast_ignores_the_events_since_its_last_regular_time(tmp_path, on_
     assert find_repairs(shop.platform) == []
     tomorrow = replace(shop.platform, clock=ManualClock(int((now + DAY).timestamp() * 1e6)))
     assert [each.problem for each in find_repairs(tomorrow)] == [""] * on_grid
-    assert len(Store(tomorrow).repair()) == on_grid
+    assert len(local_store(tomorrow).repair()) == on_grid
     assert find_repairs(tomorrow) == []
 
 
@@ -159,20 +166,20 @@ def test_the_control_loop_reports_and_repairs_a_view_after_an_undo(tmp_path):
     lab.store.undo("FeatureView", "v")
     alerts = []
     scheduler = RepairScheduler(
-        lab.store._platform, lambda: bool(lab.store.repair()), alerts.extend
+        lab.store._transport.platform, lambda: bool(lab.store.repair()), alerts.extend
     )
     refresh(scheduler.check, wait=60_000_000)
     assert scheduler()
     assert not scheduler()
     assert (alerts[0].resource, alerts[0].kind) == ("FeatureView/v", "repair")
     assert lab.store.get("svc", {"k": "a"})["values"] == {"v__y": 2}
-    assert find_repairs(lab.store._platform) == []
+    assert find_repairs(lab.store._transport.platform) == []
 
 
 def test_a_refresh_that_would_empty_a_view_waits_for_force(tmp_path):
     lab = Lab(tmp_path).apply().load(row())
     lab.store.materialize("v")
-    lab.store._platform.lake().replace("lake.events", [], [])
+    lab.store._transport.platform.lake().replace("lake.events", [], [])
     with pytest.raises(TondoError, match="--force"):
         lab.store.materialize("v", full=True)
     assert lab.store.get("svc", {"k": "a"})["values"] == {"v__y": 1}
@@ -199,7 +206,7 @@ def test_retention_deletes_a_duplicate_with_its_original(tmp_path):
     lab = Lab(tmp_path).apply("count().over(days(5))", source="event_id='s', keep=days(10)")
     recent = (TODAY - DAY).isoformat()
     lab.load(row(), row(t=recent), row(t=recent, s="b")).store.maintain()
-    assert lab.store._platform.lake().scan("lake.events")["s"].to_pylist() == ["b"]
+    assert lab.store._transport.platform.lake().scan("lake.events")["s"].to_pylist() == ["b"]
 
 
 def test_a_correction_in_a_database_reaches_a_derived_table(tmp_path):
@@ -217,7 +224,7 @@ def test_a_correction_in_a_database_reaches_a_derived_table(tmp_path):
     assert [store.derive("d", skip_check=True)["mode"] for _ in "12"] == ["full", "unchanged"]
     run("UPDATE o SET x = 1")
     store.derive("d", skip_check=True)
-    assert store._platform.lake().scan("lake.d")["x"].to_pylist() == [1]
+    assert store._transport.platform.lake().scan("lake.d")["x"].to_pylist() == [1]
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -246,12 +253,15 @@ def test_a_replaced_day_is_in_the_zone_of_its_source(tmp_path, date, left):
     lab = Lab(tmp_path).apply(source="times='America/New_York'")
     lab.load(row(t="2025-01-01 22:00", s="evening"), row(t="2025-01-02 22:00", s="night"))
     lab.load(row(t="2025-01-02 12:00", s="noon"), replace=date)
-    assert {*lab.store._platform.lake().scan("lake.events")["s"].to_pylist()} == {left, "noon"}
+    assert {*lab.store._transport.platform.lake().scan("lake.events")["s"].to_pylist()} == {
+        left,
+        "noon",
+    }
 
 
 def test_a_schedule_renews_a_quiet_view_before_it_turns_stale(tmp_path):
     lab, clock = Lab(tmp_path).apply("count().over(days(4))").load(row()), ManualClock(0)
-    platform, backlogs = replace(lab.store._platform, clock=clock), []
+    platform, backlogs = replace(lab.store._transport.platform, clock=clock), []
     with platform.catalog() as catalog:
         for _ in range(3):
             backlogs.append(Backlogs(platform, catalog, ExternalChanges(platform)).for_view("v"))
@@ -263,7 +273,7 @@ def test_a_schedule_renews_a_quiet_view_before_it_turns_stale(tmp_path):
 def test_previous_forgets_the_events_that_no_new_one_can_reach(tmp_path, lateness, chains):
     feature = "sum(previous(col('x'), by='s', within=days(2)))"
     lab = Lab(tmp_path).apply(feature, source=f"available_at='known', lateness={lateness}")
-    platform = lab.load(*(row(n, s=str(n)) for n in range(1, 10))).store._platform
+    platform = lab.load(*(row(n, s=str(n)) for n in range(1, 10))).store._transport.platform
     with Checkpoint(tmp_path / "checkpoint") as checkpoint:
         latest = LatestEvents(platform.library().view("v"), checkpoint, "v")
         latest.save_history(platform.lake().scan("lake.events"), parse_time(day(10)))

@@ -7,7 +7,6 @@ import pytest
 
 from tests.support.findings.cases import Lab, day, row
 from tondo.app.installation import entry_point
-from tondo.app.projects import operations
 from tondo.features.findings import FindingError
 
 PROOF = "count(col('x') > 1)"
@@ -51,7 +50,7 @@ def test_the_printed_acknowledgement_works(lab, tondo):
 def test_the_api_refuses_without_the_clients_help(lab):
     body, _ = lab.store._build_apply_request([lab.write(PROOF)])
     with pytest.raises(FindingError, match="nothing was applied"):
-        lab.store._run_operation(operations.apply, wanted=body)
+        lab.store._apply(body)
     assert lab.store.resources("FeatureView") == []
 
 

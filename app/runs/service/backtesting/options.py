@@ -6,28 +6,43 @@ import re
 from collections.abc import Collection
 from typing import Annotated
 
-from pydantic import BaseModel, ConfigDict, Field
-
 from tondo.app.errors import BadInput
+from tondo.app.operations.fields import (
+    Accepts,
+    Duration,
+    Internal,
+    Option,
+    Request,
+    doc,
+)
 from tondo.app.runs.service.request import BacktestOptions
 from tondo.app.times import parse_time_or_date
 from tondo.features.definitions.periods import parse_months
 from tondo.features.durations import parse_duration, parse_duration_or_zero
 from tondo.training.splits import SPLIT_END_SETTINGS
 
+Date = Annotated[str, Accepts("time_or_date", "TimestampLike | date"), Option(metavar="TIME")]
 
-class Backtest(BaseModel):
+
+class Backtest(Request):
     """Backtest options; see ``tondo backtest``. The run's result then has a ``backtest``."""
 
-    model_config = ConfigDict(extra="forbid")
+    every: Annotated[Duration, doc("The time between retrainings, such as `7d` or `1mo`.")]
+    start: Annotated[
+        Date | None, doc("The first training date. Default: up to 12 periods back.", alias="from")
+    ] = None
+    end: Annotated[
+        Date | None, doc("The end of the last period. Default: where the labels end.", alias="to")
+    ] = None
+    label_delay: Annotated[
+        Duration | None, doc("The time until a label column is final, such as `30d` or `0s`.")
+    ] = None
+    predictions: Annotated[bool, doc("Keep the scored rows for download."), Internal()] = False
+    applied: Annotated[
+        bool, doc("Use the applied features, even if those in `code` differ."), Internal()
+    ] = False
 
-    every: Annotated[str, Field(description="The time between retrainings, such as `7d` or `1mo`.")]
-    start: Annotated[str | None, Field(alias="from", description="The first training date.")] = None
-    end: Annotated[str | None, Field(alias="to", description="The end of the last period.")] = None
-    label_delay: Annotated[str | None, Field(alias="labelDelay")] = None
-    predictions: Annotated[bool, Field(description="Keep the scored rows for download.")] = False
-
-    def to_options(self, settings: Collection[str]) -> BacktestOptions:
+    def to_options(self, settings: Collection[str], *, has_code: bool) -> BacktestOptions:
         """Parses the options. Raises BadInput if they are invalid, or conflict with a setting."""
         for name in sorted({*settings} & {*SPLIT_END_SETTINGS}):
             raise BadInput(
@@ -40,7 +55,14 @@ class Backtest(BaseModel):
         delay = None if self.label_delay is None else parse_duration_or_zero(self.label_delay)
         every = parse_months(self.every) or parse_duration(self.every)
         return BacktestOptions(
-            every, start, end, delay, self.predictions, _is_date(self.start), _is_date(self.end)
+            every,
+            start,
+            end,
+            delay,
+            self.predictions,
+            _is_date(self.start),
+            _is_date(self.end),
+            tests_project=has_code and not self.applied,
         )
 
 

@@ -112,11 +112,15 @@ class BacktestRun(Run):
 
     @property
     def _edited_service(self) -> ServicePlan | None:
-        return None if self.request.project is None else self.edits.plan
+        return self.edits.plan if self._tests_project else None
+
+    @property
+    def _tests_project(self) -> bool:
+        return self.request.backtest is not None and self.request.backtest.tests_project
 
     def _edit_warnings(self) -> list[Finding]:
         edits, service = self.edits, self.model.service
-        hint, are_tested = "To test the change, run tondo apply.", self.request.project is not None
+        hint, are_tested = "To test the change, run tondo apply.", self._tests_project
         if self._edited_service is None:
             return edits.warnings(
                 service,

@@ -16,7 +16,8 @@ import yaml
 from tests.support.app.two_teams import resource
 from tondo.app.catalog.data_rights import READ_KINDS, readable_subjects
 from tondo.app.catalog.model_versions import find_version
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
+from tondo.app.client.store import Store
 from tondo.app.cluster.service.loop.plane import _resolve_plans
 from tondo.app.cluster.service.replica import create_replica
 from tondo.app.data.service.prediction_table import LakePredictions
@@ -102,7 +103,7 @@ def prompt(service: str) -> dict[str, Any]:
 def build(folder: Path) -> World:
     """Fills the installation in TONDO_HOME."""
     platform = open_platform()
-    store = Store(platform)
+    store = local_store(platform)
     _write_project(folder / VAULT, _VAULT_DEFINITIONS, "attrition", "lake.pay", shared=["*"])
     _write_project(folder / GUEST, _GUEST_DEFINITIONS, "mixed", "lake.visits", shared=[])
     rows = _rows(platform.clock.now())

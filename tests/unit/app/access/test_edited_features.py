@@ -4,7 +4,7 @@ import pytest
 
 from tests.support.app.marker.world import GUEST, build
 from tondo.app.access.roles import Identity, Role, caller
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.features.findings import FindingError
 from tondo.serving.errors import Forbidden
 
@@ -12,7 +12,7 @@ from tondo.serving.errors import Forbidden
 @pytest.mark.thorough
 def test_edits_that_read_another_project_are_found_and_need_the_right_to_its_data(tmp_path):
     world = build(tmp_path)  # trains the guest's model, whose service has a view of the vault
-    store, project = Store(world.platform), tmp_path / GUEST
+    store, project = local_store(world.platform), tmp_path / GUEST
     definitions, model = project / "definitions.py", project / "models" / "m" / "model.py"
     model.write_text(model.read_text().replace('segments=["payroll:grade"],', ""))
     shared = definitions.read_text()

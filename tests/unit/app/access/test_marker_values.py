@@ -18,7 +18,7 @@ from tests.support.app.marker.finding import has_marker
 from tests.support.app.marker.servers import STAGES, Call, Servers, run_servers
 from tests.support.app.marker.world import GUEST, VAULT, World, build
 from tondo.app.access.keys import ensure_operator_key
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 
 KEYS = {
     "revoked owner of the vault": {"role": "owner", "projects": [VAULT]},
@@ -87,7 +87,7 @@ def create_keys(world: World) -> dict[str, str]:
     keys["guest viewer"] += f" {VAULT}"
     keys["guest developer"] += f" {VAULT}"
     ensure_operator_key(platform.keys(), platform.home.operator_key)
-    store = Store(platform)
+    store = local_store(platform)
     return keys | {
         "operator": platform.home.operator_key.read_text().strip(),
         "owner": platform.keys().create("owner", role="owner", projects=[VAULT]),

@@ -24,9 +24,9 @@ def test_default_periods_are_complete_and_nothing_is_registered(shop: BacktestSh
     result = shop.client.backtest(FAMILY, every="7d")
     assert [datetime.fromisoformat(result[end]) for end in ("start", "end")] == [day(42), day(105)]
     assert {period["status"] for period in result["periods"]} == {"scored"}
-    with shop.client._platform.gallery() as gallery:
+    with shop.client._transport.platform.gallery() as gallery:
         assert not gallery.list(FAMILY)
-    home = shop.client._platform.home
+    home = shop.client._transport.platform.home
     assert not [*home.training.rglob("*.parquet"), *home.training_sets.glob("*")]
 
 

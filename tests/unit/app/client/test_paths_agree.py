@@ -158,7 +158,7 @@ class World:
         name, schema = f"rows{next(self._numbers)}", {**TYPES, "event_time": datetime}
         source = f.Source(name, table=f"lake.{name}", event_time="event_time", schema=schema)
         self.store.ingest(source, rows, **options)
-        table = self.store._platform.lake().scan(source.table).sort_by("event_time")
+        table = self.store._transport.platform.lake().scan(source.table).sort_by("event_time")
         return table.select([*TYPES]).to_pylist()
 
     def join(self, rows: Any, options: dict[str, str]) -> list[Any]:

@@ -151,4 +151,4 @@ def test_bad_input_says_what_to_do(
     """A wrong name or value is refused with the right one, and nothing is left behind."""
     with pytest.raises(error, match=said):
         call(store)
-    assert list(Path(str(store._platform.home.root)).glob("scratch-*")) == []
+    assert list(Path(str(store._transport.platform.home.root)).glob("scratch-*")) == []

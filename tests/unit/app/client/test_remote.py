@@ -23,9 +23,9 @@ from tondo.app.api.application import build_app
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
 from tondo.app.client import connection
-from tondo.app.client import remote as remote_module
+from tondo.app.client import http as remote_module
 from tondo.app.client.connection import Connection
-from tondo.app.client.remote import Remote
+from tondo.app.client.store import Store
 from tondo.app.errors import AppError, Unavailable
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.http import error_from_response
@@ -65,14 +65,12 @@ def url(platform: Platform) -> Iterator[str]:
 
 
 @pytest.fixture
-def remote(platform: Platform, url: str) -> Remote:
+def remote(platform: Platform, url: str) -> Store:
     """The installation for an operator."""
     return python_api.connect(url, platform.keys().create("me", role="operator"))
 
 
-def test_a_project_is_applied_from_elsewhere(
-    remote: Remote, platform: Platform, shop: Path
-) -> None:
+def test_a_project_is_applied_from_elsewhere(remote: Store, platform: Platform, shop: Path) -> None:
     """Only data is sent; both sides then say the same of every resource, feature and version."""
     assert remote.plan(shop)["counts"]["create"] == 7
     assert remote.apply(shop, reason="first")["counts"]["create"] == 7
@@ -97,7 +95,7 @@ def test_a_project_is_applied_from_elsewhere(
 
 
 def test_errors_arrive_as_they_were_raised(
-    remote: Remote, platform: Platform, url: str, shop: Path
+    remote: Store, platform: Platform, url: str, shop: Path
 ) -> None:
     """With their hints, and with the same exception as in the same process."""
     with pytest.raises(NotFound, match="Deployment 'nothing' not found"):
@@ -120,7 +118,7 @@ PAID = HEADER + "a,1.0,2013-01-01T00:00:00Z\na,3.0,2013-01-01T01:00:00Z\n"
 
 @pytest.mark.thorough
 def test_data_goes_there_and_comes_back(
-    remote: Remote, platform: Platform, url: str, shop: Path, tmp_path: Path
+    remote: Store, platform: Platform, url: str, shop: Path, tmp_path: Path
 ) -> None:
     """Rows in memory or in files are loaded, joined and materialized as they are here."""
     remote.apply(shop)
@@ -144,13 +142,13 @@ def test_data_goes_there_and_comes_back(
 
 
 def test_large_files_arrive_whole(
-    remote: Remote, platform: Platform, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    remote: Store, platform: Platform, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They are sent in parts, each in its place, and nobody else can read them."""
     monkeypatch.setattr(connection, "_PART", 1_000)
     file = tmp_path / "rows.csv.gz"
     file.write_bytes(random.Random(7).randbytes(2_500))
-    found = Connection(remote._connection.url, remote._connection.key)
+    found = Connection(remote._transport.connection.url, remote._transport.connection.key)
     id = found.send(file)
     desk = OperationStore(platform.home.work)
     assert desk.file("key:me", id).read_bytes() == file.read_bytes()
@@ -187,7 +185,7 @@ def test_work_that_was_killed_says_so(platform: Platform) -> None:
 
 @pytest.mark.parametrize("project", ["shop", "garden"])
 def test_a_quota_shows_only_what_one_may_see(
-    remote: Remote, platform: Platform, url: str, project: str
+    remote: Store, platform: Platform, url: str, project: str
 ) -> None:
     """It holds for many projects, though it is written down in one."""
     with platform.catalog_writer("a test") as catalog:
@@ -202,7 +200,7 @@ def test_a_quota_shows_only_what_one_may_see(
 
 
 def test_a_training_that_never_begins_is_given_up(
-    remote: Remote, monkeypatch: pytest.MonkeyPatch
+    remote: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its job may end before the run is on record; whoever waits would do so for ever."""
     monkeypatch.setattr(remote_module, "_START_TIMEOUT_S", 0.0)
@@ -212,12 +210,12 @@ def test_a_training_that_never_begins_is_given_up(
 
 
 def test_the_code_of_a_model_is_sent(
-    remote: Remote, platform: Platform, url: str, shop: Path, monkeypatch: pytest.MonkeyPatch
+    remote: Store, platform: Platform, url: str, shop: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """By owners, as it runs with the rights of the platform, and unless an operator forbids it."""
     asked: list[RunRequest] = []
     monkeypatch.setattr(training, "start", lambda platform, request: asked.append(request))
-    monkeypatch.setattr(Remote, "await_training", lambda remote, run, advance: run)
+    monkeypatch.setattr(Store, "await_training", lambda remote, run, advance: run)
     owner, developer = (
         python_api.connect(url, platform.keys().create(role, role=role, projects=["shop"]))
         for role in ("owner", "developer")
@@ -225,7 +223,7 @@ def test_the_code_of_a_model_is_sent(
     remote.apply(shop)
     family = remote.resource("ModelFamily", "shop.fraud")
     del family["events"], family["spec"]["definition"], family["spec"]["code"]  # as 1.0 applied it
-    remote.ask("POST", "/apply", {"resources": [family]})
+    remote._transport.connection.ask("POST", "/apply", {"resources": [family]})
     with pytest.raises(NotFound, match="is not on the server"):
         owner.train("shop.fraud")
     monkeypatch.chdir(shop)
@@ -249,7 +247,7 @@ def test_the_code_of_a_model_is_sent(
     monkeypatch.chdir(shop)
     monkeypatch.setenv("TONDO_TRAINING_SENT_CODE", "off")
     with on_port(build_app(open_platform())) as port:
-        closed = python_api.connect(f"http://127.0.0.1:{port}", owner._connection.key)
+        closed = python_api.connect(f"http://127.0.0.1:{port}", owner._transport.connection.key)
         with pytest.raises(TondoError, match="only runs code stored on its server"):
             closed.train("shop.fraud")
     assert [folder.name for folder in platform.home.training.iterdir()] == [run]
@@ -281,7 +279,7 @@ def test_training_other_code_than_the_folders_is_reported(
 
 
 def test_a_shared_view_can_be_used_by_an_owner_elsewhere(
-    remote: Remote, platform: Platform, url: str, shop: Path, tmp_path: Path
+    remote: Store, platform: Platform, url: str, shop: Path, tmp_path: Path
 ) -> None:
     """Without a role in the project that shares it, and only once it is shared."""
     garden = tmp_path / "garden"
@@ -298,7 +296,9 @@ def test_a_shared_view_can_be_used_by_an_owner_elsewhere(
     remote.apply(shop)
     owner.apply(garden)
     assert owner.resource("FeatureService", "risk")["metadata"]["project"] == "garden"
-    names = [each["metadata"]["name"] for each in owner.ask("GET", "/definitions")]
+    names = [
+        each["metadata"]["name"] for each in owner._transport.connection.ask("GET", "/definitions")
+    ]
     assert sorted(names) == ["risk", "spending"]
 
 
@@ -340,11 +340,11 @@ def test_files_leave_room_for_the_platform(
 
 
 def test_a_parameter_may_have_any_name(
-    tondo: Any, remote: Remote, url: str, monkeypatch: pytest.MonkeyPatch
+    tondo: Any, remote: Store, url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Also that of an argument in Python."""
     monkeypatch.setenv("TONDO_URL", url)
-    monkeypatch.setenv("TONDO_API_KEY", remote._connection.key)
+    monkeypatch.setenv("TONDO_API_KEY", remote._transport.connection.key)
     for name in ("model", "why", "depth"):
         refused = tondo("train", "nothing", "--set", f"{name}=large")
         assert "Error: ModelFamily 'nothing' not found" in refused.err
@@ -433,7 +433,7 @@ def test_nobody_takes_all_places(platform: Platform, monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.thorough
-def test_files_that_are_not_applied_are_named_remotely(remote: Remote, shop: Path) -> None:
+def test_files_that_are_not_applied_are_named_remotely(remote: Store, shop: Path) -> None:
     """Only the client sees them. A single model file is applied."""
     (shop / "more.py").write_text("from features import Entity\nx = Entity('x', key='x')\n")
     for call in (remote.plan, remote.diff, remote.apply, remote.apply):

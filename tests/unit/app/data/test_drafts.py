@@ -11,11 +11,11 @@ import pytest
 
 import tondo as python_api
 import tondo.features as f
+from tests.support.app.local_callers import store_of
 from tests.support.loopback import on_port
 from tests.unit.conftest import DEFINITIONS, PROJECT
 from tondo.app.access.roles import Identity, Role
 from tondo.app.api.application import build_app
-from tondo.app.client.local import Store
 from tondo.app.installation.compose import open_platform
 from tondo.features.findings import FindingError
 from tondo.serving.errors import Forbidden
@@ -57,10 +57,7 @@ def add_project(folder, scale, spec="{tier: 2}"):
 
 
 def viewer_of(project):
-    class ViewerStore(Store):
-        _identity = Identity("ann", {project: Role.VIEWER})
-
-    return ViewerStore(open_platform())
+    return store_of(Identity("ann", {project: Role.VIEWER}))
 
 
 @pytest.fixture

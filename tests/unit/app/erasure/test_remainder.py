@@ -106,12 +106,14 @@ def fill(store: Any, folder: Path, models: list[str], **changes: str) -> None:
         store.backtest(f"{name}.{model}", local=True, label_delay="0s", **options)
     for monitor in ("all", "each"):
         end = int(day(44).timestamp()) * 10**6
-        check_monitor(store._platform, f"{name}-{monitor}", end, lambda *_: None, acts=True)
+        check_monitor(
+            store._transport.platform, f"{name}-{monitor}", end, lambda *_: None, acts=True
+        )
 
 
 def snapshot(store: Any) -> dict[str, Any]:
     """What an installation shows and stores, by names that include the project's."""
-    platform, state = store._platform, dict[str, Any]()
+    platform, state = store._transport.platform, dict[str, Any]()
     home, lake = platform.home, platform.lake()
     projects = {each["id"]: each["service"] for each in store.sets()}
     for path in filter(Path.is_file, home.root.rglob("*")):
@@ -166,7 +168,7 @@ def test_everything_but_the_entitys_data_remains(tmp_path: Path, tondo_home: Pat
     store = tondo.open()
     fill(store, tmp_path / "ann", [*MODELS])
     fill(store, tmp_path / "bob", ["back"])
-    before, platform = snapshot(store), store._platform
+    before, platform = snapshot(store), store._transport.platform
     assert sum(name.endswith("backtest-predictions.parquet") for name in before) == 4
     assert held(tondo_home / "runs", f"'{KEY}'")
     assert before["ann statistics buying"][0]["maximum"] > 1_000
@@ -207,7 +209,7 @@ def test_statistics_of_a_deleted_view_keep_only_their_counts(tmp_path: Path) -> 
     store.stats("ann_serving")
     (project / "definitions.py").write_text(text[: text.index("serving =")])
     store.apply(project)
-    platform = store._platform
+    platform = store._transport.platform
     subject = parse_subject(platform.library(), "ann_buyer", {"buyer": KEY})
     erase(platform, platform.library(), subject, lambda *_: None)
     (feature,) = load_statistics(platform.home, "ann_serving")["features"]

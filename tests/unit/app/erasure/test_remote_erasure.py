@@ -146,7 +146,7 @@ def test_plans_and_mistakes_read_as_they_do_locally(platform, remote, tondo, mon
         assert there.code == code, command
     for key in ([KEY], ["1", KEY], [True, KEY], [2**64, KEY], [1, None], KEY):
         with pytest.raises(BadInput):
-            remote.ask("POST", "/erasures", {"entity": "pair", "keys": [key]})
+            remote._transport.connection.ask("POST", "/erasures", {"entity": "pair", "keys": [key]})
     assert tondo(*ERASURES).data == []
 
 
@@ -157,7 +157,7 @@ def test_another_project_needs_the_flag(platform, remote, tondo, tmp_path, monke
     remote.apply(garden)
     monkeypatch.chdir(garden)
     with pytest.raises(Conflict):
-        api.connect(*remote_endpoint()).ask(
+        api.connect(*remote_endpoint())._transport.connection.ask(
             "POST", "/erasures", {"entity": "shop/customer", "keys": [[KEY]]}
         )
     ran = tondo(*ERASE[:2], "shop/customer", *ERASE[3:5], "--yes", "--no-wait")

@@ -57,7 +57,7 @@ class Shop:
 
     @property
     def platform(self):
-        return self.store._platform
+        return self.store._transport.platform
 
     def apply(self, text, entity="customer"):
         (self.project / "definitions.py").write_text(HEADER.replace("customer", entity) + text)
@@ -469,7 +469,7 @@ def test_the_hashes_of_release_1_0_lose_their_salt_and_follow_the_entity(
     before = store.join("questions.csv", "accounts").to_pylist()
     assert (len(salts), before[1]["fined__total"]) == (2, None)
 
-    follow_definitions(store._platform)
+    follow_definitions(store._transport.platform)
     assert [held(home, salt) for salt in salts] == [["keys/erasure"]] * 2
     assert store.join("questions.csv", "accounts").to_pylist() == before
     assert store.ingest("rides", "rides.parquet", **ANYWAY)["erased"] > 0

@@ -178,7 +178,7 @@ def test_other_features_splits_and_families_are_compared_on_shared_rows(shop, ru
     developer = Identity("key:ann", {"outlet": Role.DEVELOPER})
     request = {"reference": first["version"], "request": {"others": [second["version"]]}}
     with pytest.raises(NotFound, match='other:1" not found'):  # it is in no project
-        operations.compare_runs.call(store._platform, developer, advance=print, **request)
+        operations.compare_runs.call(store._transport.platform, developer, advance=print, **request)
 
 
 @thorough
@@ -205,7 +205,7 @@ def prepare(context):
 
 @thorough
 def test_a_remote_developer_gets_the_same_rows_and_is_audited(shop, run):
-    store, platform = shop.client, shop.client._platform
+    store, platform = shop.client, shop.client._transport.platform
     with on_port(build_app(platform)) as port:
         developer, viewer = (
             python_api.connect(

@@ -16,7 +16,7 @@ from tests.support.genai_gateway.gateway_world import ask, model_server, run
 from tondo.app.access.keys import ensure_operator_key
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.documents import serialize_resource
-from tondo.app.client.local import Store
+from tondo.app.client.local import local_store
 from tondo.app.cluster.service.loop.plane import ControlPlane
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.compose import open_platform
@@ -67,7 +67,7 @@ class World:
 
     def __init__(self, folder):
         self.folder, self.platform = folder, open_platform()
-        self.store, self.files = Store(self.platform), LlmHome.of(self.platform)
+        self.store, self.files = local_store(self.platform), LlmHome.of(self.platform)
         self.lookups = []
 
     def apply(self, project, definitions="", shared=()):

@@ -152,7 +152,7 @@ def test_a_horizon_that_was_not_learned_is_refused(shop, body, message):
 
 
 def test_the_example_request_is_accepted(shop):
-    platform = shop.store._platform
+    platform = shop.store._transport.platform
     with platform.gallery() as gallery:
         version = gallery.get("p.m", 1)
     request = build_example_request(platform, shop.store._identity, version, "")
@@ -175,7 +175,7 @@ def test_an_export_has_the_rows_that_were_loaded_after_materializing(shop, tmp_p
 
 
 def test_an_outcome_is_the_row_of_the_day_that_was_forecast(shop):
-    platform, version = shop.store._platform, shop.store.model("p.m@champion")
+    platform, version = shop.store._transport.platform, shop.store.model("p.m@champion")
     plan = load_package(platform.artifacts().path(version["digest"]), version["digest"]).plan
     days = [shop.today - n * DAY for n in (9, 8, 7)]  # it was closed on the second
     requests = pd.DataFrame({"shop": "a", "forecast_time": days, REQUEST_ID_COLUMN: [*"abc"]})

@@ -97,7 +97,7 @@ def test_nothing_is_deleted_without_a_yes(
 
 def test_a_pruned_version_is_told_apart(tondo: Tondo, platform: Platform) -> None:
     """It is listed and compared by its record, and cannot be promoted or used."""
-    python_api.open().prune_models(keep=3, older_than="1d")
+    python_api.open().prune_models(keep=3, older_than="1d", dry_run=False)
     assert "PRUNED" in tondo("models", "list", FAMILY).out.splitlines()[0]
     assert "prunedAt: '20" in tondo("models", "show", f"{FAMILY}:1").out
     assert "was pruned" in tondo("models", "compare", f"{FAMILY}:1", f"{FAMILY}:12").err

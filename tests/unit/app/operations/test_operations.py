@@ -12,7 +12,9 @@ from tests.conftest import Tondo
 from tondo.app.access.roles import Identity, Role
 from tondo.app.api.agents.tools import TOOLS
 from tondo.app.api.application import build_app
-from tondo.app.client.installation import Installation
+from tondo.app.client.declarations import parameters_of
+from tondo.app.client.http import HttpTransport
+from tondo.app.client.store import Store
 from tondo.app.data.operations import loading as loading_operations
 from tondo.app.installation.compose import open_platform
 from tondo.app.operations import files_and_work
@@ -95,7 +97,7 @@ OTHERS = {
     "join",
     "predict_rows",
     "start_training",
-    "_why_here",
+    *("create_set", "down", "restart", "up", "watch", "with_stored_names"),
     "write_report",
     "serve_llm",
     *("fitted_model", "importances", "segments"),
@@ -115,13 +117,14 @@ SENDING = {
 """What methods that send or receive rows do by themselves."""
 
 
-class Recorder(Installation):
+class Recorder(HttpTransport):
     """Notes which operations are asked for, with arguments that they take."""
 
     def __init__(self) -> None:
         self.asked: set[str] = set()
 
-    def _run_operation(self, operation: Operation, **arguments: Any) -> Any:
+    def run(self, operation: Any, arguments: Any) -> Any:
+        operation = operation.load()
         operation.signature.bind_partial(**arguments)
         for name, part in operation.parts.items():
             if is_body_model(part.annotation):
@@ -140,48 +143,72 @@ class Recorder(Installation):
         is_list = get_origin(operation.signature.return_annotation) is list
         return [] if is_list else {**found, "features": [], "total": 0, **plan}
 
-    def _start_operation(self, operation: Operation, **arguments: Any) -> Any:
-        return self._run_operation(operation, **arguments)
-
-    def _run_long_operation(
-        self, operation: Operation, title: str, *, files: Any = None, out: Any = "", **rest: Any
-    ) -> Any:
-        assert operation.is_long_running
-        assert operation.writes_file or not out
-        given = {n: str(file) for n, file in (files or {}).items() if file is not None}
+    def run_long(self, operation: Any, arguments: Any, files: Any, advance: Any) -> Any:
+        given = {n: str(file) for n, file in files.items() if file is not None}
         if given:
             many = {
                 n: [file] if n in operation.route.file_lists else file for n, file in given.items()
             }
-            rest["request"] = {**rest["request"], **many}
-        return self._run_operation(operation, **rest)
+            arguments["request"] |= many
+        return self.run(operation, arguments)
 
-    def _applied_views(self) -> Any:
+    def applied_views(self) -> Any:
         return ()
 
-    def _resolve_code(self, *about: Any) -> str:
-        return "r"
+    def upload_model_code(self, *about: Any) -> None:
+        pass
 
-    def await_training(self, run: str, *about: Any) -> Any:
-        return self.run(run)
+    def training_code(self, *about: Any) -> str:
+        return "r"
 
 
 def test_each_operation_has_a_method_and_a_route(tondo: Tondo) -> None:
     """A new one cannot be forgotten in an interface."""
-    recorder = Recorder()
-    methods = {name for name, _ in inspect.getmembers(Installation) if not name.startswith("_")}
-    for name in methods - OTHERS:
-        method = getattr(recorder, name)
-        method(*CALLS.get(method.__name__, ()))  # an old name is an alias
+    recorder = Store(transport := Recorder())
+    for name in {name for name in dir(Store) if not name.startswith("_")} - OTHERS:
+        getattr(recorder, name)(*CALLS.get(name, ()))
     recorder.rollout("d", "pause", reason="x")
     recorder._is_adapter = lambda name: True
     recorder.rollout("a", "undo", reason="x")
     recorder.export_model("f:1", "m.tondo", features="all")
-    assert recorder.asked == OPERATIONS.keys() - LOADING - SENDING - ANSWERING
+    assert transport.asked == OPERATIONS.keys() - LOADING - SENDING - ANSWERING
     paths = build_app(open_platform()).openapi()["paths"]
     for each in OPERATIONS.values():
         route = paths[f"/api/v1{each.path}"][each.method.lower()]
         assert route["description"] == inspect.getdoc(each.function), each.name
+
+
+@pytest.mark.parametrize(
+    ("method", "request_name"),
+    [
+        *(("train", "Training"), ("tune", "Training"), ("tune", "Search")),
+        *(("backtest", "Backtest"), ("promote", "_promote"), ("rollout", "_order_rollout")),
+        ("search_features", "_search_features"),
+    ],
+)
+def test_defaults_that_a_method_repeats_are_those_of_its_operation(method, request_name) -> None:
+    """These spell out their parameters, most because their other keywords are a model's."""
+    written = inspect.signature(getattr(Store, method)).parameters
+    shared = [
+        each
+        for each in parameters_of(request_name)
+        if each.name in written and not each.is_required and each.kind != "internal"
+    ]
+    shared = [
+        each for each in shared if written[each.name].kind is not written[each.name].VAR_KEYWORD
+    ]
+    assert shared
+    assert {each.name: written[each.name].default for each in shared} == {
+        each.name: each.default for each in shared
+    }
+
+
+def test_a_wrong_call_fails_as_for_any_function() -> None:
+    store = __import__("tondo").open()
+    with pytest.raises(TypeError, match=r"Store\.prune_models\(\) got an unexpected keyword"):
+        store.prune_models(kep=3)
+    with pytest.raises(TypeError, match="missing a required argument: 'reference'"):
+        store.write_report()
 
 
 def test_a_bad_body_is_refused_here_as_there() -> None:

@@ -22,7 +22,6 @@ from tests.unit.conftest import create_table, times
 from tondo.app.api.application import build_app
 from tondo.app.catalog.changes import Put
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.app.projects import operations
 from tondo.app.projects.service.loading.paths import load_model
 from tondo.app.projects.service.sending import extract_project, pack_project
 from tondo.app.runs.service.model_files import (
@@ -295,7 +294,7 @@ def test_a_family_without_stored_code_never_trains_another_definition(
     with platform.catalog() as catalog:
         family = catalog.get("ModelFamily", FAMILY).resource
     spec = {name: family.spec[name] for name in family.spec.keys() - {"definition", "code"}}
-    store._run_operation(operations.apply, wanted={"resources": [replace(family, spec=spec)]})
+    store._apply({"resources": [replace(family, spec=spec)]})
     assert applied_model_file(platform, FAMILY) == project / MODEL_FILE
     checkout = Path(shutil.copytree(project, project.parent / "ci"))
     edit(checkout, *EDITS[2][:3])

@@ -21,7 +21,6 @@ import pytest
 
 import tondo
 import tondo.features as f
-from tondo.app.client.in_job import JobStore
 from tondo.features import TondoError
 from tondo.features.errors import is_transient
 from tondo.features.system.boundary import Unexpected, boundary, wrap_error
@@ -128,11 +127,10 @@ def _wrong_calls(signature):
         yield inspect.BoundArguments(signature, {**required, parameter.name: value})
 
 
-@pytest.mark.parametrize("kind", [tondo.Store, JobStore])
-def test_every_public_method_is_guarded(kind: type) -> None:
+def test_every_public_method_is_guarded() -> None:
     """A new method needs no decorator of its own."""
-    methods = [getattr(kind, name) for name in dir(kind) if not name.startswith("_")]
-    assert {method.__code__.co_name for method in methods} == {"wrapper"}
+    methods = [getattr(tondo.Store, name) for name in dir(tondo.Store) if not name.startswith("_")]
+    assert {method.__code__.co_name for method in methods} == {"wrapper", "checked"}
 
 
 @pytest.mark.parametrize("value", [pd.NA, pd.Series([1, 2]), pd.Series([1, 2]).to_numpy()])

@@ -1,30 +1,26 @@
-"""Combines the method mixins shared by ``Store`` and ``Remote``."""
+"""The client that ``tondo.open()`` and ``tondo.connect()`` return.
+
+Each method mirrors a command, and returns the same data as its ``-o json`` output. Most are
+declared by their operations. A subject adds those that do more than call one.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from tondo.app.alerts.client import AlertMethods
-from tondo.app.audit.client import AuditMethods
-from tondo.app.automation.client import AutomationMethods
 from tondo.app.backtests.client import BacktestMethods
 from tondo.app.data.client import DataMethods
 from tondo.app.deployments.client import DeploymentMethods
-from tondo.app.derived.client import DerivedTableMethods
-from tondo.app.diagnostics.client import DiagnosticMethods
 from tondo.app.discovery.client import DiscoveryMethods
-from tondo.app.experiments.client import ExperimentMethods
-from tondo.app.followers.client import FollowerMethods
 from tondo.app.inspection.client import InspectionMethods
-from tondo.app.keys.client import KeyMethods
 from tondo.app.llm.client import LlmMethods
-from tondo.app.models.client import ModelMethods
-from tondo.app.monitoring.client import MonitoringMethods
 from tondo.app.projects.client import ProjectMethods
 from tondo.app.replay.client import ReplayMethods
 from tondo.app.resources.client import ResourceMethods
-from tondo.app.runs.client import RunMethods
-from tondo.app.streams.client import StreamMethods
+
+if TYPE_CHECKING:
+    from tondo.app.audit.results import WatchedChange
 
 _METHOD_HINTS = {
     "get_historical_features": "Use join(rows, features).",
@@ -38,36 +34,50 @@ _METHOD_HINTS = {
 }
 
 
-class Installation(
-    AlertMethods,
-    AuditMethods,
-    AutomationMethods,
+class Store(
     BacktestMethods,
     DataMethods,
-    DerivedTableMethods,
     DeploymentMethods,
-    DiagnosticMethods,
     DiscoveryMethods,
-    ExperimentMethods,
-    FollowerMethods,
     InspectionMethods,
-    KeyMethods,
     LlmMethods,
-    ModelMethods,
-    MonitoringMethods,
     ProjectMethods,
     ReplayMethods,
     ResourceMethods,
-    RunMethods,
-    StreamMethods,
 ):
-    """The base class of the local and remote clients. Methods return dicts and lists."""
+    """A client for the features, models and resources of a local or remote installation.
 
-    # Undocumented aliases, retained for backward compatibility.
-    ask_model = DeploymentMethods.predict_raw
-    home = DiagnosticMethods.overview
-    make_set = DataMethods.create_training_set
-    next = DiagnosticMethods.next_command
+    Tabular input can be an Arrow table, a pandas or Polars DataFrame, a DuckDB relation, a list of
+    dicts or a file path. Tabular results are returned as Arrow tables. On failure, methods raise a
+    ``TondoError`` with a message and a suggested fix.
+    """
+
+    def __repr__(self) -> str:
+        return repr(self._transport)
+
+    def with_stored_names(self) -> Store:
+        """Returns a client that takes stored names instead of project-relative names."""
+        return Store(self._transport.with_stored_names())
+
+    def up(self) -> None:
+        """Starts Ray and the platform's services."""
+        self._transport.operate("up")
+
+    def restart(self) -> None:
+        """Restarts the platform's processes without interrupting serving."""
+        self._transport.operate("restart")
+
+    def down(self) -> None:
+        """Stops the processes that ``up`` started."""
+        self._transport.operate("down")
+
+    def watch(self, since: str = "now") -> Iterator[WatchedChange]:
+        """Streams changes, including failed and rejected attempts, until you stop iterating.
+
+        Args:
+            since: ``"now"``, ``"start"``, or the ``token`` of a change to resume after.
+        """
+        return self._transport.watch(since)
 
     if not TYPE_CHECKING:  # type checkers would accept every attribute
 

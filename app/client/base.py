@@ -1,58 +1,33 @@
-"""Lets the Python API take definitions and models as objects."""
+"""The base of the client: it calls operations, and takes definitions and models as objects."""
 
 from __future__ import annotations
 
 import re
-import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeGuard, cast
+from types import FunctionType
+from typing import TYPE_CHECKING, Any
 
-from tondo.app.client.arguments import family_name, join_names
-from tondo.app.client.arguments import is_model as is_model
-from tondo.app.client.calls import OperationClient
-from tondo.app.client.display import as_result
-from tondo.app.client.lazy_operations import lazy_operations
+from tondo.app.client.arguments import is_definition, join_names, object_name, project_paths
+from tondo.app.client.conversions import build_request
+from tondo.app.client.declarations import declaration, parameters_of
+from tondo.app.client.display import Listing, as_result
+from tondo.app.client.methods import DeclaredMethods
+from tondo.app.client.transport import Transport
 from tondo.app.errors import BadInput, Conflict, NotFound
+from tondo.app.terminal.progress import progress
 from tondo.features.findings import Finding
+from tondo.features.findings.reporting import FindingError
+from tondo.features.system.boundary import boundary
 
 if TYPE_CHECKING:
     from tondo.app.catalog.resources import Resource
     from tondo.app.client.feature_arguments import FeatureSelection
-    from tondo.app.projects import operations
     from tondo.features.definitions.sources import Source
     from tondo.features.definitions.views import Definition
     from tondo.training.canvas import CanvasModel
-else:
-    operations = lazy_operations("tondo.app.projects.operations")
-
-
-def is_definition(value: object) -> TypeGuard[Definition]:
-    """Whether a value is an entity, a source, a view or a service."""
-    if "tondo.features.definitions.sources" not in sys.modules:
-        return False
-    from tondo.features.definitions.views import Definition
-
-    return isinstance(value, Definition)
-
-
-def flatten(arguments: Sequence[Any]) -> list[Any]:
-    """Flattens arguments that were passed one by one or in lists."""
-    lists = (flatten(each) if isinstance(each, list | tuple) else [each] for each in arguments)
-    return [item for items in lists for item in items]
-
-
-def object_name(value: str | Definition | CanvasModel) -> str:
-    """Returns the name of a definition or a model, whether or not it is applied."""
-    return value.name if is_definition(value) else family_name(value)  # type: ignore[arg-type]
-
-
-def object_address(value: str | Definition | CanvasModel) -> str:
-    """Returns an object's ``Kind/name``. Strings pass through."""
-    if is_model(value):
-        return f"ModelFamily/{value.family}"
-    return f"{type(value).__name__}/{value.name}" if is_definition(value) else cast(str, value)
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,18 +39,59 @@ class LoadedObjects:
     warnings: list[Finding]
 
 
-class ObjectClient(OperationClient):
-    """Turns objects into the resources and names that operations take."""
+class Client(DeclaredMethods):
+    """Calls operations through a transport. Public methods of subclasses raise TondoError."""
 
-    def _current_project(self) -> str:
-        """Returns the project in which names are looked up, or "" if there is none."""
-        return ""
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+
+    def __init_subclass__(cls) -> None:
+        super().__init_subclass__()
+        for name, method in list(vars(cls).items()):
+            is_guarded = name.startswith("_") or hasattr(method, "__signature__")
+            if isinstance(method, FunctionType) and not is_guarded:
+                setattr(cls, name, boundary(method))
+
+    def _call(self, method: str, arguments: Mapping[str, Any]) -> Any:
+        """Runs a declared method's operation. A private method returns the result as it is."""
+        operation = declaration(method)
+        parts, route = build_request(self, operation.parameters, arguments), operation.route
+        if route.body:
+            parts.arguments.setdefault(route.body, parts.fields)
+        if operation.is_long_running:
+            names = [str(v) for name, v in parts.arguments.items() if f"{{{name}}}" in route.path]
+            title = " ".join([*operation.name.split("_"), *names[:1]])
+            with progress(title, is_timed=operation.name == "derive") as advance:
+                result = self._transport.run_long(operation, parts.arguments, parts.files, advance)
+        else:
+            result = self._transport.run(operation, parts.arguments)
+        if method.startswith("_") or operation.returns.startswith("list"):
+            return result
+        if operation.returns.startswith("Listing"):
+            return Listing(result)
+        if operation.key:
+            with suppress(FindingError):  # the change is made, and its secret would be lost
+                as_result(result)
+            return result[operation.key]
+        result = as_result(result)
+        return None if operation.returns == "None" else result
+
+    def _fields(self, request: str, options: Mapping[str, Any]) -> dict[str, Any]:
+        """Converts options to the JSON of a request that is part of a call."""
+        parameters = [each for each in parameters_of(request) if each.name in options]
+        return build_request(self, parameters, options).fields
+
+    def _load(self, paths: Sequence[str | Path]) -> tuple[list[Resource], list[str], list[Finding]]:
+        """Returns the resources at ``paths``, the fully loaded projects, and any warnings."""
+        from tondo.app.projects.service.loading.paths import load_paths
+
+        return load_paths(project_paths(paths), self._transport.applied_views())
 
     def _load_objects(self, objects: Sequence[Definition | CanvasModel]) -> LoadedObjects:
         from tondo.app.projects.service.loading.objects import load_objects
 
         resources, warnings = load_objects(objects)
-        project = self._current_project() or self._default_project(resources)
+        project = self._transport.current_project() or self._default_project(resources)
         return LoadedObjects(project, [replace(r, project=project) for r in resources], warnings)
 
     def _default_project(self, resources: Sequence[Resource]) -> str:
@@ -85,7 +101,7 @@ class ObjectClient(OperationClient):
         services -= {each.name for each in resources if each.kind == "FeatureService"}
         owners = {
             each["metadata"]["project"]
-            for each in self._run_operation(operations.definitions)
+            for each in self._definitions()
             if each["metadata"]["fingerprint"] in sources
             or (each["kind"] == "FeatureService" and each["metadata"]["name"] in services)
         }
@@ -103,8 +119,11 @@ class ObjectClient(OperationClient):
         from tondo.app.catalog.changes import CREATE, MEANING
 
         loaded = self._load_objects([value])
-        body = {"resources": self._encode_resources(loaded.resources), "updateDependents": True}
-        plan = self._run_operation(operations.plan, wanted=body)
+        body = {
+            "resources": self._transport.encode_resources(loaded.resources),
+            "updateDependents": True,
+        }
+        plan = self._plan(body)
         hint = f"Apply it first: store.apply({value.name})"
         for change in (each for each in plan["changes"] if each["action"] == MEANING):
             if create and not getattr(value, "derived", None):
@@ -114,7 +133,7 @@ class ObjectClient(OperationClient):
             if not create:
                 raise NotFound(f"{type(value).__name__}/{value.name} is not applied", hint)
             body["plannedAt"] = plan["position"]
-            as_result(self._run_operation(operations.apply, wanted=body))
+            as_result(self._apply(body))
         return f"{loaded.project}/{value.name}" if loaded.project else value.name
 
     def _applied_features(self, features: FeatureSelection) -> str:
