@@ -112,7 +112,8 @@ class ProjectMethods(Client):
             *objects: Models, and any definitions that they name instead of containing.
             overwrite: Replace files that differ, instead of raising Conflict.
         """
-        from tondo.app.projects.service.writing import project_files, write_files
+        from tondo.app.projects.service.writing import project_files
+        from tondo.training.writing.folder import write_files
 
         items = flatten(objects)
         if not items or not all(map(_is_object, items)):

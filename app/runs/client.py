@@ -193,8 +193,9 @@ class RunMethods(Client):
         is_local: bool | None,
     ) -> FinishedRun:
         """Trains a model object as the project that ``write_project`` would write for it."""
-        from tondo.app.projects.service.writing import project_files, write_files
+        from tondo.app.projects.service.writing import project_files
         from tondo.features.definitions.mistakes.drafts import draft_warnings
+        from tondo.training.writing.folder import write_files
 
         if project is not None:
             raise Usage("project= does not apply to a model object", "Remove project=.")

@@ -116,6 +116,7 @@ ONLY_HERE_MAY = {
     "training/results": {"typing_extensions"},
     "training/tuning/on_ray": {"optuna", "ray"},
     "training/tuning/search": {"optuna"},
+    "training/writing/resources": {"yaml"},
     "training/tuning/space": {"yaml"},
     "serving/tls/certificates": {"cryptography"},
     "serving/tracing/": {"opentelemetry"},

@@ -9,11 +9,11 @@ from tests.support.features.engines import OPTIONS, every_aggregation, view
 from tests.support.features.expression_trees import EXPRESSIONS
 from tests.support.features.functions import EXAMPLE_COLUMNS
 from tondo.app.projects.service.writing import project_files
-from tondo.app.projects.service.writing.modules import Module
-from tondo.app.projects.service.writing.values import SyntaxWriter
 from tondo.features.definitions.serial import to_data
 from tondo.features.language.expressions import Call, to_expr
 from tondo.features.language.functions.registry import FUNCTIONS
+from tondo.training.writing.modules import Module
+from tondo.training.writing.values import SyntaxWriter
 
 NAMES = {name: getattr(f, name) for name in f.__all__} | {n: f.col(n) for n in EXAMPLE_COLUMNS}
 

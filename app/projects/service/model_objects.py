@@ -9,10 +9,11 @@ from tempfile import TemporaryDirectory
 from tondo.app.catalog.resources import Resource
 from tondo.app.projects.service.loading.model_names import check_model_names
 from tondo.app.projects.service.loading.paths import load_model, with_model_code
-from tondo.app.projects.service.writing import project_files, write_files
+from tondo.app.projects.service.writing import project_files
 from tondo.features.system.project_folders import model_files
 from tondo.training.canvas import CanvasModel
 from tondo.training.provenance import Checkout
+from tondo.training.writing.folder import write_files
 
 
 def with_written_code(

@@ -9,10 +9,11 @@ from typing import Any
 
 import tondo.features as f
 from tondo.app.projects.service.loading.paths import load_library, load_path
-from tondo.app.projects.service.writing import project_files, write_files
+from tondo.app.projects.service.writing import project_files
 from tondo.features.definitions.serial import to_data
 from tondo.training import CanvasModel
 from tondo.training.caching.keys import serialize_definition
+from tondo.training.writing.folder import write_files
 
 
 def round_trip(folder: Path, *objects: Any) -> str:

@@ -12,8 +12,9 @@ import tondo.features as f
 from tests.support.app.written_projects import assert_passes_ruff, round_trip
 from tests.support.paths import ROOT
 from tondo.app.projects.service.loading.paths import load_library, load_path, load_paths
-from tondo.app.projects.service.writing import project_files, write_files
+from tondo.app.projects.service.writing import project_files
 from tondo.training import CanvasModel, Gates, NaiveRules, RollingSplit, Spine
+from tondo.training.writing.folder import write_files
 
 SCHEMA = {"id": int, "amount": float, "at": datetime, "paid_at": datetime, "tags": list[str]}
 CUSTOMER = f.Entity("customer", key="id", type=int)

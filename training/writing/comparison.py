@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import fields, is_dataclass
+from dataclasses import fields, is_dataclass, replace
 from datetime import UTC, datetime
 from pathlib import PurePath
 from typing import Any
@@ -12,7 +12,10 @@ from typing import Any
 import numpy as np
 
 from tondo.features.definitions.serial import to_data
+from tondo.features.definitions.views import Definition
 from tondo.features.durations import as_duration
+from tondo.training.canvas import STEPS, CanvasModel
+from tondo.training.definition.metrics import Metric
 
 
 def is_equal(a: Any, b: Any) -> bool:
@@ -45,3 +48,25 @@ def _encode(value: Any) -> Any:
     if is_dataclass(value):
         return [type(value).__name__, *(getattr(value, each.name) for each in fields(value))]
     return str(value) if isinstance(value, PurePath) else repr(value)
+
+
+def changed_field(a: Any, b: Any) -> str:
+    """Returns the first field that differs, or ""."""
+    ignored = ("services", *STEPS) if isinstance(a, CanvasModel) else ()
+    if isinstance(a, CanvasModel) and a.custom_metrics:  # their functions are copies
+        a, b = (replace(each, **each.map_metrics(Metric.without_code)) for each in (a, b))
+    names = (each.name for each in fields(a) if each.compare and each.name not in ignored)
+    name = next((n for n in names if not is_equal(getattr(a, n), getattr(b, n))), "")
+    return {"keys": "key", "types": "type"}.get(name, name)
+
+
+def kind_name(definition: Definition) -> str:
+    """Returns the word for a definition's class, such as "view"."""
+    return type(definition).__name__.removeprefix("Feature").removeprefix("Request").lower()
+
+
+def describe(value: Definition | CanvasModel) -> str:
+    """Names a definition or a model in a message."""
+    if isinstance(value, CanvasModel):
+        return f"model {value.family!r}"
+    return f"{kind_name(value)} {value.name!r}"

@@ -15,19 +15,19 @@ from zoneinfo import ZoneInfo
 import numpy as np
 
 from tondo import features, training
-from tondo.app.projects.service.writing.arguments import constructor_arguments
-from tondo.app.projects.service.writing.modules import Module, call_node
-from tondo.app.projects.service.writing.spellings import (
-    Spelling,
-    python_constant,
-    spell_aggregation,
-    spell_call,
-)
 from tondo.features.definitions.views import ViewRole
 from tondo.features.durations import Duration, DurationPower, ScaledDuration, as_duration
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation, EventCount
 from tondo.features.language.expressions import Aggregated, Call, Col, Lit, QueryTime, Ref
+from tondo.training.writing.arguments import constructor_arguments
+from tondo.training.writing.modules import Module, call_node
+from tondo.training.writing.spellings import (
+    Spelling,
+    python_constant,
+    spell_aggregation,
+    spell_call,
+)
 
 _OPERATORS = {
     "add": ast.Add, "sub": ast.Sub, "mul": ast.Mult, "truediv": ast.Div, "floordiv": ast.FloorDiv,

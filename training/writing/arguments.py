@@ -7,8 +7,6 @@ from contextlib import suppress
 from dataclasses import MISSING, fields, replace
 from typing import Any
 
-from tondo.app.projects.service.writing.comparison import is_equal
-from tondo.app.projects.service.writing.spellings import python_time, python_type
 from tondo.features.definitions.derivations import RayData, Select
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Entity, Source
@@ -17,6 +15,8 @@ from tondo.features.durations import SECOND, Duration
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Aggregated, Call, DurationLit
+from tondo.training.writing.comparison import is_equal
+from tondo.training.writing.spellings import python_time, python_type
 
 _DURATIONS = frozenset(
     {"active_within", "after", "duplicates_within", "every", "expires_after", "fresh", "half_life"}

@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Iterator
 from itertools import count
 from typing import NamedTuple
 
-from tondo.app.projects.service.writing.layout import format_statement
+from tondo.training.writing.layout import format_statement
 
 
 class _Import(NamedTuple):

@@ -14,10 +14,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from tondo.app.projects.service.writing.arguments import constructor_arguments
-from tondo.app.projects.service.writing.modules import Module, names_in, unique_name
-from tondo.app.projects.service.writing.spellings import python_type
-from tondo.app.projects.service.writing.values import SyntaxWriter
 from tondo.features.definitions.derivations import RayData
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import Call
@@ -26,6 +22,10 @@ from tondo.features.user_code.bundles import CODE, FILES, MANIFEST, Bundle, file
 from tondo.features.user_code.capture import read_bundle
 from tondo.features.user_code.locations import bundle_folder, captured_bundle
 from tondo.features.user_code.specs import FunctionSpec, Parameter
+from tondo.training.writing.arguments import constructor_arguments
+from tondo.training.writing.modules import Module, names_in, unique_name
+from tondo.training.writing.spellings import python_type
+from tondo.training.writing.values import SyntaxWriter
 
 _FOLDER = "functions"
 _CONTAINERS = {

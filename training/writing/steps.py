@@ -8,13 +8,13 @@ from collections.abc import Callable, Mapping
 from pathlib import Path, PurePath
 from typing import Any, NamedTuple
 
-from tondo.app.projects.service.writing.modules import Module, names_in
 from tondo.features.durations import Duration
 from tondo.features.errors import DefinitionError
 from tondo.features.user_code.bundles import MAX_CODE_BYTES
 from tondo.features.user_code.capture.module_writer import ModuleWriter
 from tondo.features.user_code.capture.values import LOAD_HINT
 from tondo.training.canvas import STEPS
+from tondo.training.writing.modules import Module, names_in
 
 STEPS_MODULE, _CLASSES_MODULE = "custom_steps", "custom_classes"
 _VALUE_HINT = (

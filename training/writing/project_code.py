@@ -1,41 +1,27 @@
-"""Writes ``definitions.py`` and the model files, and checks what they define."""
+"""Writes ``definitions.py`` and the model files."""
 
 from __future__ import annotations
 
 import ast
-import sys
-from collections.abc import Collection, Iterator
-from dataclasses import fields, replace
+from collections.abc import Collection
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
-from tondo.app.projects.service.loading.execution import run_file
-from tondo.app.projects.service.writing.comparison import is_equal
-from tondo.app.projects.service.writing.functions import FunctionWriter
-from tondo.app.projects.service.writing.modules import Module, unique_name
-from tondo.app.projects.service.writing.steps import STEPS_MODULE, write_steps
-from tondo.app.projects.service.writing.values import SyntaxWriter
 from tondo.features.definitions.derivations import RayData
 from tondo.features.definitions.views import Definition
 from tondo.features.errors import DefinitionError
 from tondo.features.language.derivation import error_context
 from tondo.features.language.expressions import Call
 from tondo.features.system.project_folders import DEFINITIONS_FILE, MODEL_FILE
-from tondo.features.user_code.capture.originals import find_original, remember_original
 from tondo.features.user_code.specs import PYTHON_OP
 from tondo.features.values.naming import short_name
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.definition.metrics import Metric
-
-
-class Difference(NamedTuple):
-    """An object that loaded differently, and the first field that shows it."""
-
-    subject: str
-    field: str
-    original: Any
-    loaded: Any
+from tondo.training.writing.comparison import changed_field, describe, is_equal, kind_name
+from tondo.training.writing.functions import FunctionWriter
+from tondo.training.writing.modules import Module, unique_name
+from tondo.training.writing.steps import STEPS_MODULE, write_steps
+from tondo.training.writing.values import SyntaxWriter
 
 
 class _Variable(NamedTuple):
@@ -78,18 +64,18 @@ class ProjectCode:
         """Returns a definition's variable, after writing it and its dependencies."""
         key, user = (type(definition), definition.name), self._users[-1]
         if key not in self._variables:
-            self._users.append(_describe(definition))
+            self._users.append(describe(definition))
             call = self._writer.construct(definition)
             self._users.pop()
             name = short_name(definition.name).lower()
-            name = self._writer.module.assign(name, call, _kind(definition))
+            name = self._writer.module.assign(name, call, kind_name(definition))
             self._variables.setdefault(key, _Variable(name, definition, user))
         variable = self._variables[key]
         if not is_equal(variable.definition, definition):
             users = " and ".join(dict.fromkeys([variable.user, user]))
             raise DefinitionError(
-                f"{_describe(definition)} has two definitions with different "
-                f"{_changed_field(variable.definition, definition)}=, in {users}",
+                f"{describe(definition)} has two definitions with different "
+                f"{changed_field(variable.definition, definition)}=, in {users}",
                 "If you changed its cell, objects that were created earlier still hold the old "
                 "one: run their cells again, in order. To keep both, rename one.",
             )
@@ -100,10 +86,10 @@ class ProjectCode:
             return
         if any(each.family == model.family for each in self.models.values()):
             raise DefinitionError(
-                f"{_describe(model)} is passed twice, but a project has one model per family",
+                f"{describe(model)} is passed twice, but a project has one model per family",
                 "Pass the one that you want to keep, or give the other a family of its own.",
             )
-        self._users.append(_describe(model))
+        self._users.append(describe(model))
         dependencies: list[Definition] = [*model.services, *model.spine.sources()]
         for each in dependencies:
             self._define(each)
@@ -111,7 +97,7 @@ class ProjectCode:
         problem = model.family.rpartition(".")[2]
         folder = unique_name(model.family, self.models) if problem in self.models else problem
         self.models[folder] = model
-        with error_context(_describe(model)):
+        with error_context(describe(model)):
             files = self._model_files(model)
         self.files.update({f"models/{folder}/{name}": text for name, text in files.items()})
 
@@ -139,58 +125,7 @@ class ProjectCode:
         module.assign("MODEL", writer.construct(model, **changes))
         return files | {MODEL_FILE: module.content()}
 
-    def differences(self) -> list[Difference]:
-        """Runs the files and compares their objects. Raises DefinitionError if a file fails."""
-        originals = {digest: find_original(digest) for digest in self.functions.digests}
-        with TemporaryDirectory(prefix="tondo-project-") as temporary:
-            folder = Path(temporary).resolve()
-            for name, content in self.files.items():
-                (folder / name).parent.mkdir(parents=True, exist_ok=True)
-                if isinstance(content, Path):
-                    (folder / name).symlink_to(content)
-                else:
-                    (folder / name).write_bytes(content)
-            try:
-                return [
-                    Difference(_describe(original), field, original, loaded)
-                    for original, loaded in self._load(folder)
-                    if (field := _changed_field(original, loaded))
-                ]
-            except DefinitionError as error:
-                message = f"the objects fail as a project: {error.what.replace(f'{folder}/', '')}"
-                raise DefinitionError(message, error.hint) from error
-            finally:  # a plan must try the user's functions, not these copies
-                for digest, original in originals.items():
-                    if original is not None:
-                        remember_original(digest, original)
-
-    def _load(self, folder: Path) -> Iterator[tuple[Any, Any]]:
-        variables = _run(folder / DEFINITIONS_FILE)
-        for variable in self._variables.values():
-            yield variable.definition, variables[variable.name]
-        for name, model in self.models.items():
-            yield model, _run(folder / "models" / name / MODEL_FILE)["MODEL"]
-
-
-def _run(file: Path) -> dict[str, Any]:
-    return vars(sys.modules.pop(run_file(file).__name__))
-
-
-def _changed_field(a: Any, b: Any) -> str:
-    """Returns the first field that differs, or ""."""
-    ignored = ("services", *STEPS) if isinstance(a, CanvasModel) else ()
-    if isinstance(a, CanvasModel) and a.custom_metrics:  # their functions are copies
-        a, b = (replace(each, **each.map_metrics(Metric.without_code)) for each in (a, b))
-    names = (each.name for each in fields(a) if each.compare and each.name not in ignored)
-    name = next((n for n in names if not is_equal(getattr(a, n), getattr(b, n))), "")
-    return {"keys": "key", "types": "type"}.get(name, name)
-
-
-def _kind(definition: Definition) -> str:
-    return type(definition).__name__.removeprefix("Feature").removeprefix("Request").lower()
-
-
-def _describe(value: Definition | CanvasModel) -> str:
-    if isinstance(value, CanvasModel):
-        return f"model {value.family!r}"
-    return f"{_kind(value)} {value.name!r}"
+    @property
+    def definitions(self) -> dict[str, Definition]:
+        """The definitions by their variable in ``definitions.py``."""
+        return {each.name: each.definition for each in self._variables.values()}
