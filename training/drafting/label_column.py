@@ -9,6 +9,7 @@ from tondo.features.findings.finding import run_checks
 from tondo.training.drafting.checks.labels import LABEL_CHECKS
 from tondo.training.drafting.draft import Draft
 from tondo.training.drafting.explanations import explain_draft
+from tondo.training.drafting.feature_names import to_feature_name
 from tondo.training.drafting.features.stage import choose_features
 from tondo.training.drafting.link.merging import find_join_paths
 from tondo.training.drafting.link.stage import link_tables
@@ -16,7 +17,6 @@ from tondo.training.drafting.options.arguments import InitOptions
 from tondo.training.drafting.prepare.stage import PreparedTables
 from tondo.training.drafting.profile.periods import format_duration_words
 from tondo.training.drafting.screen.stage import screen_tables
-from tondo.training.drafting.source_text import to_feature_name
 from tondo.training.drafting.split.stage import Split, choose_split
 from tondo.training.drafting.target.main_table import MainTable, profile_main_table
 

@@ -30,8 +30,6 @@ from tondo.training.drafting.write.report import build_report
 from tondo.training.drafting.write.stage import (
     DraftedProject,
     assemble_project,
-    column_files,
-    event_files,
 )
 
 
@@ -54,16 +52,15 @@ def draft_project(name: str, data: TablePaths, predict: str, **typed: Any) -> Dr
     )
     options = resolve_options(tables, arguments)
     prepared = prepare_tables(tables, options)
-    rows, commands = "", ["tondo deploy"]
+    rows, commands, events = "", ["tondo deploy"], None
     if options.events:
         events = draft_events(prepared, options.events, options)
-        draft, code = events.draft, event_files(events, name)
+        draft = events.draft
         rows, step = describe_rows(events.label, events.sample), events.sample.backtest_step
         every = f"{events.label.months(step)}mo" if events.label.months(step) else duration(step)
         commands.append(f"tondo backtest {name}.{draft.name} --every {every}")
     else:
         draft = draft_label_column(prepared, options)
-        code = column_files(draft, name)
     paths = [p for each in data.values() for p in each] if isinstance(data, Mapping) else data
     findings = [
         *draft.findings,
@@ -73,7 +70,7 @@ def draft_project(name: str, data: TablePaths, predict: str, **typed: Any) -> Dr
     ]
     _stop_on_proofs(findings)
     report = build_report(draft, options, findings, rows, commands)
-    return assemble_project(name, draft, code, report, tables, prepared.distinct)
+    return assemble_project(name, events or draft, report, tables, prepared.distinct)
 
 
 def _stop_on_proofs(findings: Iterable[Finding]) -> None:

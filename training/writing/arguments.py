@@ -8,6 +8,7 @@ from dataclasses import MISSING, fields, replace
 from typing import Any
 
 from tondo.features.definitions.derivations import RayData, Select
+from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.definitions.labels import Label
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Entity, Source
 from tondo.features.definitions.views import FeatureView, RequestView
@@ -15,6 +16,7 @@ from tondo.features.durations import SECOND, Duration
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Aggregated, Call, DurationLit
+from tondo.training.spine_definition import Spine
 from tondo.training.writing.comparison import is_equal
 from tondo.training.writing.spellings import python_time, python_type
 
@@ -29,7 +31,7 @@ _LISTS = ("event_id", "joins", "optional", "tags", "unique", "views")
 
 def constructor_arguments(value: Any, **changes: Any) -> dict[str, Any]:
     """Returns a dataclass's arguments by name, without defaults. ``changes`` replace fields."""
-    changes, arguments = _before_validation(value) | changes, {}
+    changes, arguments = _before_validation(value, changes) | changes, {}
     for field in (each for each in fields(value) if each.init):
         name, argument = field.name, changes.get(field.name, getattr(value, field.name))
         default = field.default if field.default_factory is MISSING else field.default_factory()
@@ -45,7 +47,7 @@ def constructor_arguments(value: Any, **changes: Any) -> dict[str, Any]:
     return arguments
 
 
-def _before_validation(value: Any) -> dict[str, Any]:
+def _before_validation(value: Any, changes: Mapping[str, Any]) -> dict[str, Any]:
     """Undoes what a constructor fills in or converts."""
     match value:
         case Entity():
@@ -70,16 +72,15 @@ def _before_validation(value: Any) -> dict[str, Any]:
                 **({"stream": value.topic, "topic": None} if is_topic else {}),
             }
         case FeatureView():
-            return {
-                "features": _restore_units(value, "features"),
-                "key": _restore_units(value, "key"),
-            }
+            return {n: _restore_units(value, n) for n in ("features", "key") if n not in changes}
         case RequestView():
-            features = _restore_units(value, "features")
+            features = changes.get("features") or _restore_units(value, "features")
             return {"request": _python_types(value.request), "features": features}
         case Label():
             is_renamed = any(key != column for key, column in value.keys.items())
             return {"on": value.keys if is_renamed else _single([*value.keys])}
+        case Spine(table=Source() as source) if value.every and value.time == source.event_time:
+            return {"time": ARRIVAL_COLUMN}
         case Select(inputs=Mapping() as inputs) | RayData(inputs=Mapping() as inputs):
             if all(name == source.name for name, source in inputs.items()):
                 return {"inputs": [*inputs.values()]}

@@ -18,6 +18,19 @@ _OPERATORS = (
     *(("|",), ("&",), ("+", "-"), ("*", "/", "//", "%")),
 )
 """Where to break an expression, from the weakest binding to the strongest."""
+_OWN_LINE = "__own_line__"
+"""Syntax trees have no comments, so a call of this name carries one to the formatter."""
+
+
+class _Comment(str):
+    """An empty token that ends a line, with the ``text`` of its comment or ""."""
+
+    text: str
+
+    def __new__(cls, text: str) -> _Comment:
+        comment = super().__new__(cls)
+        comment.text = text
+        return comment
 
 
 class _Group(str):
@@ -31,12 +44,27 @@ class _Group(str):
         return group
 
 
+class _WithoutComments(ast.NodeTransformer):
+    def visit_Call(self, node: ast.Call) -> ast.AST:
+        match self.generic_visit(node):
+            case ast.Call(ast.Name(name), [value, _]) if name == _OWN_LINE:
+                return value
+        return node
+
+
+def on_own_line(value: ast.expr, comment: str) -> ast.expr:
+    """Marks an argument, item or assigned value to end its line, with a comment if there is one."""
+    return ast.Call(ast.Name(_OWN_LINE), [value, ast.Constant(comment)], [])
+
+
 def format_statement(statement: ast.stmt) -> str:
     """Returns a statement's source text."""
-    text = ast.unparse(ast.fix_missing_locations(statement))
+    text = marked = ast.unparse(ast.fix_missing_locations(statement))
+    if _OWN_LINE in marked:
+        text = ast.unparse(_WithoutComments().visit(ast.parse(marked)))
     # Users' code can have tokens that are not known here, such as nested f-strings.
     with suppress(SyntaxError, IndexError, ValueError):
-        formatted = "\n".join(part for line in text.split("\n") for part in _format_line(line))
+        formatted = "\n".join(part for line in marked.split("\n") for part in _format_line(line))
         formatted = _LAST_IMPORT.sub("\\g<0>\n", formatted)
         if ast.dump(ast.parse(formatted)) == ast.dump(ast.parse(text)):
             return formatted
@@ -51,7 +79,11 @@ def _format_line(line: str) -> list[str]:
             stack.append([token])
         elif token in (")", "]", "}"):
             opening, *tokens = stack.pop()
-            stack[-1].append(_Group(opening, tokens, token))
+            if stack[-1][-1:] == [_OWN_LINE]:
+                *value, _comma, _space, comment = tokens
+                stack[-1][-1:] = [*value, _Comment(ast.literal_eval(comment))]
+            else:
+                stack[-1].append(_Group(opening, tokens, token))
         else:
             stack[-1].append(_double_quoted(token))
     return _wrap(stack[0], indent, "", is_nested=False)
@@ -63,8 +95,11 @@ def _double_quoted(token: str) -> str:
 
 def _wrap(tokens: list[str], indent: str, suffix: str, *, is_nested: bool = True) -> list[str]:
     """Lays out tokens. Only inside brackets (``is_nested``) can a line end anywhere."""
+    if isinstance(comment := tokens[-1], _Comment):
+        *lines, end = _wrap(tokens[:-1], indent, suffix, is_nested=is_nested)
+        return [*lines, f"{end}  # {comment.text}" if comment.text else end]
     line = f"{indent}{''.join(tokens).strip()}{suffix}"
-    if len(line) <= _WIDTH:
+    if len(line) <= _WIDTH and not _has_line_ends(tokens):
         return [line]
     if not is_nested and tokens[-1] == ":":
         tokens, suffix = tokens[:-1], ":"
@@ -97,12 +132,20 @@ def _wrap_group(head: list[str], group: _Group, indent: str, suffix: str) -> lis
     commas = [index for index, token in enumerate(tokens) if token == ","]
     is_call = group[0] == "(" and bool(head) and head[-1].isidentifier()
     is_list = (commas or group[0] == "{") and "for" not in tokens and "lambda" not in tokens
-    if not is_list or (is_call and len(inner) + len(group) - 2 <= _WIDTH):
+    fits = len(inner) + len(group) - 2 <= _WIDTH and not _has_line_ends(tokens)
+    if not is_list or (is_call and fits):
         body = _wrap(tokens, inner, "")
     else:
         items = (tokens[a + 2 : b] for a, b in pairwise([-2, *commas, len(tokens)]))
         body = [line for item in items if item for line in _wrap(item, inner, ",")]
     return [f"{indent}{''.join(head)}{group[0]}", *body, f"{indent}{group[-1]}{suffix}"]
+
+
+def _has_line_ends(tokens: list[str]) -> bool:
+    return any(
+        _has_line_ends(each.tokens) if isinstance(each, _Group) else isinstance(each, _Comment)
+        for each in tokens
+    )
 
 
 def _value_start(tokens: list[str]) -> int:

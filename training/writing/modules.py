@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import ast
 import builtins
+import json
 import keyword
 import re
 import sys
+import textwrap
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from itertools import count
 from typing import NamedTuple
 
 from tondo.training.writing.layout import format_statement
+
+TEXT_WIDTH = 92
+"""The width at which docstrings and comments are wrapped."""
 
 
 class _Import(NamedTuple):
@@ -49,9 +54,15 @@ def call_node(function: ast.expr, /, *args: ast.expr, **options: ast.expr) -> as
 
 
 class Module:
-    """Collects a file's code. ``statements`` is captured code to start from."""
+    """Collects a file's code. ``statements`` is captured code to start from.
 
-    def __init__(self, docstring: str, statements: Iterable[ast.stmt] = ()) -> None:
+    With ``imports_names``, it has ``days(1)`` instead of ``f.days(1)``.
+    """
+
+    def __init__(
+        self, docstring: str, statements: Iterable[ast.stmt] = (), *, imports_names: bool = False
+    ) -> None:
+        self._imports_names, self._comments = imports_names, dict[ast.stmt, str]()
         self.statements: list[ast.stmt] = []
         self._docstring, self._imports = docstring, list[_Import]()
         for statement in statements:
@@ -78,21 +89,28 @@ class Module:
 
     def feature_api(self, name: str) -> ast.expr:
         """Returns a public name of ``tondo.features``, as in ``f.col``."""
+        if self._imports_names:
+            return self.imported("tondo.features", name)
         return ast.Attribute(self.imported("tondo.features", name="f"), name)
 
-    def assign(self, preferred_name: str, value: ast.expr, kind: str = "") -> str:
-        """Adds a variable and returns its name."""
+    def assign(
+        self, preferred_name: str, value: ast.expr, kind: str = "", comment: str = ""
+    ) -> str:
+        """Adds a variable and returns its name. The lines of ``comment`` stand above it."""
         name = unique_name(preferred_name, self._names | {"l"}, kind)  # linters reject l
         self._names.add(name)
         self.statements.append(ast.Assign([ast.Name(name)], value))
+        self._comments[self.statements[-1]] = textwrap.indent(comment and f"{comment}\n", "# ")
         return name
 
     def content(self) -> bytes:
         """Returns the file's text."""
-        text = "\n\n".join([f'"""{self._docstring}"""', *self._import_sections()])
+        escaped = json.dumps(self._docstring, ensure_ascii=False)[1:-1]
+        docstring = textwrap.fill(escaped, TEXT_WIDTH, break_long_words=False)
+        text = "\n\n".join([f'"""{docstring}"""', *self._import_sections()])
         previous_gap = 2
         for statement in self.statements:
-            code = format_statement(statement)
+            code = self._comments.get(statement, "") + format_statement(statement)
             is_block = isinstance(statement, ast.FunctionDef | ast.ClassDef)
             gap = 3 if is_block else 2 if "\n" in code else 1
             text, previous_gap = text + "\n" * max(gap, previous_gap) + code, gap

@@ -16,7 +16,7 @@ from functools import cache
 from typing import Any
 
 from tondo import features
-from tondo.features.durations import Duration, DurationPower, ScaledDuration
+from tondo.features.durations import DAY, Duration, DurationPower, ScaledDuration
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.equivalence import computation_key
@@ -159,6 +159,7 @@ def _irregular_guesses(node: Call, values: list[Any]) -> Iterator[Spelling]:
             yield _method(first, "parse_time", format, rest[0] if rest else None, is_strict)
         case "truncate" | "date" | "offset_by" | "strftime", *params:
             args = [Duration(each) if isinstance(each, int) else each for each in params]
+            args = ["day"] if (node.op, params) == ("truncate", [DAY]) else args
             yield _method(first, node.op, *args)
             yield _method(Call("in_zone", node.args), node.op, *args)
         case "previous", *_:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 import math
 from collections.abc import Callable, Mapping
-from dataclasses import is_dataclass
+from dataclasses import dataclass, is_dataclass
 from datetime import date, datetime, timedelta
 from pathlib import Path, PurePath
 from types import GenericAlias
@@ -15,12 +15,14 @@ from zoneinfo import ZoneInfo
 import numpy as np
 
 from tondo import features, training
+from tondo.features.definitions.horizon import FORECAST_TIME
 from tondo.features.definitions.views import ViewRole
 from tondo.features.durations import Duration, DurationPower, ScaledDuration, as_duration
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation, EventCount
 from tondo.features.language.expressions import Aggregated, Call, Col, Lit, QueryTime, Ref
 from tondo.training.writing.arguments import constructor_arguments
+from tondo.training.writing.layout import on_own_line
 from tondo.training.writing.modules import Module, call_node
 from tondo.training.writing.spellings import (
     Spelling,
@@ -42,6 +44,14 @@ _POSITIONAL = (
 """The fields that are passed without their name, as far as a constructor allows it."""
 
 
+@dataclass(frozen=True, slots=True)
+class Line:
+    """An argument or item that gets a line of its own, which may end with a comment."""
+
+    value: Any
+    comment: str = ""
+
+
 class SyntaxWriter:
     """Writes values for one module.
 
@@ -57,6 +67,8 @@ class SyntaxWriter:
         """Returns an expression that builds a value. Raises DefinitionError if there is none."""
         if isinstance(value, ast.expr):
             return value
+        if isinstance(value, Line):
+            return on_own_line(self.write(value.value), value.comment)
         if reference := self._refer(value):
             return reference
         if spelling := _spell(value):
@@ -80,7 +92,7 @@ class SyntaxWriter:
             )
         options, args = constructor_arguments(value, **changes), []
         for name in value.__match_args__:
-            if name not in _POSITIONAL or name not in options:
+            if name not in _POSITIONAL or name not in options or isinstance(options[name], Line):
                 break
             args.append(options.pop(name))
         return self.call(type(value), *args, **options)
@@ -183,7 +195,7 @@ def _spell(value: Any) -> Spelling | None:
         case Spelling():
             return value
         case Col(name):
-            return Spelling("col", [name])
+            return Spelling("forecast_time") if name == FORECAST_TIME else Spelling("col", [name])
         case Ref(name):
             return Spelling("ref", [name])
         case QueryTime():

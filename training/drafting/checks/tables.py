@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 
 from tondo.features.durations import DAY
 from tondo.features.findings import Finding
+from tondo.features.language.expressions import Call
 from tondo.features.offline.checks.key_spellings import key_spelling_remarks
 from tondo.features.system.clock import SystemClock
 from tondo.features.values.timestamps import FUTURE_TOLERANCE
@@ -30,7 +31,7 @@ _PLACEHOLDER_PATTERN = (
 )
 
 _MIN_UNCOVERED_FRACTION = 0.1
-_CALENDAR_CALLS = (".hour()", ".weekday()", ".month()")
+_CALENDAR_CALLS = ("hour", "weekday", "month")
 
 
 def _sentinels(draft: Draft) -> Iterator[Finding]:
@@ -192,7 +193,7 @@ def _time_zones(draft: Draft) -> Iterator[Finding]:
         yield Finding("inferred", message, hint, ", ".join(names))
     views, zone = draft.features.views, draft.main.local_zone
     features = [*draft.features.request, *(each for view in views for each in view.features)]
-    if any(text.endswith(_CALENDAR_CALLS) for _, text in features):
+    if any(isinstance(each, Call) and each.op in _CALENDAR_CALLS for _, each in features):
         message = f"Calendar features use {zone or 'UTC'}"
         yield Finding("inferred", message, "" if zone or names else hint)
 

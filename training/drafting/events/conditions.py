@@ -7,21 +7,28 @@ import re
 import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from operator import ge, gt, le, lt
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+import tondo.features as f
 from tondo.features.errors import BadInput
 from tondo.features.findings import Finding
+from tondo.features.language.expressions import Expr
 from tondo.features.values.naming import did_you_mean
 from tondo.training.drafting.options.column_names import find_column
 from tondo.training.drafting.profile.measures import category_values, is_numeric
-from tondo.training.drafting.source_text import render_column, to_literal
 from tondo.training.drafting.tables import DraftColumn, Mask, Table
 
 _CONDITION_PATTERN = re.compile(r"\s*(.+?)\s*(!=|>=|<=|==|=|>|<)\s*(\S.*?)\s*")
-_COMPARISONS = {">": pc.greater, ">=": pc.greater_equal, "<": pc.less, "<=": pc.less_equal}
+_COMPARISONS = {
+    ">": (pc.greater, gt),
+    ">=": (pc.greater_equal, ge),
+    "<": (pc.less, lt),
+    "<=": (pc.less_equal, le),
+}
 _BOOLEANS = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
 _PURCHASE_PATTERN = re.compile(r"(?i)purchased?|buy|order|sale|transaction")
 _VOID_PATTERN = re.compile(r"(?i)refund(ed)?|return(ed)?|cancell?ed|failed|void(ed)?|declined")
@@ -31,11 +38,11 @@ _MAX_REFUND_FRACTION = 0.25
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """A condition on one column: in words, as Python source, and evaluated for each row."""
+    """A condition on one column: in words, as an expression, and evaluated for each row."""
 
     column: str
     text: str
-    code: str
+    expression: Expr
     matches: Mask
 
 
@@ -47,7 +54,7 @@ def parse_condition(table: Table, text: str) -> Condition:
             "Use --where COLUMN=VALUE. Quote other comparisons, as in --where 'COLUMN>0'.",
         )
     column, operator = find_column([table], match[1], "--where")[1], match[2]
-    code = render_column(column.name)
+    value = f.col(column.name)
     if operator in _COMPARISONS:
         if not is_numeric(column):
             raise BadInput(
@@ -55,20 +62,18 @@ def parse_condition(table: Table, text: str) -> Condition:
                 "Use a numeric column, or test a category with = or !=.",
             )
         number = _parse_number(column, match[3])
-        matches = np.asarray(_COMPARISONS[operator](column.values, number).fill_null(False))
-        comparison = f"{operator} {number}"
-        return Condition(
-            column.name, f"{column.name} {comparison}", f"{code} {comparison}", matches
-        )
+        compare_rows, compare = _COMPARISONS[operator]
+        matches = np.asarray(compare_rows(column.values, number).fill_null(False))
+        words = f"{column.name} {operator} {number}"
+        return Condition(column.name, words, compare(value, number), matches)
     values = _parse_values(column, match[3])
-    literals = [to_literal(value) if isinstance(value, str) else str(value) for value in values]
     matches = np.asarray(pc.is_in(column.values, pa.array(values, column.values.type)))
-    membership, words = f"{code}.is_in([{', '.join(literals)}])", " or ".join(map(repr, values))
+    words = " or ".join(map(repr, values))
     if operator == "!=":  # an event without a status has not been cancelled
-        code = f"~{membership}.fill_null(False)"
-        return Condition(column.name, f"{column.name} is not {words}", code, ~matches)
-    code = membership if values[1:] else f"{code} == {literals[0]}"
-    return Condition(column.name, f"{column.name} is {words}", code, matches)
+        expression = ~value.is_in(values).fill_null(False)
+        return Condition(column.name, f"{column.name} is not {words}", expression, ~matches)
+    expression = value.is_in(values) if values[1:] else value == values[0]
+    return Condition(column.name, f"{column.name} is {words}", expression, matches)
 
 
 def _parse_number(column: DraftColumn, text: str) -> float:
@@ -111,8 +116,8 @@ def refund_condition(table: Table, amount_factors: Sequence[str], rows: Mask) ->
     for name in amount_factors:
         is_negative = table.columns[name].floats < 0
         if 0 < is_negative[rows].sum() <= _MAX_REFUND_FRACTION * rows.sum():
-            code = f"{render_column(name)}.fill_null(0) >= 0"
-            return Condition(name, f"{name} is not negative", code, ~is_negative)
+            expression = f.col(name).fill_null(0) >= 0
+            return Condition(name, f"{name} is not negative", expression, ~is_negative)
     return None
 
 

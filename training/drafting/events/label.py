@@ -22,6 +22,7 @@ from tondo.training.drafting.events.roles import (
     find_refund_columns,
     quantity_columns,
 )
+from tondo.training.drafting.feature_names import to_feature_name
 from tondo.training.drafting.options.column_names import find_column
 from tondo.training.drafting.options.event_labels import EventOptions
 from tondo.training.drafting.profile.measures import is_numeric, is_unique
@@ -30,7 +31,6 @@ from tondo.training.drafting.profile.periods import (
     aligned_period,
     format_duration_words,
 )
-from tondo.training.drafting.source_text import to_feature_name
 from tondo.training.drafting.tables import Mask, Table
 
 

@@ -9,13 +9,14 @@ import pyarrow as pa
 
 from tondo.features.durations import DAY
 from tondo.features.errors import BadInput
+from tondo.features.language.expressions import Expr
 from tondo.training.drafting.draft import Draft
 from tondo.training.drafting.events.columns import (
     EventColumns,
     screen_final_states,
     select_event_columns,
 )
-from tondo.training.drafting.events.features import event_view, shared_expressions
+from tondo.training.drafting.events.features import EventFeatures
 from tondo.training.drafting.events.findings import event_findings
 from tondo.training.drafting.events.joins import TRAINING_ROWS, find_entity_paths
 from tondo.training.drafting.events.label import EventLabel, resolve_label
@@ -60,6 +61,7 @@ class EventDraft:
     draft: Draft
     label: EventLabel
     sample: LabeledSample
+    features: EventFeatures
 
 
 def draft_events(
@@ -96,8 +98,9 @@ def draft_events(
         screen_final_states(label, lookup.join, lookup.table, lookup.values, screening)
     screened = screening_result(screening, [], lookups, histories, unusable)
     spine, names = _choose_spine(label, columns, paths)
+    features = EventFeatures(label, columns)
     views = [
-        event_view(label, columns),
+        features.view(),
         *(history_view(each, rows) for each in screened.histories),
         *map(lookup_view, screened.lookups),
     ]
@@ -111,9 +114,7 @@ def draft_events(
         split=Split(
             spine, f"by time; {held_out} each for validation and testing, moving with new events"
         ),
-        features=Features(
-            spine.select(names), request_entries, views, shared=[shared_expressions(label, columns)]
-        ),
+        features=Features(spine.select(names), request_entries, views, shared=features.shared),
         findings=[*findings, *event_findings(label, sample)],
         assumptions=[*_label_assumptions(label)],
     )
@@ -121,11 +122,14 @@ def draft_events(
         events.columns[n].origin for n in (label.basket, *(c.column for c in label.filters)) if n
     ]
     return EventDraft(
-        explain_draft(draft, screened, paths, replace(options, key=()), used), label, sample
+        explain_draft(draft, screened, paths, replace(options, key=()), used),
+        label,
+        sample,
+        features,
     )
 
 
-def _calendar(label: EventLabel) -> dict[str, str]:
+def _calendar(label: EventLabel) -> dict[str, Expr]:
     # A part that is the same in all rows teaches nothing, and months would only mark periods.
     step, cycles = label.options.step, {"weekday": 7 * DAY, "hour": DAY}
     calendar = calendar_features(label.table, label.time)

@@ -2,20 +2,30 @@
 
 from __future__ import annotations
 
+import operator
 from collections.abc import Iterator, Mapping, Sequence
+from functools import reduce
 
 import numpy as np
 
-from tondo.features.durations import DAY
+import tondo.features as f
+from tondo.features.durations import DAY, Duration
+from tondo.features.language.aggregations import Aggregation, EventCount
+from tondo.features.language.expressions import Expr
 from tondo.features.values.windows import default_hop
+from tondo.training.drafting.feature_names import (
+    to_feature_name,
+)
 from tondo.training.drafting.features.horizons import DraftHorizon
 from tondo.training.drafting.features.own_history import label_expressions
 from tondo.training.drafting.features.views import (
+    SERIES_VIEW,
+    THIS_VIEW,
     FeatureEntry,
     View,
+    age_in_days,
     default_window,
-    render_age,
-    render_window,
+    window_suffix,
 )
 from tondo.training.drafting.profile.measures import (
     correlation,
@@ -32,36 +42,33 @@ from tondo.training.drafting.profile.periods import (
     time_span,
 )
 from tondo.training.drafting.profile.prior_events import PriorEvents
-from tondo.training.drafting.source_text import (
-    render_column,
-    render_duration,
-    to_feature_name,
-)
 from tondo.training.drafting.steps.running import JoinKeys
 from tondo.training.drafting.tables import DraftColumn, Ints
 from tondo.training.drafting.target.main_table import MainTable
+from tondo.training.writing.project_code import Statement
+from tondo.training.writing.spellings import Spelling
 
 _MAX_QUANTITIES, _SEASONAL_LAGS = 6, 4
 _MAX_ROWS, _MAX_HOPS = 1_000, 120_000
 """The limits of ``events()`` and of ``ending=``."""
 _MIN_PERSISTENCE = 0.7
 _CHANGE_SUFFIX = "_minus_last"
-_KNOWN = ".where(is_known)"
 
 
-def render_shared(main: MainTable, horizon: DraftHorizon) -> str:
-    """Returns the definitions that a forecast's features and its model share."""
-    label = render_column(main.outcome.column.name)
-    lines = [
-        f"HORIZON = {horizon.render()}",
-        f"is_known = {label}.is_not_null()  # planned rows are not history",
+def shared_values(main: MainTable, horizon: DraftHorizon) -> list[Statement]:
+    """Returns the values that a forecast's features and its model share."""
+    values = [
+        Statement(horizon.definition, "HORIZON"),
+        Statement(_is_known(main), "is_known", remark="planned rows are not history"),
     ]
-    if horizon.step:
-        lines += [
-            f"row_period = HORIZON.period({render_column(main.time)})",
-            "forecast_period = HORIZON.period(f.forecast_time())",
-        ]
-    return "\n".join(lines)
+    times = {"row_period": f.col(main.time), "forecast_period": f.forecast_time()}
+    for name, time in times.items() if horizon.step else ():
+        values.append(Statement(Spelling("period", [time], horizon.definition), name))
+    return values
+
+
+def _is_known(main: MainTable) -> Expr:
+    return f.col(main.outcome.column.name).is_not_null()
 
 
 def offset_feature(main: MainTable, horizon: DraftHorizon) -> str:
@@ -89,39 +96,43 @@ def forecast_views(
     table, times, label = main.table, main.table.columns[main.time], main.outcome.column
     seasons = _seasons(horizon.step, time_span(times))
     sizes = sorted({3, min(_MAX_ROWS // 4, seasons[0] if seasons else 7)})
-    windows = {f"_last_{size}": f".over(f.events({size}))" for size in [*sizes, 4 * sizes[-1]]}
-    suffix, over = render_window(default_window(times, count_groups(key_codes(table, main.series))))
+    windows: dict[str, Duration | EventCount]
+    windows = {f"_last_{size}": f.events(size) for size in [*sizes, 4 * sizes[-1]]}
+    window = default_window(times, count_groups(key_codes(table, main.series)))
     is_ordered = has_last_row(table, main.series, main.time)
     if not is_ordered:
-        windows = {suffix: over}
-    has_gaps = _has_gaps(main, horizon)
-    features = [(f"count{suffix}", f"f.count(){_KNOWN}{over}")] if has_gaps else []
+        windows = {window_suffix(window): window}
+    has_gaps, is_known = _has_gaps(main, horizon), _is_known(main)
+    features: list[FeatureEntry] = []
+    if has_gaps:
+        features.append((f"count{window_suffix(window)}", f.count().where(is_known).over(window)))
     labels, quantities = [label] if reads_labels else [], quantities[:_MAX_QUANTITIES]
     # The last values of several columns could come from different rows of the same time.
     lasts = [*labels, *(quantities if is_unique(table, [*main.series, main.time]) else ())]
     for column in lasts if is_ordered else ():
-        features.append((f"{column.name}_last", f"f.last({render_column(column.name)}){_KNOWN}"))
-    suffix, over = next(iter(windows.items()))
+        features.append((f"{column.name}_last", f.last(f.col(column.name)).where(is_known)))
+    suffix, shortest = next(iter(windows.items()))
     features += [
-        (f"{c.name}_mean{suffix}", f"f.mean({render_column(c.name)}){_KNOWN}{over}")
+        (f"{c.name}_mean{suffix}", f.mean(f.col(c.name)).where(is_known).over(shortest))
         for c in quantities
     ]
-    maps = [("last_time", f"f.last({render_column(main.time)}){_KNOWN}")]
+    maps: list[FeatureEntry] = [("last_time", f.last(f.col(main.time)).where(is_known))]
     lookups: list[FeatureEntry] = []
     if len(horizon.definition.steps) > 1 or has_gaps:
-        last_time = 'f.ref("{view}:last_time")'
-        lookups.append(("days_since_last_row", render_age(last_time, "f.forecast_time()")))
+        last_time = f.ref(f"{THIS_VIEW}:last_time")
+        lookups.append(("days_since_last_row", age_in_days(last_time, f.forecast_time())))
     for text, value in label_expressions(main.outcome).items() if reads_labels else ():
         name = to_feature_name(text)
-        levels = [(f"{name}_mean{n}", f"f.mean({value}){_KNOWN}{w}") for n, w in windows.items()]
+        mean = f.mean(value).where(is_known)
+        levels = [(f"{name}_mean{n}", mean.over(w)) for n, w in windows.items()]
         features += _minus(levels, offset)
-        number = value if is_numeric(label) else f"({value}).cast(int)"
+        number = value if is_numeric(label) else value.cast(int)
         lags = {steps: f"{name}_lag_{steps}" for steps in _choose_lags(horizon, seasons)}
         last = ""
         if is_ordered and is_numeric(label) and len(horizon.definition.steps) == 1:
             last = f"{name}_last"
             lags.pop(horizon.definition.steps[0], None)
-        maps += [(each, _render_map(number, horizon, steps)) for steps, each in lags.items()]
+        maps += [(each, _by_period(number, main.time, horizon, k)) for k, each in lags.items()]
         lookups += _lag_features(name, lags, horizon, seasons, last, offset)
     keys, reads = JoinKeys(main.series, main.series), [*labels, *quantities]
     views = [View(keys, table, main.time, features, reads)] if features else []
@@ -148,8 +159,9 @@ def _has_gaps(main: MainTable, horizon: DraftHorizon) -> bool:
 
 def _minus(levels: Sequence[FeatureEntry], offset: str) -> list[FeatureEntry]:
     """Subtracts the feature ``offset`` from each level, if there is one."""
-    changes = [(name + _CHANGE_SUFFIX, f'{code} - f.ref("{offset}")') for name, code in levels]
-    return changes if offset else [*levels]
+    if not offset:
+        return [*levels]
+    return [(name + _CHANGE_SUFFIX, level - f.ref(offset)) for name, level in levels]
 
 
 def _seasons(step: int, span: int) -> list[int]:
@@ -175,7 +187,7 @@ def _choose_lags(horizon: DraftHorizon, seasons: Sequence[int]) -> list[int]:
     return sorted(lags) if horizon.step else []
 
 
-def _render_map(value: str, horizon: DraftHorizon, lag: int) -> str:
+def _by_period(value: Expr, time: str, horizon: DraftHorizon, lag: int) -> Aggregation:
     """Returns the values by period, in a window that has the ``lag`` for every horizon."""
     steps, step = horizon.definition.steps, horizon.step
     margin = len(steps) // 10 + 2  # for the window's hops, and months of different lengths
@@ -183,8 +195,8 @@ def _render_map(value: str, horizon: DraftHorizon, lag: int) -> str:
     width = round((len(steps) + 2 * margin) * step / unit) * unit
     hop = default_hop(width)
     ending = max(0, (lag - steps[-1] - margin) * step // hop * hop)
-    window = render_duration(width) + (f", ending={render_duration(ending)}" if ending else "")
-    return f"f.mean({value}).by(row_period).over({window})"
+    means = f.mean(value).by(horizon.definition.period(f.col(time)))
+    return means.over(Duration(width), ending=Duration(ending) if ending else None)
 
 
 def _lag_features(
@@ -199,15 +211,16 @@ def _lag_features(
 
     The feature ``last``, if given, stands in for the newest lag.
     """
+    period = horizon.definition.period
     levels = [
-        (each, f'f.ref("{{view}}:{each}").get(forecast_period - {steps})')
+        (each, f.ref(f"{THIS_VIEW}:{each}").get(period(f.forecast_time()) - steps))
         for steps, each in lags.items()
     ]
-    features = _minus(levels, offset and f"{{series}}:{offset}")
+    features = _minus(levels, offset and f"{SERIES_VIEW}:{offset}")
     if seasons:
         names = dict(zip(lags, (each for each, _ in features), strict=True))
         newest = horizon.definition.steps[-1]
-        names |= {newest: f"{{series}}:{last}"} if last and not offset else {}
+        names |= {newest: f"{SERIES_VIEW}:{last}"} if last and not offset else {}
         features += _seasonal_features(name, newest, seasons[0], names)
     return features
 
@@ -216,11 +229,11 @@ def _seasonal_features(
     name: str, newest: int, season: int, lags: Mapping[int, str]
 ) -> Iterator[FeatureEntry]:
     """Combines the ``lags``, by their steps. With an offset, the newest may be zero, and absent."""
-    references, cycle = {k: f'f.ref("{n}")' for k, n in lags.items()}, _cycle(newest, season)
+    references, cycle = {k: f.ref(n) for k, n in lags.items()}, _cycle(newest, season)
     if len(terms := [references[k] for k in cycle if k in references]) > 1:
-        yield f"{name}_seasonal_sum", " + ".join(terms)
+        yield f"{name}_seasonal_sum", reduce(operator.add, terms)
     if cycle[0] in references:
         # The change over the same steps, one season earlier.
-        yield f"{name}_seasonal_change", f"{references[cycle[0]]} - {references[cycle[0] + newest]}"
+        yield f"{name}_seasonal_change", references[cycle[0]] - references[cycle[0] + newest]
     if newest in references:
-        yield f"{name}_seasonal_guess", f'{references[newest]} + f.ref("{name}_seasonal_change")'
+        yield f"{name}_seasonal_guess", references[newest] + f.ref(f"{name}_seasonal_change")

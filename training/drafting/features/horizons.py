@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
 
 import numpy as np
 import pyarrow as pa
@@ -23,13 +22,11 @@ from tondo.training.drafting.profile.periods import (
     regular_step,
     time_span,
 )
-from tondo.training.drafting.source_text import render_duration, to_literal
 from tondo.training.drafting.tables import DraftColumn
 from tondo.training.drafting.target.main_table import MainTable
 
 _MONTH_TOLERANCE = 0.1
 """The fraction of a step by which 31 days or 366 days exceed the mean month or year."""
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,25 +35,6 @@ class DraftHorizon:
 
     definition: Horizon
     step: int
-
-    def render(self) -> str:
-        """Returns the definition as Python source."""
-        horizon = self.definition
-        arguments = [_render_length(horizon.ahead), f"step={_render_length(horizon.step)}"]
-        if horizon.shortest:
-            arguments.append(f"shortest={_render_length(horizon.shortest)}")
-        if isinstance(horizon.anchor, int):
-            anchor = _EPOCH + timedelta(microseconds=horizon.anchor)
-            arguments.append(f'anchor="{anchor.isoformat()}"')
-        if horizon.zone:
-            arguments.append(f"zone={to_literal(horizon.zone)}")
-        return f"f.Horizon({', '.join(arguments)})"
-
-
-def _render_length(length: object) -> str:
-    if isinstance(length, int):
-        return render_duration(length)
-    return to_literal(length) if isinstance(length, str) else "None"
 
 
 def plan_horizon(main: MainTable, ahead: int, shortest: int) -> DraftHorizon:

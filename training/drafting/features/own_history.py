@@ -6,14 +6,17 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 
-from tondo.features.durations import DAY
+import tondo.features as f
+from tondo.features.durations import DAY, Duration
+from tondo.features.language.aggregations import Aggregation
+from tondo.features.language.expressions import Expr
 from tondo.features.values.windows import default_hop
 from tondo.training.drafting.features.views import (
     FeatureEntry,
     View,
+    age_in_days,
     default_window,
-    render_age,
-    render_window,
+    window_suffix,
 )
 from tondo.training.drafting.profile.measures import (
     category_values,
@@ -26,7 +29,6 @@ from tondo.training.drafting.profile.measures import (
 )
 from tondo.training.drafting.profile.periods import round_up_duration, time_span
 from tondo.training.drafting.profile.prior_events import PriorEvents
-from tondo.training.drafting.source_text import render_column, render_duration, to_literal
 from tondo.training.drafting.steps.running import JoinKeys
 from tondo.training.drafting.tables import DraftColumn
 from tondo.training.drafting.target.main_table import MainTable
@@ -78,11 +80,11 @@ def own_history_view(
     """Returns a view of the entity's earlier rows. With a ``delay`` (µs), it reads their labels."""
     table, times = main.table, main.table.columns[main.time]
     window = default_window(times, count_groups(key_codes(table, key)))
-    (suffix, over), reads = render_window(window), [*quantities[:_MAX_QUANTITIES]]
-    features = [
-        (f"count{suffix}", f"f.count(){over}"),
-        ("days_since_last", render_age(f"f.last({render_column(main.time)})")),
-        *((f"{c.name}_mean{suffix}", f"f.mean({render_column(c.name)}){over}") for c in reads),
+    suffix, reads = window_suffix(window), [*quantities[:_MAX_QUANTITIES]]
+    features: list[FeatureEntry] = [
+        (f"count{suffix}", f.count().over(window)),
+        ("days_since_last", age_in_days(f.last(f.col(main.time)))),
+        *((f"{c.name}_mean{suffix}", f.mean(f.col(c.name)).over(window)) for c in reads),
     ]
     if delay is not None:
         features += _label_features(main, key, window, delay)
@@ -90,17 +92,14 @@ def own_history_view(
     return View(JoinKeys(key, key), table, main.time, features, reads)
 
 
-def label_expressions(outcome: Outcome) -> dict[str, str]:
+def label_expressions(outcome: Outcome) -> dict[str, Expr]:
     """Returns the label as numbers or conditions that can be averaged, by name."""
-    name, value = outcome.column.name, render_column(outcome.column.name)
+    name, value = outcome.column.name, f.col(outcome.column.name)
     if outcome.column.dtype != "str":
         return {name: value}
     if outcome.happened is not None:
-        return {name: f"{value} == {to_literal(outcome.happened)}"}
-    return {
-        f"{name}_{text}": f"{value} == {to_literal(text)}"
-        for text in category_values(outcome.column)
-    }
+        return {name: value == outcome.happened}
+    return {f"{name}_{text}": value == text for text in category_values(outcome.column)}
 
 
 def _label_features(
@@ -108,21 +107,23 @@ def _label_features(
 ) -> Iterator[FeatureEntry]:
     table, times, label = main.table, main.table.columns[main.time], main.outcome.column.name
 
-    def over(length: int) -> str:
+    def over(aggregation: Aggregation, length: int) -> Aggregation:
         hop = default_hop(length)
-        ending = f", ending={render_duration(-(-delay // hop) * hop)}" if delay else ""
-        return f".over({render_duration(length)}{ending})"
+        ending = Duration(-(-delay // hop) * hop) if delay else None
+        return aggregation.over(Duration(length), ending=ending)
 
-    # Only a window can end earlier.
-    ever = over(min(_MAX_WINDOW, round_up_duration(time_span(times)))) if delay else ""
+    def ever(aggregation: Aggregation) -> Aggregation:
+        if not delay:  # only a window can end earlier
+            return aggregation
+        return over(aggregation, min(_MAX_WINDOW, round_up_duration(time_span(times))))
+
     codes = key_codes(table, key)
     # The totals of an entity that is always there, such as a country, only tell the date.
     has_totals = np.median(np.bincount(codes + 1)[codes[codes >= 0] + 1]) <= _MAX_TOTALED_ROWS
     if has_totals:
-        known = f"{render_column(label)}.is_not_null()"
-        yield f"{label}_known_count", f"f.count().where({known}){ever}"
+        yield f"{label}_known_count", ever(f.count().where(f.col(label).is_not_null()))
     if has_last_row(table, key, main.time):
-        yield f"{label}_last", f"f.last({render_column(label)}){ever}"
+        yield f"{label}_last", ever(f.last(f.col(label)))
     events = PriorEvents(table.select(key), times.floats, table.select(key), times)
     gaps = times.floats - take_rows(times, events.latest()).floats
     half_life = (
@@ -130,10 +131,7 @@ def _label_features(
     )
     for name, value in label_expressions(main.outcome).items():
         if has_totals:
-            yield f"{name}_mean", f"f.mean({value}){ever}"
-        yield f"{name}_mean{render_window(window)[0]}", f"f.mean({value}){over(window)}"
+            yield f"{name}_mean", ever(f.mean(value))
+        yield f"{name}_mean{window_suffix(window)}", over(f.mean(value), window)
         if half_life and not delay:
-            yield (
-                f"{name}_recent_mean",
-                f"f.decayed_mean({value}, half_life={render_duration(half_life)})",
-            )
+            yield f"{name}_recent_mean", f.decayed_mean(value, half_life=Duration(half_life))

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import tondo.features as f
 from tondo.features.findings import Finding
 from tondo.training.drafting.features.calendar import calendar_features, request_features
 from tondo.training.drafting.features.forecast import (
     forecast_views,
     offset_feature,
-    render_shared,
+    shared_values,
 )
 from tondo.training.drafting.features.horizons import horizon_findings, plan_horizon
 from tondo.training.drafting.features.linked import history_view, lookup_view
@@ -29,6 +30,7 @@ from tondo.training.drafting.split.delays import horizon_from_name
 from tondo.training.drafting.split.stage import Split
 from tondo.training.drafting.tables import DraftColumn
 from tondo.training.drafting.target.main_table import MainTable
+from tondo.training.writing.project_code import Statement
 
 _MAX_INPUT_ID_CARDINALITY = 100
 
@@ -50,7 +52,7 @@ def choose_features(
         *map(lookup_view, screened.lookups),
     ]
     findings: list[Finding] = []
-    horizon, keys, offset, shared = None, [], "", list[str]()
+    horizon, keys, offset, shared = None, [], "", list[Statement]()
     reads_labels = split.delay is not None and options.uses_earlier_labels
     if main.series:
         horizon = plan_horizon(main, options.ahead, options.shortest)
@@ -71,7 +73,7 @@ def choose_features(
             if view.time
         ]
         views[:0] = forecast_views(main, horizon, quantities, offset, reads_labels=reads_labels)
-        keys, shared = [main.series], [render_shared(main, horizon)]
+        keys, shared = [main.series], shared_values(main, horizon)
         inputs = [
             c
             for c in columns
@@ -92,7 +94,7 @@ def choose_features(
             for column in columns
             if not column.is_key or _is_input_id(column, main, split, screened)
         ]
-    now = "f.forecast_time()" if horizon else NOW
+    now = f.forecast_time() if horizon else NOW
     calendar = calendar_features(table, main.time, now) if main.time else {}
     request = [*request_features(table, main.time, inputs, calendar, now)]
     label_keys = keys if reads_labels else ()

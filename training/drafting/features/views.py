@@ -1,4 +1,4 @@
-"""The feature views of a drafted project, with their expressions as Python source."""
+"""The feature views of a drafted project."""
 
 from __future__ import annotations
 
@@ -7,18 +7,22 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from tondo.features.durations import DAY, HOUR, duration
+import tondo.features as f
+from tondo.features.definitions.views import Feature
+from tondo.features.durations import DAY, HOUR, Duration, duration
 from tondo.features.findings import Finding
+from tondo.features.language.expressions import Expr
 from tondo.training.drafting.features.horizons import DraftHorizon
 from tondo.training.drafting.profile.ids import is_identifier
 from tondo.training.drafting.profile.periods import time_span
-from tondo.training.drafting.source_text import render_column, render_duration
 from tondo.training.drafting.steps.running import JoinKeys
 from tondo.training.drafting.tables import DraftColumn, Table
+from tondo.training.writing.project_code import Statement
 
-FeatureEntry = tuple[str, str]
+FeatureEntry = tuple[str, Feature]
 """The name of a feature, and its expression."""
-NOW = "f.query_time()"
+THIS_VIEW, SERIES_VIEW = "<view>", "<series>"
+NOW = f.query_time()
 _WINDOW_SIZES = (90 * DAY, 30 * DAY, 7 * DAY, DAY, HOUR)
 _MAX_WINDOW = 50 * 365 * DAY
 """Caps the window size, which placeholders like 9999-12-31 would make invalid."""
@@ -32,7 +36,8 @@ class View:
         time: The table's event time column, or "".
         reads: The columns that the features read.
         is_history: Whether it aggregates events. Otherwise it looks up one row.
-        read_by: The request's features that read it, if only they do. They call it ``{view}``.
+        read_by: The request's features that read it, if only they do. They call it
+            ``THIS_VIEW``, and the first view ``SERIES_VIEW``, since views have no names yet.
     """
 
     join: JoinKeys
@@ -55,7 +60,7 @@ class Features:
         reads_labels: Whether earlier labels may be used.
         label_keys: The keys for which earlier labels are features.
         offset: The feature of the first view from which the model learns the difference, or "".
-        shared: Python source that stands between the sources and the views.
+        shared: The values that several features, or the model too, refer to by name.
     """
 
     inputs: Sequence[DraftColumn]
@@ -65,28 +70,29 @@ class Features:
     reads_labels: bool = True
     label_keys: Sequence[tuple[str, ...]] = ()
     offset: str = ""
-    shared: Sequence[str] = ()
+    shared: Sequence[Statement] = ()
     findings: Sequence[Finding] = ()
 
 
-def render_value(column: DraftColumn) -> str:
+def column_value(column: DraftColumn) -> Expr:
     """Returns a column's expression, casting numeric ids to strings to make them categorical."""
-    is_code = column.dtype == "int" and is_identifier(column)
-    suffix = ".length()" if column.is_list else ".cast(str)" if is_code else ""
-    return render_column(column.name) + suffix
+    value = f.col(column.name)
+    if column.is_list:
+        return value.length()
+    return value.cast(str) if column.dtype == "int" and is_identifier(column) else value
 
 
-def render_age(time: str, now: str = NOW) -> str:
-    """Returns the expression for the days from a time to the prediction."""
-    return f"({now} - {time}) / f.days(1)"
+def age_in_days(time: Feature, now: Expr = NOW) -> Expr:
+    """Returns the days from a time to the prediction."""
+    return (now - time) / f.days(1)
 
 
-def render_window(window: int) -> tuple[str, str]:
-    """Returns the suffix of a feature's name, and the ``.over()`` call."""
-    return f"_{duration(window).replace(' ', '')}", f".over({render_duration(window)})"
+def window_suffix(window: int) -> str:
+    """Returns the end of the name of a feature with a window (µs), such as ``_7d``."""
+    return f"_{duration(window)}"
 
 
-def default_window(times: DraftColumn, entity_count: int) -> int:
+def default_window(times: DraftColumn, entity_count: int) -> Duration:
     """Returns the shortest window that averages about five events per entity.
 
     Falls back to the longest window from ``candidate_windows``.
@@ -96,7 +102,7 @@ def default_window(times: DraftColumn, entity_count: int) -> int:
     return min((window for window in candidates if window >= min_window), default=candidates[0])
 
 
-def candidate_windows(times: DraftColumn) -> list[int]:
+def candidate_windows(times: DraftColumn) -> list[Duration]:
     """Returns the window sizes that are at most 1/6 of the events' time span, longest first.
 
     Sparse data such as yearly figures gets a single window of three periods instead.
@@ -104,5 +110,5 @@ def candidate_windows(times: DraftColumn) -> list[int]:
     windows = [window for window in _WINDOW_SIZES if window <= max(HOUR, time_span(times) // 6)]
     gaps = np.diff(np.unique(times.times))
     if len(gaps) and gaps.min() >= max(DAY, windows[0]):
-        return [min(3 * (int(np.median(gaps)) // DAY + 1) * DAY, _MAX_WINDOW)]
-    return windows
+        windows = [min(3 * (int(np.median(gaps)) // DAY + 1) * DAY, _MAX_WINDOW)]
+    return [*map(Duration, windows)]

@@ -11,8 +11,8 @@ from typing import Any
 import pyarrow as pa
 
 from tondo.features.reading.type_inference import to_logical_type
+from tondo.training.drafting.feature_names import to_feature_name
 from tondo.training.drafting.profile.measures import category_values, is_numeric
-from tondo.training.drafting.source_text import to_feature_name
 from tondo.training.drafting.steps import functions
 from tondo.training.drafting.tables import DraftColumn, Step, Table
 

@@ -2,30 +2,34 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 
 import numpy as np
 
+from tondo.features.definitions.views import FeatureView
+from tondo.features.language.aggregations import Aggregation
+from tondo.features.language.expressions import Col
 from tondo.training.drafting.draft import Draft
 from tondo.training.drafting.events.label import EventLabel
+from tondo.training.drafting.feature_names import to_feature_name
 from tondo.training.drafting.profile.measures import key_codes
-from tondo.training.drafting.source_text import render_column, to_feature_name, to_literal
 from tondo.training.drafting.tables import Table
 
 
-def render_column_test(draft: Draft, view_names: Sequence[str]) -> str:
+def render_column_test(draft: Draft, views: Sequence[FeatureView]) -> str:
     """Returns a test for the first history view, or else for the request features."""
-    for view, name in zip(draft.features.views, view_names, strict=True):
+    for view, definition in zip(draft.features.views, views, strict=True):
         if view.is_history:
             key = _example_fields(view.table, view.join.other_columns)
             feature, expression = view.features[0]
             earlier = now = ""
-            if expression.startswith("f.last("):
-                earlier, now = (f", {to_literal(view.reads[0].name)}: {n}" for n in (1, 2))
+            if isinstance(expression, Aggregation) and expression.kind == "last":
+                earlier, now = (f", {_literal(view.reads[0].name)}: {n}" for n in (1, 2))
             return _HISTORY_TEST_TEMPLATE.format(
-                view=name,
-                row=f"{{{key}, {to_literal(view.time)}: NOON{now}}}",
-                earlier=f"{to_literal(view.time)}: NOON.replace(hour=11){earlier}",
+                view=definition.name,
+                row=f"{{{key}, {_literal(view.time)}: NOON{now}}}",
+                earlier=f"{_literal(view.time)}: NOON.replace(hour=11){earlier}",
                 feature=to_feature_name(feature),
             )
     if not (inputs := draft.features.inputs):
@@ -33,9 +37,9 @@ def render_column_test(draft: Draft, view_names: Sequence[str]) -> str:
     row_values = {column.name: column.values.drop_null()[0].as_py() for column in inputs}
     feature, expression = draft.features.request[0]
     check = f'"{feature}" in features'
-    if expression == render_column(inputs[0].name):
+    if isinstance(expression, Col) and expression.name == inputs[0].name:
         check = f'features["{feature}"] == {row_values[inputs[0].name]!r}'
-    lines = "".join(f"        {to_literal(n)}: {value!r},\n" for n, value in row_values.items())
+    lines = "".join(f"        {_literal(n)}: {value!r},\n" for n, value in row_values.items())
     return _REQUEST_TEST_TEMPLATE.format(name=draft.name, fields=lines, check=check)
 
 
@@ -48,22 +52,25 @@ def render_event_test(label: EventLabel, view: str) -> str:
         if c.column not in label.key
     }
     others = "".join(
-        f", {to_literal(n)}: {to_literal(v) if isinstance(v, str) else v}"
-        for n, v in values.items()
+        f", {_literal(n)}: {_literal(v) if isinstance(v, str) else v}" for n, v in values.items()
     )
     return _EVENT_TEST_TEMPLATE.format(
         view=view,
         fields=_example_fields(label.table, label.key) + others,
-        time=to_literal(label.time),
+        time=_literal(label.time),
     )
 
 
 def _example_fields(table: Table, key: Sequence[str]) -> str:
     # The file will be committed, where no erasure reaches a real key.
     return ", ".join(
-        f"{to_literal(c.name)}: {to_literal('someone' if c.dtype == 'str' else 1)}"
+        f"{_literal(c.name)}: {_literal('someone' if c.dtype == 'str' else 1)}"
         for c in table.select(key)
     )
+
+
+def _literal(value: object) -> str:
+    return json.dumps(value, ensure_ascii=False)
 
 
 _HISTORY_TEST_TEMPLATE = '''\

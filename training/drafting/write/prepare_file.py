@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import ast
 import builtins
 import inspect
 import keyword
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
+from typing import Any
 
-from tondo.training.drafting.source_text import MAX_LINE_WIDTH, to_feature_name, to_literal
+from tondo.training.drafting.feature_names import to_feature_name
 from tondo.training.drafting.steps import functions, script_checks
 from tondo.training.drafting.steps.running import unused_name
 from tondo.training.drafting.tables import Step, Table
-from tondo.training.drafting.write.reading_options import render_format_options
 from tondo.training.drafting.write.row_keys import infer_row_key
+from tondo.training.writing.layout import format_statement
+from tondo.training.writing.modules import Module
+from tondo.training.writing.values import SyntaxWriter
 
 RAW_FOLDER = "raw"
 """The project folder that holds the input files for prepare.py."""
@@ -34,6 +38,7 @@ _RESERVED_NAMES = {
     "prepare",
 }
 _RESERVED_NAMES |= {"UTC", "datetime", "timedelta", "month_number", "read_files"}
+_FOLDER = ast.Name("folder")
 Steps = tuple[Step, ...]
 _SUFFIXES = {
     "add_constant": "_keyed",
@@ -76,16 +81,17 @@ class PrepareFile:
         self._group_keys = dict(
             pair for table in prepared_tables for pair in _group_keys(table.steps)
         )
-        self._variables: dict[Steps, str] = {}
-        self._lines: list[str] = []
-        self._called_functions = {"check_files"}
-        results = [
-            f"{to_literal(table.name)}: {self._emit_steps(table.steps)}"
-            for table in prepared_tables
+        self._variables: dict[Steps, ast.Name] = {}
+        self._writer, self._statements = SyntaxWriter(Module("")), list[ast.stmt]()
+        self._called_functions: set[str] = set()
+        results = {table.name: self._emit_steps(table.steps) for table in prepared_tables}
+        names = [*dict.fromkeys(table.name for table in self.inputs)]
+        function: Any = ast.parse(_PREPARE_HEADER).body[0]
+        function.body += [
+            ast.Expr(self._call("check_files", _FOLDER, tables=names)),
+            *self._statements,
+            ast.Return(self._writer.write(results)),
         ]
-        self._lines.append(_format_bracketed("return {", results, "}"))
-        names = _format_argument("tables", [*dict.fromkeys(table.name for table in self.inputs)])
-        self._lines.insert(0, _format_bracketed("check_files(", ["folder", names], ")"))
         self._called_functions = _include_callees(self._called_functions)
         script = _SCRIPT_TEMPLATE.format(
             **{
@@ -93,47 +99,41 @@ class PrepareFile:
                 for n, line in _TIME_IMPORTS.items()
             },
             inputs=", ".join(table.name for table in self.inputs),
-            body="\n".join(f"    {line}" for text in self._lines for line in text.split("\n")),
+            prepare=format_statement(function),
             functions="\n\n".join(
                 text for n, text in _FUNCTION_SOURCES.items() if n in self._called_functions
             ),
         )
         self.files = {"prepare.py": script, "test_prepare.py": _TEST_TEMPLATE}
 
-    def _emit_steps(self, steps: Steps) -> str:
-        """Emits code for any steps not yet emitted and returns the result's variable name."""
+    def _emit_steps(self, steps: Steps) -> ast.Name:
+        """Emits code for any steps not yet emitted and returns the result's variable."""
         if steps in self._variables:
             return self._variables[steps]
         step, table = steps[-1], steps[0].arguments["name"]
         inputs = [self._emit_steps(each) for each in (steps[:-1], step.other) if each]
-        arguments = [_format_argument(name, value) for name, value in step.arguments.items()]
         stem = f"{to_feature_name(table)}{_SUFFIXES.get(step.function, '')}"
-        name = self._variables[steps] = unused_name(
-            stem, {*_RESERVED_NAMES, *self._variables.values()}
-        )
-        self._emit(
-            f"{name} = ",
-            step.function,
-            [*inputs, *arguments] if inputs else self._read_arguments(step),
-        )
+        used_names = {*_RESERVED_NAMES, *(each.id for each in self._variables.values())}
+        result = self._variables[steps] = ast.Name(unused_name(stem, used_names))
+        call = self._call(step.function, *inputs, **step.arguments) if inputs else self._read(step)
+        self._statements.append(ast.Assign([result], call))
         if steps in self._distinct_tables:
             columns, count = infer_row_key(self._distinct_tables[steps])
-            options = [
-                _format_argument("columns", columns),
-                *([f"expected={count}"] if count else []),
-            ]
-            self._emit("", "check_repeats", [name, to_literal(table), *options])
+            options = {"columns": columns, **({"expected": count} if count else {})}
+            self._statements.append(ast.Expr(self._call("check_repeats", result, table, **options)))
         if step.function in ("add_time", "add_time_of_day"):
-            self._emit(
-                "", "check_blanks", [name, to_literal(table), to_literal(step.arguments["column"])]
-            )
-        return name
+            check = self._call("check_blanks", result, table, step.arguments["column"])
+            self._statements.append(ast.Expr(check))
+        return result
 
-    def _emit(self, target: str, function: str, arguments: Sequence[str]) -> None:
+    def _call(self, function: str, /, *args: Any, **options: Any) -> ast.Call:
         self._called_functions.add(function)
-        self._lines.append(_format_bracketed(f"{target}{function}(", arguments, ")"))
+        options = {
+            n: [*value] if isinstance(value, tuple) else value for n, value in options.items()
+        }
+        return self._writer.call(ast.Name(function), *args, **options)
 
-    def _read_arguments(self, step: Step) -> list[str]:
+    def _read(self, step: Step) -> ast.Call:
         table = self._original_tables[step.arguments["name"]]
         self.inputs.append(table)
         keys = self._group_keys.get(table.name, ())
@@ -141,13 +141,9 @@ class PrepareFile:
             "per_file": step.arguments.get("per_file"),
             "added_up_by": set(keys) <= set(table.columns) and keys,
         }
-        return [
-            "folder",
-            to_literal(table.name),
-            _format_argument("schema", table.schema()),
-            *(_format_argument(name, values) for name, values in lists.items() if values),
-            *(text.replace("\n    ", "\n") for text in render_format_options(table)),
-        ]
+        options = {name: values for name, values in lists.items() if values}
+        options |= table.format.given()
+        return self._call(step.function, _FOLDER, table.name, schema=table.schema(), **options)
 
 
 def _group_keys(steps: Steps) -> Iterator[tuple[str, tuple[str, ...]]]:
@@ -167,31 +163,10 @@ def _include_callees(names: set[str]) -> set[str]:
     return names if reachable_names == names else _include_callees(reachable_names)
 
 
-def _format_argument(name: str, value: object) -> str:
-    if isinstance(value, Mapping):
-        pairs = [f"{to_literal(key)}: {_format_value(each)}" for key, each in value.items()]
-        return _format_bracketed(f"{name}={{", pairs, "}")
-    if isinstance(value, list):
-        return _format_bracketed(f"{name}=[", map(to_literal, value), "]")
-    return f"{name}={value if isinstance(value, bool) else to_literal(value)}"
-
-
-def _format_value(value: str | tuple[str, ...]) -> str:
-    if isinstance(value, str):
-        return to_literal(value)
-    return f"({', '.join(map(to_literal, value))}{'' if value[1:] else ','})"
-
-
-def _format_bracketed(prefix: str, items: Iterable[str], suffix: str) -> str:
-    """Formats bracketed items on one line if they fit, or else one per line."""
-    items = list(items)
-    line = f"{prefix}{', '.join(items)}{suffix}"
-    if len(line) <= MAX_LINE_WIDTH and "\n" not in line:
-        return line
-    lines = [f"    {part}" for item in items for part in f"{item},".split("\n")]
-    return "\n".join([prefix, *lines, suffix])
-
-
+_PREPARE_HEADER = '''\
+def prepare(folder: Path) -> dict[str, pa.Table]:
+    """The prepared tables by name."""
+'''
 _SCRIPT_TEMPLATE = '''\
 """Prepares the tables that definitions.py reads from: {inputs}.
 
@@ -215,9 +190,7 @@ from tondo.features.preparing import TondoError, {months}read_files
 PROJECT = Path(__file__).parent
 
 
-def prepare(folder: Path) -> dict[str, pa.Table]:
-    """The prepared tables by name."""
-{body}
+{prepare}
 
 
 {functions}

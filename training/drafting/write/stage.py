@@ -1,107 +1,109 @@
-"""Writes the project: its code, its resources, its data and the report."""
+"""Assembles the project: its code, its resources and its data."""
 
 from __future__ import annotations
 
-import json
-import shutil
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 import pyarrow.parquet as pq
 
+from tondo.features.definitions.views import Definition
 from tondo.features.errors import BadInput
 from tondo.features.system.files import is_partition
 from tondo.features.system.privacy import make_private
+from tondo.features.system.project_folders import PROJECT_FILE
+from tondo.training.canvas import CanvasModel
+from tondo.training.drafting.define.definitions import DraftDefinitions
+from tondo.training.drafting.define.model import (
+    define_column_model,
+    define_event_model,
+    define_label,
+)
 from tondo.training.drafting.draft import Draft
-from tondo.training.drafting.events.features import SHARED_NAMES, render_label
+from tondo.training.drafting.events.features import SHARED_NAMES
 from tondo.training.drafting.events.stage import EventDraft
 from tondo.training.drafting.tables import Table
-from tondo.training.drafting.write.definitions_file import DefinitionsFile
 from tondo.training.drafting.write.first_test import render_column_test, render_event_test
-from tondo.training.drafting.write.model_file import render_column_model, render_event_model
 from tondo.training.drafting.write.prepare_file import RAW_FOLDER, PrepareFile
 from tondo.training.drafting.write.report import DraftReport
-
-
-def column_files(draft: Draft, project: str) -> dict[str, str]:
-    """Returns the Python files of a project that predicts a label column, by path."""
-    definitions = DefinitionsFile(draft)
-    views = definitions.view_names
-    return {
-        "definitions.py": definitions.render(),
-        f"models/{draft.name}/model.py": render_column_model(draft, project, views),
-        "test_definitions.py": render_column_test(draft, views),
-    }
-
-
-def event_files(events: EventDraft, project: str) -> dict[str, str]:
-    """Returns the Python files of a project whose label is computed from events, by path."""
-    draft, label = events.draft, events.label
-    definitions = DefinitionsFile(draft, [label.name, *SHARED_NAMES])
-    names, entity = definitions.source_names, definitions.define_entity(draft.features.views[0])
-    has_lines = draft.main.name != label.table.name
-    return {
-        "definitions.py": definitions.render(
-            render_label(label, names[label.table.name], entity, has_lines=has_lines)
-        ),
-        f"models/{draft.name}/model.py": render_event_model(
-            events, project, names[draft.main.name]
-        ),
-        "test_definitions.py": render_event_test(label, definitions.view_names[0]),
-    }
+from tondo.training.writing.folder import write_files
+from tondo.training.writing.project_code import ProjectCode, Statement
+from tondo.training.writing.resources import DEPLOYMENT_FILE, champion_spec, resource_text
 
 
 @dataclass(frozen=True, slots=True)
 class DraftedProject:
-    """A project's files by path, its tables, the inputs of its prepare.py, and the report."""
+    """A project that has not been written yet.
 
-    files: Mapping[str, str]
-    tables: Sequence[Table]
-    raw_tables: Sequence[Table]
+    Attributes:
+        files: The content of each file, or the data file to copy, by path.
+        prepared_tables: The tables that differ from their files, and are written as Parquet.
+    """
+
+    definitions: Sequence[Definition]
+    model: CanvasModel
     report: DraftReport
+    files: Mapping[str, bytes | Path]
+    prepared_tables: Sequence[Table]
 
     def write(self, folder: Path) -> None:
         """Writes the files and the data into a folder."""
-        for path, text in self.files.items():
-            (folder / path).parent.mkdir(parents=True, exist_ok=True)
-            (folder / path).write_text(text, "utf-8")
-        (folder / "data").mkdir()
-        for table in self.tables:
-            if table.changes:
-                pq.write_table(table.to_arrow(), folder / "data" / f"{table.name}.parquet")
-            else:
-                _copy_files(table, folder / "data")
-        for table in self.raw_tables:
-            _copy_files(table, folder / RAW_FOLDER)
+        (folder / "data").mkdir(parents=True)
+        write_files(folder, self.files, overwrite=True)
+        for table in self.prepared_tables:
+            pq.write_table(table.to_arrow(), folder / "data" / f"{table.name}.parquet")
         for file in (*(folder / "data").rglob("*"), *(folder / RAW_FOLDER).rglob("*")):
             make_private(file)
 
 
 def assemble_project(
     project: str,
-    draft: Draft,
-    code: Mapping[str, str],
+    result: Draft | EventDraft,
     report: DraftReport,
     read_tables: Sequence[Table],
     distinct_tables: Sequence[Table],
 ) -> DraftedProject:
-    """Adds the other files to the code. Raises BadInput for a table that cannot be used."""
+    """Creates the objects and their files. Raises BadInput for a table that cannot be used."""
+    draft = result if isinstance(result, Draft) else result.draft
     tables = [table for table, _ in draft.sources().values()]
     for table in tables:
         _require_writable(table)
-    script = PrepareFile([table for table in tables if table.changes], read_tables, distinct_tables)
+    statements, model, test = (
+        _column_objects(result, project)
+        if isinstance(result, Draft)
+        else _event_objects(result, project)
+    )
+    code = ProjectCode([*statements, model], docstring=f"Features for predicting {draft.name}.")
+    prepared = [table for table in tables if table.changes]
+    script = PrepareFile(prepared, read_tables, distinct_tables)
+    texts = {"test_definitions.py": test, **(script.files if script.inputs else {})}
+    spec = champion_spec(draft.name, model.value.family)
     files = {
-        **code,
-        **(script.files if script.inputs else {}),
-        "deployment.yaml": _DEPLOYMENT_TEMPLATE.format(
-            name=draft.name, family=f"{project}.{draft.name}"
-        ),
-        "project.yaml": _PROJECT_TEMPLATE.format(
-            project=project, question=json.dumps(draft.description)
-        ),
+        **code.files,
+        **{path: text.encode() for path, text in texts.items()},
+        DEPLOYMENT_FILE: resource_text("Deployment", draft.name, spec),
+        PROJECT_FILE: resource_text("Project", project, {}, description=draft.description),
+        **_copies([table for table in tables if not table.changes], "data"),
+        **_copies(script.inputs, RAW_FOLDER),
     }
-    return DraftedProject(files, tables, script.inputs, report)
+    return DraftedProject([*code.definitions.values()], model.value, report, files, prepared)
+
+
+def _column_objects(draft: Draft, project: str) -> tuple[list[Statement], Statement, str]:
+    """Returns the definitions, the model and the first test for predicting a label column."""
+    definitions = DraftDefinitions(draft)
+    model = define_column_model(draft, project, definitions)
+    return definitions.statements(), model, render_column_test(draft, definitions.views)
+
+
+def _event_objects(events: EventDraft, project: str) -> tuple[list[Statement], Statement, str]:
+    """Returns the definitions, the model and the first test for a label computed from events."""
+    definitions = DraftDefinitions(events.draft, [events.label.name, *SHARED_NAMES])
+    label = define_label(events, definitions)
+    model = define_event_model(events, project, definitions, label.value)
+    test = render_event_test(events.label, definitions.views[0].name)
+    return definitions.statements(label), model, test
 
 
 def _require_writable(table: Table) -> None:
@@ -118,30 +120,12 @@ def _require_writable(table: Table) -> None:
         )
 
 
-def _copy_files(table: Table, folder: Path) -> None:
-    """Copies a table's files to where ``deploy`` and prepare.py find them."""
-    copies = [folder / table.name / path for path in table.relative_paths()]
-    if len(table.files) == 1 and not is_partition(table.files[0].absolute().parent):
-        copies = [folder / f"{table.name}{''.join(table.files[0].suffixes)}"]
-    for path, copy in zip(table.files, copies, strict=True):
-        copy.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copyfile(path, copy)
-
-
-_DEPLOYMENT_TEMPLATE = """\
-apiVersion: tondo/v1
-kind: Deployment
-metadata:
-  name: {name}
-spec:
-  family: {family}
-  version: "@champion"
-  model: {name}
-"""
-_PROJECT_TEMPLATE = """\
-apiVersion: tondo/v1
-kind: Project
-metadata:
-  name: {project}
-  description: {question}
-"""
+def _copies(tables: Sequence[Table], folder: str) -> dict[str, Path]:
+    """Returns the tables' files by the paths at which ``deploy`` and prepare.py find them."""
+    copies: dict[str, Path] = {}
+    for table in tables:
+        paths = [f"{folder}/{table.name}/{path}" for path in table.relative_paths()]
+        if len(table.files) == 1 and not is_partition(table.files[0].absolute().parent):
+            paths = [f"{folder}/{table.name}{''.join(table.files[0].suffixes)}"]
+        copies |= zip(paths, table.files, strict=True)
+    return copies

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import json
+from typing import Any
 
-from tondo.features.durations import DAY
+from tondo.features.durations import DAY, days
 from tondo.training.drafting.draft import Draft
 from tondo.training.drafting.profile.periods import time_span
 
@@ -19,15 +19,15 @@ _MIN_INPUTS = 5
 """The minimum number of features sampled per tree, so that trees capture interactions."""
 
 
-def training_arguments(draft: Draft) -> dict[str, str]:
-    """Returns the ``CanvasModel`` training arguments as Python code, keyed by name."""
-    rows, half_life = draft.main.rows, half_life_days(draft)
+def training_arguments(draft: Draft) -> dict[str, Any]:
+    """Returns the ``CanvasModel`` arguments that say how it is trained."""
+    rows, half_life = draft.main.rows, _half_life_days(draft)
     return {
-        "parameters": json.dumps(_choose_hyperparameters(draft)),
-        "rounds": "1000",
-        "early_stopping": "50",
-        "refit": "True" if rows <= _MAX_ROWS_TO_REFIT else "",
-        "half_life": f"days({half_life})" if half_life else "",
+        "parameters": _choose_hyperparameters(draft),
+        "rounds": 1000,
+        "early_stopping": 50,
+        "refit": rows <= _MAX_ROWS_TO_REFIT,
+        "half_life": half_life and days(half_life),
     }
 
 
@@ -42,7 +42,7 @@ def _choose_hyperparameters(draft: Draft) -> dict[str, float]:
     return parameters
 
 
-def half_life_days(draft: Draft) -> int:
+def _half_life_days(draft: Draft) -> int:
     """Returns the half-life of sample weights in days, which is half the data's time span.
 
     Returns 0 for a random split or less than a week of data. Favoring recent rows helps the model
@@ -50,5 +50,5 @@ def half_life_days(draft: Draft) -> int:
     """
     if draft.split.by:
         return 0
-    days = time_span(draft.main.columns[draft.time]) // DAY
-    return days // 2 if days >= 7 else 0
+    span = time_span(draft.main.columns[draft.time]) // DAY
+    return span // 2 if span >= 7 else 0

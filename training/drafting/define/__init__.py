@@ -1,0 +1,1 @@
+"""Turns a draft into definitions and a model."""
