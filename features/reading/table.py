@@ -26,6 +26,7 @@ from tondo.features.reading.type_inference import (
     INFERRED_TYPES,
     TypeInference,
     cast_to_inferred_type,
+    infer_text_type,
     json_array,
     to_logical_type,
 )
@@ -282,11 +283,10 @@ class MultiFileTable:
         partition_fields = []  # columns that are only in folder names
         for name in dict.fromkeys(name for file in files for name in file.folders):
             if name not in names:
-                inference = TypeInference()
                 partition_values = pa.array([file.folders.get(name) for file in files], pa.string())
-                inference.update(ColumnContext("folders", name), partition_values)
+                inferred = infer_text_type(ColumnContext("folders", name), partition_values)
                 partition_fields.append(
-                    (name, to_arrow(needed[name]) if name in needed else inference.type)
+                    (name, to_arrow(needed[name]) if name in needed else inferred)
                 )
         try:
             schema = pa.unify_schemas(

@@ -101,6 +101,13 @@ class TypeInference:
         return next(iter(self.fitting), pa.string())
 
 
+def infer_text_type(column: ColumnContext, strings: pa.Array) -> pa.DataType:
+    """Returns the narrowest type that holds all strings without loss, or null if there are none."""
+    inference = TypeInference()
+    inference.update(column, strings)
+    return inference.type
+
+
 def cast_to_inferred_type(
     column: ColumnContext, strings: pa.Array, arrow_type: pa.DataType
 ) -> pa.Array:
@@ -184,9 +191,7 @@ def suggested_type(column: ColumnContext, values: Any) -> tuple[DType | None, st
     if arrow_type_kind(values.type) != "text":
         return infer_logical_type(values)
     strings = values.cast(pa.string())
-    inference = TypeInference()
-    inference.update(column, strings)
-    inferred_dtype, reason = to_logical_type(inference.type)
+    inferred_dtype, reason = to_logical_type(infer_text_type(column, strings))
     if (
         inferred_dtype not in ("str", "time")
         or pc.all(pc.match_substring_regex(strings, r"^\d*$")).as_py()

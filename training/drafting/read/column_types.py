@@ -1,4 +1,7 @@
-"""Infers column types and parsing options from the rows that were read."""
+"""Infers the parsing options that columns need, and the types that those make possible.
+
+Types without options, the parsers and what counts as a code come from ``features.reading``.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,11 @@ from tondo.features.reading.cells import replace_values
 from tondo.features.reading.column import ColumnContext
 from tondo.features.reading.format import SERIAL_DATES, Format
 from tondo.features.reading.names import is_named_like_an_id
-from tondo.features.reading.type_inference import TypeInference, infer_logical_type, to_logical_type
+from tondo.features.reading.type_inference import (
+    infer_logical_type,
+    infer_text_type,
+    to_logical_type,
+)
 from tondo.training.drafting.read.inferred_types import (
     NO_VALUES_REASON,
     RARE_FRACTION,
@@ -215,9 +222,7 @@ def _infer_from_text(
 
 
 def _infer_basic_type(column: ColumnContext, strings: pa.Array) -> str | None:
-    inference = TypeInference()
-    inference.update(column, strings.unique())
-    return to_logical_type(inference.type)[0]
+    return to_logical_type(infer_text_type(column, strings.unique()))[0]
 
 
 def _parse_numeric_times(

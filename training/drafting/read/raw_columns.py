@@ -20,6 +20,7 @@ from tondo.features.reading.format import Format
 from tondo.features.reading.names import is_pandas_index, normalize_name
 from tondo.features.reading.piece import FileBatch
 from tondo.features.reading.table import open_file, read_file_batches
+from tondo.features.reading.type_inference import json_array
 from tondo.training.drafting.tables import MAX_BYTES, MAX_ROWS
 
 
@@ -97,7 +98,7 @@ class RawColumn:
 
     def _to_array(self, values: list[Any]) -> pa.Array:
         try:
-            return pa.array(values)
+            return json_array(values)
         except (pa.ArrowInvalid, pa.ArrowTypeError, OverflowError):
             self.has_numbers = True
         strings = [v if v is None or isinstance(v, str) else json.dumps(v) for v in values]
