@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import MISSING, fields, replace
 from typing import Any
@@ -16,6 +16,7 @@ from tondo.features.durations import SECOND, Duration
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Aggregated, Call, DurationLit
+from tondo.training.definition.naive_rules import NaiveRules
 from tondo.training.spine_definition import Spine
 from tondo.training.writing.comparison import is_equal
 from tondo.training.writing.spellings import python_time, python_type
@@ -51,9 +52,9 @@ def _before_validation(value: Any, changes: Mapping[str, Any]) -> dict[str, Any]
     """Undoes what a constructor fills in or converts."""
     match value:
         case Entity():
-            types = [*map(python_type, value.types)] or [str]
+            types = tuple(map(python_type, value.types)) or (str,)
             return {
-                "key": _single([*value.keys]) or None,
+                "key": _single(value.keys) or None,
                 "type": types[0] if len({*types}) == 1 else types,
             }
         case Source():
@@ -81,13 +82,15 @@ def _before_validation(value: Any, changes: Mapping[str, Any]) -> dict[str, Any]
             return {"on": value.keys if is_renamed else _single([*value.keys])}
         case Spine(table=Source() as source) if value.every and value.time == source.event_time:
             return {"time": ARRIVAL_COLUMN}
+        case NaiveRules(entities) if entities:
+            return {"entities": [*map(_single, entities)]}
         case Select(inputs=Mapping() as inputs) | RayData(inputs=Mapping() as inputs):
             if all(name == source.name for name, source in inputs.items()):
                 return {"inputs": [*inputs.values()]}
     return {}
 
 
-def _single(names: list[str]) -> str | list[str]:
+def _single(names: Sequence[str]) -> Sequence[str]:
     return names[0] if len(names) == 1 else names
 
 

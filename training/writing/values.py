@@ -38,8 +38,8 @@ _OPERATORS = {
     "gt": ast.Gt, "ge": ast.GtE,
 }  # fmt: skip
 _POSITIONAL = (
-    *("database", "family", "function", "name", "outcome", "path", "rows", "source", "sql"),
-    *("table", "views"),
+    *("ahead", "database", "family", "function", "name", "outcome", "path", "rows", "source"),
+    *("sql", "table", "views"),
 )
 """The fields that are passed without their name, as far as a constructor allows it."""
 

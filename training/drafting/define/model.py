@@ -119,7 +119,7 @@ def _period(label: EventLabel, length: int) -> Duration | str:
 def _define_model(draft: Draft, project: str, arguments: Mapping[str, Any]) -> Statement:
     may_read_labels = draft.features.reads_labels or not draft.time
     has_rules = may_read_labels and draft.outcome.answer != "classes"
-    rules = NaiveRules(tuple(map(_key, draft.features.label_keys))) if has_rules else None
+    rules = NaiveRules(tuple(draft.features.label_keys)) if has_rules else None
     model = CanvasModel(
         family=f"{project}.{draft.name}",
         service=f"{draft.name}_inputs",
@@ -144,10 +144,8 @@ def _define_model(draft: Draft, project: str, arguments: Mapping[str, Any]) -> S
     )
 
 
-def _key(names: Sequence[str]) -> str | tuple[str, ...]:
-    return tuple(names) if names[1:] else names[0]
-
-
 def _random_split(table: Table, by: Sequence[str]) -> RandomSplit:
     sizes = (0.15, 0.2) if table.rows < _SMALL_TABLE_ROWS else (0.1, 0.1)
-    return RandomSplit(_key(by), *sizes, seed=find_balanced_seed(table, by, *sizes))
+    return RandomSplit(
+        tuple(by) if by[1:] else by[0], *sizes, seed=find_balanced_seed(table, by, *sizes)
+    )
