@@ -21,7 +21,6 @@ _ROOT = Path(__file__).resolve().parent
 _PLACES = {
     "tondo.py": "tondo/__init__.py",
     "app/__main__.py": "tondo/__main__.py",
-    "app/short_names.pth": "tondo_short_names.pth",
     "app/py.typed": "tondo/py.typed",
     "requirements-dev.lock": "tondo/requirements-dev.lock",  # the constraints of images
 }

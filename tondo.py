@@ -60,7 +60,3 @@ if __name__ == "__main__":
     from tondo.app.cli import main
 
     main()
-else:
-    from tondo.app import short_names
-
-    short_names.install()

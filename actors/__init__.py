@@ -1,9 +1,4 @@
-"""Stateful, named Ray actors.
+"""Stateful, named Ray actors."""
 
-Only the start functions are exported, because callers use actor handles.
-"""
-
-from tondo.actors.control.loop import start_control
-from tondo.actors.online.prediction_writer import start_prediction_writer
-
-__all__ = ["start_control", "start_prediction_writer"]
+if __name__ == "actors":  # in a checkout, this would load every module twice
+    raise ModuleNotFoundError("import tondo.actors instead of actors", name=__name__)

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from tondo.features.system.lazy import lazy_exports
 
+if __name__ == "features":  # in a checkout, this would load every module twice
+    raise ModuleNotFoundError("import tondo.features instead of features", name=__name__)
+
 TYPE_CHECKING = False  # importing `typing` would take longer than this module
 if TYPE_CHECKING:
     from tondo.features.definitions.derivations import RayData, Select

@@ -8,6 +8,9 @@ import os
 
 from tondo.genai_gateway.errors import GatewayError
 
+if __name__ == "genai_gateway":  # in a checkout, this would load every module twice
+    raise ModuleNotFoundError("import tondo.genai_gateway instead of genai_gateway", name=__name__)
+
 # These libraries report their use by default, and read the variables when they are imported.
 os.environ.setdefault("HF_HUB_DISABLE_TELEMETRY", "1")
 os.environ.setdefault("ORT_DISABLE_TELEMETRY", "1")

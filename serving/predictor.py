@@ -574,17 +574,12 @@ class Predictor:
             else:
                 predictor = await predictor.having(desired_model)
 
-    async def having(
-        self, desired: DesiredModel | None = None, *, wanted: DesiredModel | None = None
-    ) -> Predictor:
+    async def having(self, desired: DesiredModel) -> Predictor:
         """Loads a model and returns a predictor that retains it even after eviction.
 
         A load error is deferred until the model is used, so that the fallback can handle it. Raises
-        DeadlinePassed. ``wanted`` is a legacy alias for ``desired``.
+        DeadlinePassed.
         """
-        desired = desired or wanted
-        if desired is None:
-            raise TypeError("having() missing 1 required argument: 'desired'")
         while True:
             model = await load_within_deadline(self._models, desired)
             loaded_state = self._loaded

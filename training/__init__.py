@@ -5,6 +5,9 @@ from __future__ import annotations
 from tondo.features.system.lazy import lazy_exports
 from tondo.features.system.telemetry import disable_telemetry
 
+if __name__ == "training":  # in a checkout, this would load every module twice
+    raise ModuleNotFoundError("import tondo.training instead of training", name=__name__)
+
 disable_telemetry()  # before any module here imports ONNX Runtime or Hugging Face's client
 
 TYPE_CHECKING = False

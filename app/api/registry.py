@@ -19,7 +19,6 @@ class ApiArea:
 
 
 _DATA_AREA = ApiArea("Data", "data")
-_LAKE_AREA = ApiArea("Data", "lake")
 _MODELS_AREA = ApiArea("Models", "models")
 _ADMINISTRATION_AREA = ApiArea("Administration", "people")
 _PLATFORM_AREA = ApiArea("Operations", "platform")
@@ -52,24 +51,11 @@ _AREA_BY_MODULE = {
 }
 """The modules of ``tondo.app`` that declare operations, in the order of the OpenAPI document."""
 
-_AREA_OVERRIDES = {
-    "GET /health": _MODELS_AREA,
-    "GET /home": ApiArea("Operations", "overview"),
-    "GET /sets": _LAKE_AREA,
-    "GET /sets/{id}": _LAKE_AREA,
-    "GET /tables": _LAKE_AREA,
-    "GET /tables/{table}/history": _LAKE_AREA,
-    "POST /tables/maintenance": _LAKE_AREA,
-    "POST /tables/publication": _LAKE_AREA,
-    "POST /services/{service}/check": _DATA_AREA,
-}
-"""Operations whose area differs from their module's, for backward compatibility."""
-
 
 def all_operations() -> list[tuple[ApiArea, AnyOperation]]:
     """Returns every operation, paired with the ``ApiArea`` that it belongs to."""
     return [
-        (_AREA_OVERRIDES.get(f"{operation.method} {operation.path}", area), operation)
+        (area, operation)
         for module, area in _AREA_BY_MODULE.items()
         for operation in operations_in(f"tondo.app.{module}")
     ]

@@ -38,12 +38,11 @@ from tondo.training.gallery import (
     Metric,
     ModelVersion,
     Search,
-    SqliteGallery,
+    SqlGallery,
     to_data,
 )
 from tondo.training.gallery.database import Database
 from tondo.training.gallery.database_file import SqliteFile
-from tondo.training.gallery.sql import SqlGallery
 
 SEED = 5
 VERSION_COUNT, VERSIONS_PER_FAMILY, WRITER_COUNT = 200_000, 40, 64
@@ -67,7 +66,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
             SqliteFile(catalog), SqliteFile(gallery_file), version_count
         )
         baseline_rate = _baseline_insert_rate(Path(folder) / "bare.db")
-        with SqliteGallery(gallery_file, SystemClock(), read_only=True) as gallery:
+        with SqlGallery(gallery_file, SystemClock(), read_only=True) as gallery:
             times_ms, usage = measure(lambda: _measure_searches(gallery, version_count))
         file_size = gallery_file.stat().st_size
         resync_s = _time_resync(Path(folder) / "loop", version_count // VERSIONS_PER_FAMILY)
@@ -195,7 +194,7 @@ def _baseline_insert_rate(path: Path) -> float:
         return _BASELINE_INSERTS / (time.perf_counter() - start_time)
 
 
-def _measure_searches(gallery: SqliteGallery, version_count: int) -> dict[str, float]:
+def _measure_searches(gallery: SqlGallery, version_count: int) -> dict[str, float]:
     """Returns the p99 latency (ms) of one result page for each kind of search.
 
     Also reports CPU time, which is less sensitive to other load on the machine.
@@ -238,7 +237,7 @@ def _measure_searches(gallery: SqliteGallery, version_count: int) -> dict[str, f
     return times_ms
 
 
-def _time_search(gallery: SqliteGallery, search: Search) -> tuple[float, float]:
+def _time_search(gallery: SqlGallery, search: Search) -> tuple[float, float]:
     """Returns a search's wall-clock time and CPU time, in seconds."""
     start_time, cpu_start_time = time.perf_counter(), time.thread_time()
     if not gallery.search(search):
@@ -268,7 +267,7 @@ def _time_resync(folder: Path, deployment_count: int) -> float:
     names = [f"bench.m{number}" for number in range(deployment_count)]
     with (
         Catalog(folder / "catalog.db", clock) as catalog,
-        SqliteGallery(folder / "gallery.db", clock) as gallery,
+        SqlGallery(folder / "gallery.db", clock) as gallery,
     ):
         for name in names:
             (package / "model").write_text(name)

@@ -12,6 +12,7 @@ from typing import Any
 from tondo.features.system.fast_imports import fast_imports
 from tondo.features.system.requirements import install_requirements
 from tondo.features.user_code.bundles import CODE, FILES, MANIFEST
+from tondo.features.user_code.child.short_names import accept_short_names
 from tondo.features.user_code.locations import bundle_folder, store_variables
 
 _FOLDER_VARIABLE = "_TONDO_DERIVE_BUNDLE"
@@ -36,6 +37,7 @@ def activate_bundle() -> str:
     manifest = _read_manifest(folder)
     packages = install_requirements(manifest["requirements"], inherits_path=True)
     sys.path[:0] = [str(path) for path in (folder / CODE, packages) if path]
+    accept_short_names()
     os.chdir(folder / FILES)
     return str(manifest["entry"])
 

@@ -1,5 +1,5 @@
 """A response cache, isolated per project."""
 
-from tondo.genai_gateway.caching.cache import AnswerCache, CacheKey, MemoryCache
+from tondo.genai_gateway.caching.cache import CacheKey, MemoryCache
 
-__all__ = ["AnswerCache", "CacheKey", "MemoryCache"]
+__all__ = ["CacheKey", "MemoryCache"]

@@ -120,9 +120,6 @@ class MemoryCache:
             self._size_bytes -= entry.size
 
 
-AnswerCache = MemoryCache
-
-
 def _normalize_message(message: Message) -> Message:
     """Normalizes the wording of a user message. Other messages are returned unchanged."""
     if message.role != "user":

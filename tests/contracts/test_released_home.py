@@ -1,6 +1,6 @@
 """A home that commit 20a473e wrote, unpacked elsewhere, answers today as it answered then.
 
-``tests/released/write_home.py`` made the archive, and the answers beside it.
+The archive and the answers beside it are in ``tests/released``.
 """
 
 from __future__ import annotations

@@ -28,13 +28,12 @@ from tondo.training.gallery import (
     MemoryGallery,
     ModelVersion,
     Search,
-    SqliteGallery,
+    SqlGallery,
     alias_at,
     aliases_of,
     having,
 )
 from tondo.training.gallery.database import Database
-from tondo.training.gallery.sql import SqlGallery
 
 
 @pytest.fixture
@@ -314,22 +313,22 @@ def test_a_file_that_is_no_gallery_is_damaged_data(tmp_path: Path, clock: Manual
     path = tmp_path / "gallery.db"
     path.write_bytes(b"not a database" * 1_000)
     with pytest.raises(DamagedData, match="backup"):
-        SqliteGallery(path, clock)
+        SqlGallery(path, clock)
     path.unlink()
-    SqliteGallery(path, clock).close()
+    SqlGallery(path, clock).close()
 
 
 def test_tables_that_nothing_reads_are_gone(tmp_path: Path, clock: ManualClock) -> None:
     """Earlier releases kept each metric twice; the versions of their files stay as they were."""
     path = tmp_path / "gallery.db"
-    with SqliteGallery(path, clock) as gallery:
+    with SqlGallery(path, clock) as gallery:
         made = gallery.create(draft())
     with sqlite3.connect(path) as db:
         for table in ("metrics", "lineage"):
             db.executescript(f"""CREATE TABLE {table} (family TEXT); INSERT INTO {table} VALUES (1);
                 CREATE TRIGGER {table}_no_delete BEFORE DELETE ON {table}
                 BEGIN SELECT RAISE(ABORT, 'append-only'); END;""")
-    with SqliteGallery(path, clock) as gallery:
+    with SqlGallery(path, clock) as gallery:
         assert (gallery.list(), gallery.verify()) == ((made,), 1)
     with sqlite3.connect(path) as db:
         names = {name for (name,) in db.execute("SELECT name FROM sqlite_master")}
@@ -399,10 +398,10 @@ CREATOR = """
 import os, signal, sys
 from pathlib import Path
 from tondo.features.system.clock import SystemClock
-from tondo.training.gallery import Metric, ModelVersion, SqliteGallery
+from tondo.training.gallery import Metric, ModelVersion, SqlGallery
 
 path, statement = Path(sys.argv[1]), sys.argv[2]
-gallery = SqliteGallery(path, SystemClock())
+gallery = SqlGallery(path, SystemClock())
 draft = ModelVersion("flights.arrival_delay", "a" * 64, "s", metrics=(Metric("auc", 0.7),))
 print(gallery.create(draft).version, flush=True)
 
@@ -426,7 +425,7 @@ def test_a_creator_that_is_killed_leaves_all_or_nothing(
     child = subprocess.run(command, cwd=ROOT, capture_output=True, check=False, timeout=60)
     assert child.returncode == -signal.SIGKILL, child.stderr.decode()
     assert child.stdout == b"1\n"
-    with SqliteGallery(path, clock) as gallery:
+    with SqlGallery(path, clock) as gallery:
         assert [v.version for v in gallery.list()] == [1]
         assert gallery.verify() == 1
         assert gallery.create(draft()).version == 2

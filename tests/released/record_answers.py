@@ -1,6 +1,6 @@
 """Archives a home and records what its release answers: ``record_answers FORMAT FOLDER OUT``.
 
-Run it with the code of the release; see README.md. FOLDER is what ``write_home_v2`` wrote. It is
+Run it with the code of the release; see README.md. FOLDER is what ``write_home`` wrote. It is
 deleted, so that nothing is read from the place where the home was written. Steps that the release
 does not support are listed and left out.
 """
@@ -17,9 +17,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from tests.released import cafe_project, fleet_project, write_home_v2
+from tests.released import cafe_project, fleet_project, write_home
 from tests.released.answers import common_part, shape_of
-from tests.released.write_home_v2 import GUESTS, MESSAGES, SPINE, predict
+from tests.released.write_home import GUESTS, MESSAGES, SPINE, predict
 
 REPLAYED_AT = ("2026-12-26T12:00:00Z", "2026-12-26T12:07:31Z")
 """Steps run at two times; what differs between the runs is not pinned."""
@@ -443,7 +443,7 @@ def expectation(mark: str, step: str, first: Any, second: Any) -> dict[str, Any]
     answers = [first["answer"], second["answer"]]
     if mark != "=":
         answers = [shape_of([None if mark == "." else answer]) for answer in answers]
-    user_texts = "".join(map(inspect.getsource, (write_home_v2, cafe_project, fleet_project)))
+    user_texts = "".join(map(inspect.getsource, (write_home, cafe_project, fleet_project)))
     # The exit code of doctor depends on the machine.
     status = "<number>" if step.startswith("tondo doctor") else first["status"]
     return {

@@ -13,7 +13,7 @@ from tests.unit.conftest import PROJECT
 pytestmark = [pytest.mark.thorough, pytest.mark.cluster, pytest.mark.timeout(1500)]
 
 DEFINITIONS = """
-from features import Entity, FeatureService, FeatureView, Source, count
+from tondo.features import Entity, FeatureService, FeatureView, Source, count
 
 card = Entity("card", key="card")
 taps = Source("taps", table="lake.taps", stream="taps", event_time="at", event_id="id",

@@ -29,7 +29,7 @@ MICROS = pa.timestamp("us", tz="UTC")
 Ran = subprocess.CompletedProcess[str]
 DEFINITIONS = '''"""Definitions of a shop."""
 
-from features import (
+from tondo.features import (
     Entity, FeatureService, FeatureView, RequestView, Source, col, count, distinct, first, hours,
     last, max, mean, minutes, query_time, ref, stddev, sum,
 )

@@ -106,10 +106,10 @@ def test_it_trains_by_rays_own_job_command(shop: Installation, printed: list[str
 def test_a_package_of_somebody_elses_stays_theirs(python: str, tmp_path: Path) -> None:
     """Their ``features`` is imported by that name; ours is ``tondo.features``."""
     code = (
-        "import features, training.canvas, tondo.features, tondo.training.canvas as canvas\n"
-        "print(features.OWNER, training.canvas is canvas, tondo.features.Entity.__module__)"
+        "import features, importlib.util as util, tondo.features\n"
+        "print(features.OWNER, util.find_spec('training'), tondo.features.Entity.__module__)"
     )
-    assert _run(python, code, tmp_path) == "somebody else True tondo.features.definitions.sources"
+    assert _run(python, code, tmp_path) == "somebody else None tondo.features.definitions.sources"
 
 
 def test_only_what_a_command_needs_is_installed(python: str, tmp_path: Path) -> None:

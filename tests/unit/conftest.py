@@ -43,7 +43,7 @@ from tondo.serving.web.shell import PredictionApp
 
 DEFINITIONS = '''"""Definitions of a shop."""
 
-from features import Entity, FeatureService, FeatureView, Source, col, count, hours, mean
+from tondo.features import Entity, FeatureService, FeatureView, Source, col, count, hours, mean
 
 card = Entity("card", key="card", description="A payment card.")
 payments = Source(

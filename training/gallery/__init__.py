@@ -17,9 +17,6 @@ from tondo.training.gallery.port import Audit, Gallery
 from tondo.training.gallery.search import Condition, Search, having
 from tondo.training.gallery.sql import MemoryGallery, SqlGallery
 
-SqliteGallery = SqlGallery
-"""The former name of ``SqlGallery``, from when it only supported SQLite."""
-
 __all__ = [
     "AliasMove",
     "Audit",
@@ -31,7 +28,7 @@ __all__ = [
     "Metric",
     "ModelVersion",
     "Search",
-    "SqliteGallery",
+    "SqlGallery",
     "alias_at",
     "aliases_of",
     "check_not_pruned",

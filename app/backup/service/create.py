@@ -37,7 +37,7 @@ from tondo.features.system.clock import Clock
 from tondo.features.system.privacy import create_private_folder, make_private
 from tondo.features.system.progress import ProgressCallback
 from tondo.serving.prediction_logs.spool import lock_spool
-from tondo.training.gallery import SqliteGallery
+from tondo.training.gallery import SqlGallery
 from tondo.training.gallery.lock import WriterLock
 
 PARTIAL_PREFIX = ".part-"
@@ -177,7 +177,7 @@ def copy_home(platform: Platform, copier: BackupCopier, on_progress: ProgressCal
 
 def _integrity_errors(copied_home: Home, clock: Clock) -> Iterator[str]:
     """Verifies the audit logs of the catalog and the model registry, and yields any errors."""
-    for path, store_class in ((copied_home.catalog, Catalog), (copied_home.gallery, SqliteGallery)):
+    for path, store_class in ((copied_home.catalog, Catalog), (copied_home.gallery, SqlGallery)):
         try:
             if path.exists():
                 with store_class(path, clock, read_only=True) as store:

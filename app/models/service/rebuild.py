@@ -245,7 +245,9 @@ def _restore_plan(platform: Platform, version: ModelVersion, file: Path) -> Serv
             if is_complete and (is_stored or code_digests(plan)):
                 return plan
         project, views = find_import_roots(file)[1], platform.all_view_versions()
-        library = platform.library() if is_stored else load_library(project, views)
+        library = (
+            platform.library() if is_stored else load_library(project, views, may_be_stored=True)
+        )
         plan = resolve(platform.with_table_schemas(library), version.service)
     fingerprints = {view_plan.role: view_plan.view.fingerprint for view_plan in plan.views}
     changed_views = [

@@ -29,4 +29,5 @@ def with_written_code(
         with TemporaryDirectory() as folder:
             write_files(Path(folder), project_files(resource.project, [model], deployments=False))
             (file,) = model_files(Path(folder).resolve())
-            yield with_model_code(resource, load_model(file), file, lambda _: Checkout())
+            model = load_model(file, may_be_stored=False)
+            yield with_model_code(resource, model, file, lambda _: Checkout())

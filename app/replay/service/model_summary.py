@@ -54,7 +54,7 @@ def summarize_models(project: Path) -> Iterator[ModelFileSummary]:
     from tondo.features.system.project_folders import model_files
 
     for file in model_files(project):
-        model = load_model(file)
+        model = load_model(file, may_be_stored=False)
         yield ModelFileSummary(
             family=model.family,
             digest=folder_digest(file.parent),

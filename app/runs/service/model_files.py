@@ -159,21 +159,33 @@ def _search_folders(catalog: Catalog, project: str) -> list[Path]:
 
 def load_project_model(platform: Platform, file: Path) -> CanvasModel:
     """Loads a model and resolves its family, services and table to their stored names."""
-    with locate_user_errors(find_import_roots(file)[1]):
-        model = load_model(file)
-    return _with_stored_names(platform, file, model)
+    return _with_stored_names(platform, file, _load_model(platform, file))
 
 
 def load_model_and_code(
     platform: Platform, file: Path, drafts: Sequence[Resource] = ()
 ) -> tuple[CanvasModel, CodeState]:
     """Loads a model as ``load_project_model`` does, with the state of its code for a version."""
-    with locate_user_errors(find_import_roots(file)[1]):
-        model = load_model(file)
+    model = _load_model(platform, file)
     captured = capture_model(model, file)
     code = code_state(file.parent, captured.project, captured.files)
     code = replace(code, definition=definition_digests(model, file), described=captured.definition)
     return _with_stored_names(platform, file, model, drafts), code
+
+
+def _load_model(platform: Platform, file: Path) -> CanvasModel:
+    with locate_user_errors(find_import_roots(file)[1]):
+        return load_model(file, may_be_stored=_is_stored(platform, file))
+
+
+def _is_stored(platform: Platform, file: Path) -> bool:
+    """Whether a file is stored or uploaded code, or is all that an applied family has of it."""
+    if is_stored_code(file) or file.resolve().is_relative_to(platform.home.training.resolve()):
+        return True
+    with platform.catalog() as catalog:
+        families = catalog.resources("ModelFamily")
+    origins = (each.origin for each in families if each.origin and "code" not in each.spec)
+    return any(Path(origin).resolve() == file.resolve() for origin in origins)
 
 
 def _with_stored_names(

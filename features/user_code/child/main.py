@@ -14,6 +14,7 @@ from typing import Any
 from .invoker import Invoker, describe_error
 from .memory import MemoryGuard, reset_limits
 from .protocol import OUT_OF_MEMORY_STATUS, PROGRESS_BYTES, SIZES, pack, unpack
+from .short_names import accept_short_names
 
 _OUTPUT_BYTES_PER_MINUTE = 32_768
 
@@ -109,6 +110,7 @@ def _redirect_output(is_silent: bool) -> None:
 
 def _load_function(setup: dict[str, Any]) -> Any:
     sys.path.insert(0, setup["code"])
+    accept_short_names()
     function = _import_object(setup["entry"])
     if setup["load"] is None:
         return function

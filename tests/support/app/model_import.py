@@ -9,7 +9,7 @@ from tests.support.training.learnable_flights import MINUTE, START
 from tests.unit.conftest import times
 
 MODEL = """
-from features import col
+from tondo.features import col
 from tondo.training.canvas import Spine
 from tests.support.training.learnable_flights import flights_model
 

@@ -1,6 +1,6 @@
 """Runs a custom-code model in a dedicated process.
 
-Does not import Tondo, because the model may need different versions of the same libraries.
+Imports none of Tondo's dependencies but NumPy, because the model may need other versions of them.
 Replicas import this module too, and must not need pandas, so functions import that themselves.
 """
 
@@ -104,6 +104,10 @@ def receive(stream: IO[bytes]) -> tuple[Any, bytes] | None:
 
 def _load_model(folder: Path, metadata: Mapping[str, Any]) -> Any:
     """Instantiates the model's class and calls its ``load`` method, if any."""
+    with suppress(ImportError):  # Tondo may be on the import path of only the parent
+        from tondo.features.user_code.child.short_names import accept_short_names
+
+        accept_short_names()
     sys.path[:0] = [str(folder / CODE / path) for path in metadata["paths"]]
     module, _, name = metadata["class"].partition(":")
     model = getattr(importlib.import_module(module), name)()

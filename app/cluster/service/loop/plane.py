@@ -77,7 +77,7 @@ from tondo.serving.models.desired import (
     save_state,
 )
 from tondo.training.artifacts import ArtifactStore
-from tondo.training.gallery import Gallery, SqliteGallery, check_not_pruned, having
+from tondo.training.gallery import Gallery, SqlGallery, check_not_pruned, having
 
 _MAX_ROUNDS = 12
 _log = logging.getLogger("tondo.control")
@@ -106,7 +106,7 @@ class ControlPlane:
     """
 
     catalog: Catalog
-    gallery: SqliteGallery | Gallery
+    gallery: SqlGallery | Gallery
     artifacts: ArtifactStore
     world: ClusterRuntime
     validate: CandidateValidator
@@ -160,7 +160,7 @@ class ControlPlane:
     def close(self) -> None:
         """Closes the catalog and model registry, releasing their writer locks."""
         self.catalog.close()
-        if isinstance(self.gallery, SqliteGallery):
+        if isinstance(self.gallery, SqlGallery):
             self.gallery.close()
 
     def step(self) -> Mapping[str, int]:

@@ -9,7 +9,7 @@ import re
 import sys
 import traceback
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import FrozenInstanceError
 from importlib.machinery import SourceFileLoader
 from operator import attrgetter
@@ -25,36 +25,37 @@ from tondo.features.system.project_folders import (
     DEFINITIONS_FILE,
     find_import_roots,
 )
+from tondo.features.user_code.child.short_names import (
+    PACKAGES,
+    accept_short_names,
+    refuse_short_names,
+)
 from tondo.features.values.frozen import FrozenMap
 from tondo.features.values.naming import did_you_mean
 
 _CALL_ERROR_PATTERN = re.compile(r"([\w.]+)\(\) (?:got|missing|takes) ")
 
 
-def run_file(file: Path, creations: list[Creation] | None = None) -> ModuleType:
+def run_file(
+    file: Path, creations: list[Creation] | None = None, *, may_be_stored: bool = False
+) -> ModuleType:
     """Executes a file as a module with a unique name, so that projects do not conflict.
 
-    The definitions that it creates are added to ``creations``.
+    The definitions that it creates are added to ``creations``. With ``may_be_stored``, the file may
+    be written for an earlier release.
     """
     if not file.exists():
         raise NotFound(f"file {file} not found")
-    is_main = file.name == DEFINITIONS_FILE and not (file.with_suffix("") / "__init__.py").exists()
-    with locate_errors(file):
-        try:
-            module, new_creations = _execute_module(file, is_importable=is_main)
-        except (AttributeError, ImportError, NameError) as error:
-            if not is_main or _error_location(error, file).startswith(f"{file}:"):
-                raise
-            # A circular import may need names defined later in this file. Retry as a script, as
-            # earlier releases did, so that the import executes the file a second time.
-            module, new_creations = _execute_module(file, is_importable=False)
+    if may_be_stored:
+        accept_short_names()
+    with locate_errors(file), nullcontext() if may_be_stored else refuse_short_names():
+        module, new_creations = _execute_module(file)
     if creations is not None:
         creations += new_creations
     return module
 
 
-def _execute_module(file: Path, *, is_importable: bool) -> tuple[ModuleType, list[Creation]]:
-    """Executes a file as a module. Set ``is_importable`` to support circular imports."""
+def _execute_module(file: Path) -> tuple[ModuleType, list[Creation]]:
     name = f"_tondo_project_{hashlib.sha256(str(file).encode()).hexdigest()[:12]}"
     loader = SourceFileLoader(name, str(file))  # Python's default requires the suffix .py
     spec = importlib.util.spec_from_file_location(name, file, loader=loader)
@@ -62,8 +63,8 @@ def _execute_module(file: Path, *, is_importable: bool) -> tuple[ModuleType, lis
     module, creations = importlib.util.module_from_spec(spec), list[Creation]()
     with _prepend_import_paths(find_import_roots(file)), collect_creations(creations):
         sys.modules[name] = module
-        if is_importable:
-            sys.modules[file.stem] = module
+        if file.name == DEFINITIONS_FILE and not (file.with_suffix("") / "__init__.py").exists():
+            sys.modules[file.stem] = module  # a module that imports it must not run it again
         loader.exec_module(module)
     return module, creations
 
@@ -115,6 +116,8 @@ def locate_errors(file: Path) -> Iterator[None]:
 def _suggest_fix(error: BaseException) -> str:
     if isinstance(error, SystemExit):
         return 'Guard the call with: if __name__ == "__main__":'
+    if isinstance(error, ModuleNotFoundError) and error.name in PACKAGES:
+        return f"Tondo's packages have no short names. Write tondo.{error.name} for {error.name}."
     if isinstance(error, TypeError) and "integer-arrays with Timestamp" in str(error):
         return "pandas does not support Tondo durations. Use timedelta(days=30) with a Timestamp."
     if isinstance(error, FrozenInstanceError) or FrozenMap.__name__ in str(error):

@@ -156,7 +156,9 @@ def load_path(path: Path, previous_views: Sequence[FeatureView] = ()) -> LoadedP
     )
 
 
-def load_library(path: Path, previous_views: Sequence[FeatureView] = ()) -> Library:
+def load_library(
+    path: Path, previous_views: Sequence[FeatureView] = (), *, may_be_stored: bool = False
+) -> Library:
     """Loads definitions from a project directory or Python file without applying them.
 
     ``previous_views`` lists previous view versions, which feature services may pin.
@@ -164,17 +166,18 @@ def load_library(path: Path, previous_views: Sequence[FeatureView] = ()) -> Libr
     file = _find_file(path, DEFINITIONS_FILE) if path.is_dir() else path
     if file is None or not file.exists():
         raise NotFound(f"{path} has no {DEFINITIONS_FILE}", "Pass a project directory.")
-    return _build_library(file.resolve(), run_file(file.resolve()), previous_views)
+    module = run_file(file.resolve(), may_be_stored=may_be_stored)
+    return _build_library(file.resolve(), module, previous_views)
 
 
-def load_model(path: Path) -> CanvasModel:
-    """Executes a model file and returns its ``MODEL`` variable."""
+def load_model(path: Path, *, may_be_stored: bool = True) -> CanvasModel:
+    """Executes a model file and returns its ``MODEL`` variable; see ``run_file``."""
     from tondo.features.user_code.capture.resources import ignore_missing_files
 
     # The file may import definitions whose data files are not in this upload or commit. Training
     # joins the applied definitions, which have their files in the store.
     with ignore_missing_files():
-        return _extract_model(run_file(path.resolve()), path)
+        return _extract_model(run_file(path.resolve(), may_be_stored=may_be_stored), path)
 
 
 def _extract_model(module: ModuleType, path: Path) -> CanvasModel:

@@ -103,7 +103,7 @@ def test_a_plan_is_carried_out_as_it_was_shown(url: str) -> None:
     project, lake, planned = asked(
         over_http(url, operator),
         ("resources_show", {"kind": "Project", "name": "shop"}),
-        ("lake_maintain", {}),
+        ("data_maintain", {}),
         ("models_prune_models", {"keep": 1}),
     )
     assert (lake["done"], lake["plan"]) == (False, {"trial": []}), "the plan, not its work"

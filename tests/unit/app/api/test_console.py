@@ -211,7 +211,7 @@ def test_features_show_what_was_measured(
     with (shop / "definitions.py").open("a") as file:
         file.write(
             'spending_too = FeatureService("spending", [spending])\n'
-            "from features import RequestView\n"
+            "from tondo.features import RequestView\n"
             'asked = RequestView("asked", request={"total": float}, '
             'features={"double": col("total") * 2})\n'
         )

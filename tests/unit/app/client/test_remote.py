@@ -287,7 +287,7 @@ def test_a_shared_view_can_be_used_by_an_owner_elsewhere(
     (garden / "project.yaml").write_text(PROJECT.replace("shop", "garden"))
     remote.apply(shop, garden)
     (garden / "definitions.py").write_text(
-        'from features import FeatureService\nrisk = FeatureService("risk", ["shop/spending:*"])\n'
+        'import tondo.features as f\nrisk = f.FeatureService("risk", ["shop/spending:*"])\n'
     )
     owner = python_api.connect(url, platform.keys().create("o", role="owner", projects=["garden"]))
     with pytest.raises(TondoError, match="shop/spending"):
@@ -435,7 +435,7 @@ def test_nobody_takes_all_places(platform: Platform, monkeypatch: pytest.MonkeyP
 @pytest.mark.thorough
 def test_files_that_are_not_applied_are_named_remotely(remote: Store, shop: Path) -> None:
     """Only the client sees them. A single model file is applied."""
-    (shop / "more.py").write_text("from features import Entity\nx = Entity('x', key='x')\n")
+    (shop / "more.py").write_text("from tondo.features import Entity\nx = Entity('x', key='x')\n")
     for call in (remote.plan, remote.diff, remote.apply, remote.apply):
         assert "more.py:2: Entity/x is not applied" in call(shop)["warnings"][-1]
     changes = remote.plan(shop / "models" / "fraud" / "model.py")["changes"]

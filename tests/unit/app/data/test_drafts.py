@@ -25,7 +25,7 @@ SPINE = [{"card": "a", "other": "b", "price": 8.0, "event_time": NOON}]
 CARD, AMOUNT = f.Entity("card", key="card"), f.col("amount")
 PAYMENTS = f.Source("payments", table="lake.payments", event_time="paid_at")
 DOUBLED = """
-from features import RequestView, ref
+from tondo.features import RequestView, ref
 doubled = RequestView("doubled", {}, {"mean": ref("spending:mean_3h") * 2})
 """
 

@@ -12,7 +12,7 @@ from tondo.app.installation.compose import open_platform
 from tondo.app.installation.settings import load_settings, single_node_settings
 
 DEFINITIONS = """
-from features import Entity, FeatureService, FeatureView, Source, col, last
+from tondo.features import Entity, FeatureService, FeatureView, Source, col, last
 
 item, schema = Entity("item", key="item"), {"item": str, "at": "time"}
 offers = Source("offers", table="lake.offers", stream="offers", event_time="at",

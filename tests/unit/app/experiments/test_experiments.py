@@ -303,7 +303,7 @@ spec:
   {more}
 """
 MODEL = """
-from features import col
+from tondo.features import col
 from tondo.training.canvas import Spine
 from tests.support.training.learnable_flights import flights_model
 

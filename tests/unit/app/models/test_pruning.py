@@ -25,7 +25,7 @@ from tondo.features.durations import DAY
 from tondo.features.testing import ManualClock
 from tondo.serving.models.model import RespondingVersion
 from tondo.serving.prediction_logs.buffer import table_name
-from tondo.training.gallery import Lineage, ModelVersion, SqliteGallery
+from tondo.training.gallery import Lineage, ModelVersion, SqlGallery
 
 FAMILY, OTHER = "shop.fraud", "shop.returned"
 LONG_AGO = 1_700_000_000_000_000
@@ -41,7 +41,7 @@ def platform(tondo: Tondo, tmp_path: Path) -> Platform:
     installation = open_platform()
     place, artifacts = installation.home.gallery, installation.artifacts()
     place.parent.mkdir(parents=True)
-    with SqliteGallery(place, ManualClock(LONG_AGO)) as gallery:
+    with SqlGallery(place, ManualClock(LONG_AGO)) as gallery:
         for number in range(1, 13):
             file = tmp_path / f"model-{number}"
             file.write_text(f"{number:0100}")

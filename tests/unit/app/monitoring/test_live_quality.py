@@ -34,7 +34,7 @@ from tondo.training.scoring import scores
 FAMILY = "shop.fraud"
 ROWS = 400
 MODEL = """
-from features import col
+from tondo.features import col
 from tondo.training.canvas import Spine
 from tests.support.training.learnable_flights import flights_model
 

@@ -22,7 +22,7 @@ from tondo.app.catalog.resources import Resource, Status
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.training.gallery import ModelVersion, SqliteGallery
+from tondo.training.gallery import ModelVersion, SqlGallery
 
 
 @pytest.fixture
@@ -39,13 +39,13 @@ def catalog(platform: Platform) -> Iterator[Catalog]:
 
 
 @pytest.fixture
-def gallery(platform: Platform) -> Iterator[SqliteGallery]:
+def gallery(platform: Platform) -> Iterator[SqlGallery]:
     """Its model registry, open for writing."""
     with platform.gallery_writer("a test") as gallery:
         yield gallery
 
 
-def happen(catalog: Catalog, gallery: SqliteGallery, number: int) -> None:
+def happen(catalog: Catalog, gallery: SqlGallery, number: int) -> None:
     """One change in each of the two records, the resource first."""
     catalog.write([Put(Resource("Project", f"p{number}", {}), 0)], "ann")
     gallery.create(ModelVersion("shop.fraud", f"{number:064x}", "fraud", owner="bob"))
@@ -56,7 +56,7 @@ def subjects(changes: list[dict[str, Any]]) -> list[str]:
 
 
 def test_pages_of_any_size_give_each_change_once(
-    platform: Platform, catalog: Catalog, gallery: SqliteGallery
+    platform: Platform, catalog: Catalog, gallery: SqlGallery
 ) -> None:
     """The order is that of the events, and every token goes on where it was given."""
     for number in range(1, 5):
@@ -85,7 +85,7 @@ def test_a_phase_is_a_change(platform: Platform, catalog: Catalog) -> None:
 
 
 def test_nothing_is_lost_or_swapped_while_others_write(
-    platform: Platform, catalog: Catalog, gallery: SqliteGallery
+    platform: Platform, catalog: Catalog, gallery: SqlGallery
 ) -> None:
     """A reader beside a writer of both records gets all changes in the order of their causes."""
     count = 60
@@ -103,7 +103,7 @@ def test_nothing_is_lost_or_swapped_while_others_write(
 
 
 def test_tokens_of_other_records_are_refused(
-    platform: Platform, catalog: Catalog, gallery: SqliteGallery, tmp_path: Path, tondo: Tondo
+    platform: Platform, catalog: Catalog, gallery: SqlGallery, tmp_path: Path, tondo: Tondo
 ) -> None:
     """One of another home, one of the future, and what is no token at all."""
     happen(catalog, gallery, 1)
@@ -130,7 +130,7 @@ def test_tokens_of_other_records_are_refused(
 @pytest.mark.thorough
 @pytest.mark.usefixtures("ctrl_c")
 def test_the_command_follows_until_ctrl_c(
-    platform: Platform, catalog: Catalog, gallery: SqliteGallery
+    platform: Platform, catalog: Catalog, gallery: SqlGallery
 ) -> None:
     """Each line is a change in JSON, also one that happens meanwhile; the end is quiet."""
     happen(catalog, gallery, 1)

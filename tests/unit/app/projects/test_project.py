@@ -85,7 +85,7 @@ def test_two_projects_with_modules_of_one_name_do_not_meet(shop: Path, tmp_path:
     other.mkdir()
     for folder, name in ((shop, "card"), (other, "bank")):
         (folder / "names.py").write_text(f"NAME = {name!r}\n")
-        code = "from features import Entity\nfrom names import NAME\nx = Entity(NAME, key='k')\n"
+        code = "import tondo.features as f\nfrom names import NAME\nx = f.Entity(NAME, key='k')\n"
         (folder / "definitions.py").write_text(code)
     (shop / "models/fraud/model.py").unlink()
     for folder, name in ((shop, "card"), (other, "bank"), (shop, "card")):
@@ -99,10 +99,10 @@ def test_two_projects_with_modules_of_one_name_do_not_meet(shop: Path, tmp_path:
         ("\n\nimport no_such_module", ":3: ModuleNotFoundError"),
         ("def f(", "was never closed"),
         ("raise SystemExit(3)", ":1: SystemExit"),
-        ("from features import Entity\nEntity('a__b', key='k')", ":2: 'a__b' is not a valid"),
-        ("from features import col\ncol('x').yeer()", "has no method 'yeer'"),
+        ("from tondo.features import Entity\nEntity('a__b', key='k')", ":2: 'a__b' is not a valid"),
+        ("from tondo.features import col\ncol('x').yeer()", "has no method 'yeer'"),
         (
-            "from features import FeatureService\ns = FeatureService('s', ['w:*'])",
+            "from tondo.features import FeatureService\ns = FeatureService('s', ['w:*'])",
             "view 'w' not found",
         ),
         ("\x00", "null bytes"),
@@ -121,10 +121,13 @@ def test_what_a_project_raises_is_told_with_its_line(shop: Path, code: str, said
 @pytest.mark.parametrize(
     ("code", "hint"),
     [
-        ("from features import mean\nmean()", "For example: mean(col('x'))."),
-        ("from features import first\nfirst()", "For example: first(col('x'), k=3)."),
-        ("from features import col\ncol('x').is_in()", "For example: n.is_in([5, 7])."),
-        ("from features import Entity\nEntity('x', kye='k')", "Entity() takes name; optionally"),
+        ("from tondo.features import mean\nmean()", "For example: mean(col('x'))."),
+        ("from tondo.features import first\nfirst()", "For example: first(col('x'), k=3)."),
+        ("from tondo.features import col\ncol('x').is_in()", "For example: n.is_in([5, 7])."),
+        (
+            "from tondo.features import Entity\nEntity('x', kye='k')",
+            "Entity() takes name; optionally",
+        ),
         ("def mean(x):\n    return x\nmean()", "Fix the error on this line"),
         ("'a' + 1", "Fix the error on this line"),
     ],
@@ -216,7 +219,7 @@ def test_a_projects_own_packages_come_first(shop: Path, file: str) -> None:
     (shop / name / "limits.py").write_text("LIMIT = 3\n")
     line = f"from {name}.limits import LIMIT\nassert LIMIT == 3\n"
     definitions = shop / "definitions.py"
-    text = definitions.read_text().replace("from features", "from tondo.features")
+    text = definitions.read_text()
     definitions.write_text(line + text)
     (shop / "models/fraud/model.py").write_text(line + OWN_MODEL)
     before = dict(sys.modules)

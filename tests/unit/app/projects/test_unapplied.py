@@ -9,11 +9,14 @@ import pytest
 from tests.conftest import Tondo
 from tests.support.app.unapplied import MODEL, MONITOR, add, resource
 from tests.unit.conftest import DEPLOYMENT
-from tondo.app.errors import BadInput
+from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.projects.service.loading.paths import load_paths
 
 VIEW = 'FeatureView("extra", entity=card, source=payments, features={"n": count()})'
-SECOND = f"from features import FeatureView, count\nfrom definitions import *\nextra = {VIEW}\n"
+SECOND = f"""from tondo.features import FeatureView, count
+from definitions import *
+extra = {VIEW}
+"""
 
 
 @pytest.mark.sampled
@@ -265,12 +268,13 @@ def test_a_file_that_imports_the_definitions_shares_their_variables(shop, statem
     assert not warnings
 
 
-def test_a_circular_import_in_the_first_line_still_works(shop):
-    """As with ``python definitions.py``."""
+def test_a_circular_import_in_the_first_line_is_an_error(shop):
+    """As with ``import definitions`` in Python."""
     add(shop, "more.py", SECOND)
     main = shop / "definitions.py"
     main.write_text(f"from more import *\n{main.read_text()}")
-    assert "FeatureView/extra" in {each.address for each in load_paths([shop])[0]}
+    with pytest.raises(DefinitionError, match=r"more\.py:\d: NameError"):
+        load_paths([shop])
 
 
 @pytest.mark.parametrize("field", ["time", "served"])

@@ -32,4 +32,6 @@ def test_a_released_log_is_reproduced_and_its_project_changes_nothing(
     report: Any = tondo.open().replay_deployment(deployment, since="2000-01-01Z", project=project)
     assert {each["arm"]: each["rows"] for each in report["versions"]} == rows_by_arm
     assert report["reproduction"]["reproduced"] == report["comparison"]["rows"] == rows
-    assert (report["comparison"]["changed"], report["verdict"]["passed"]) == (0, True)
+    # The upgrade step has edited the imports in format 1's model file, so it is trained again.
+    changed = rows if home_format == 1 else 0
+    assert (report["comparison"]["changed"], report["verdict"]["passed"]) == (changed, True)

@@ -29,7 +29,7 @@ NOW = START + ROWS * MINUTE
 AMOUNTS = np.random.default_rng(2).uniform(0, 20, ROWS) + 5 * (np.arange(ROWS) >= ROWS - 400)
 """The amounts of one payment a minute, by five cards in turn; the last ones are larger."""
 DEFINITIONS = """
-from features import Entity, FeatureService, FeatureView, RequestView, Source, col, last
+from tondo.features import Entity, FeatureService, FeatureView, RequestView, Source, col, last
 
 payments = Source("payments", table="lake.payments", event_time="paid_at")
 spending = FeatureView("spending", entity=Entity("card", key="card"), source=payments,

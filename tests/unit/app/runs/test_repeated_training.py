@@ -21,7 +21,7 @@ pytestmark = pytest.mark.usefixtures("no_plots")
 
 ROWS = 1_000
 DEFINITIONS = """
-from features import FeatureService, RequestView, col
+from tondo.features import FeatureService, RequestView, col
 
 basket = RequestView("basket", request={"price": float}, features={"price": col("price")})
 fraud = FeatureService("fraud", [basket])

@@ -30,7 +30,7 @@ from tondo.features.values.keys import key_bytes
 
 DEFINITIONS = '''"""A streamed source."""
 
-from features import Source
+from tondo.features import Source
 
 taps = Source(
     "taps",
