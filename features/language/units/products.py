@@ -30,12 +30,14 @@ _FACTOR_HINT = (
     "Remove the factor; units are converted automatically. If it has another purpose, apply "
     "it to one operand, as in col('bytes') / 1e6 / elapsed * hours(1)."
 )
-_MANUAL_CONVERSION_WARNING = Finding(
+_MANUAL_CONVERSION_ERROR = Finding(
     "unit-mismatch",
-    "has a factor that seems to convert between seconds and microseconds, so its durations are "
-    "taken as microseconds",
+    "has a factor of a million that is read as a manual conversion between seconds and "
+    "microseconds, so it does not scale the result",
     f"{_FACTOR_HINT} Or divide by plain seconds: elapsed / 86_400 * 1e6.",
+    severity="error",
 )
+"""A plan refuses this in a new definition. Applied and stored ones must keep their values."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +55,7 @@ class ProductConverter:
         """Converts a product or quotient as a whole, so the order of factors does not matter."""
         if self.is_legacy and self._has_manual_conversion(call):
             if any(isinstance(node, DurationLit) for node in walk(call)):
-                self.findings.warn(_MANUAL_CONVERSION_WARNING)
+                self.findings.warn(_MANUAL_CONVERSION_ERROR)
             return Term(call, COUNT)
         factors = list(_flatten_factors(call, 1))
         terms = [self.convert_factor(expr) for expr, _ in factors]
@@ -168,7 +170,7 @@ class ProductConverter:
                 "by a factor that seems to convert between seconds and microseconds",
                 _FACTOR_HINT,
             )
-        self.findings.warn(_MANUAL_CONVERSION_WARNING)
+        self.findings.warn(_MANUAL_CONVERSION_ERROR)
         return ratio.unconverted
 
     def _add_constant_factors(self, call: Call, time_quantity: Quantity) -> None:

@@ -42,6 +42,21 @@ def test_a_request_view_is_reported_through_a_reference() -> None:
     assert not UnitChecker(planned, planned).changes_values("RequestView/r")
 
 
+def test_a_manual_conversion_is_refused_unless_it_is_applied() -> None:
+    """Each form that the hint suggests is accepted."""
+
+    def severities(applied: Any, expr: Any) -> list[str]:
+        stored = [StoredResource(each, 1, 1, 0, 0) for each in applied]
+        findings = plan(stored, resources(view(x=expr))).warnings
+        return [each.severity for each in findings if each.code == "unit-mismatch"]
+
+    by_hand = IDLE / f.days(1) * 1e6
+    assert severities([], by_hand) == ["error"]
+    assert severities(resources(view(x=by_hand)), by_hand) == ["warning"]
+    for fixed in (IDLE / f.days(1), IDLE / 86_400 * 1e6, f.ref("count") / 1e6 / IDLE * f.hours(1)):
+        assert severities([], fixed) == []
+
+
 def test_right_definitions_are_not_reported() -> None:
     """Durations, plain seconds, a stand-in for "never", and microseconds on both sides."""
     right = view(
