@@ -50,11 +50,11 @@ ControlPlaneFactory = Callable[[], Plane]
 class ControlActor:
     """Handles commands, and runs a control step periodically and after each command."""
 
-    def __init__(self, build: ControlPlaneFactory, interval_s: float = 2.0) -> None:
+    def __init__(self, build: ControlPlaneFactory, release: str, interval_s: float = 2.0) -> None:
         log_as_json(_log)
         keep_memory_low()
         self._plane = _build_with_retries(build, interval_s)
-        self._interval_s = interval_s
+        self._release, self._interval_s = release, interval_s
         self._wake_event = threading.Event()
         self._stop_event = threading.Event()
         self._step_count = self._failure_count = 0
@@ -78,8 +78,9 @@ class ControlActor:
         self._wake_event.set()
 
     def status(self) -> dict[str, Any]:
-        """Returns the control loop's process ID, counters, last error and liveness."""
+        """Returns the control loop's release, process ID, counters, last error and liveness."""
         return {
+            "release": self._release,
             "pid": os.getpid(),
             "steps": self._step_count,
             "failures": self._failure_count,
@@ -136,7 +137,11 @@ def _build_with_retries(build: ControlPlaneFactory, interval_s: float) -> Plane:
 
 
 def start_control(
-    build: ControlPlaneFactory, *, interval_s: float, placed: Mapping[str, Any] | None = None
+    build: ControlPlaneFactory,
+    release: str,
+    *,
+    interval_s: float,
+    placed: Mapping[str, Any] | None = None,
 ) -> Any:
     """Starts the control actor, or returns the running one. Ray always restarts it.
 
@@ -150,4 +155,4 @@ def start_control(
         max_concurrency=16,
         **(placed or {"scheduling_strategy": node_affinity()}),
     )
-    return actor.remote(build, interval_s)
+    return actor.remote(build, release, interval_s)

@@ -11,6 +11,7 @@ from tondo.app.control.service import ControlService
 from tondo.app.errors import Conflict, TondoError, Unavailable
 from tondo.app.installation.cluster import NAMESPACE, Cluster, connect
 from tondo.app.installation.compose import Platform
+from tondo.app.version import RELEASE
 from tondo.training.gallery import (
     AliasMove,
     Gallery,
@@ -37,11 +38,14 @@ class Control(Protocol):
 def control(platform: Platform, who: str) -> Iterator[Control]:
     """Connects to the control actor, or to an in-process service if the platform is down.
 
-    Raises Conflict if another process holds the catalog's write lock.
+    Raises Conflict if another process holds the catalog's write lock, or if the running platform
+    has an earlier release.
     """
     cluster = platform.cluster()
     if cluster is not None:
-        yield ActorControl(cluster)
+        actor = ActorControl(cluster)
+        check_release(actor.call("status"))
+        yield actor
         return
     try:
         catalog = platform.catalog_writer(who)
@@ -49,6 +53,19 @@ def control(platform: Platform, who: str) -> Iterator[Control]:
         raise Conflict(f"{platform.home.root}: {error.what}", error.hint) from None
     with catalog, platform.gallery_writer(who) as gallery:
         yield ControlService(catalog, gallery, platform.table_sizes)
+
+
+def check_release(status: Mapping[str, Any]) -> None:
+    """Raises Conflict if the control actor with this status runs an earlier release.
+
+    A later one is accepted, since a job that began before an upgrade must still finish.
+    """
+    running = status.get("release", "0")  # release 1.0 did not report it
+    if [*map(int, running.split("."))] < [*map(int, RELEASE.split("."))]:
+        raise Conflict(
+            "the platform is still running an earlier release of Tondo",
+            "Finish the upgrade: tondo restart",
+        )
 
 
 class ActorControl:

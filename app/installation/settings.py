@@ -434,14 +434,6 @@ class Settings(SettingsGroup):
         return self
 
 
-def deprecation_warnings(settings: Settings) -> list[tuple[str, str]]:
-    """Returns a (message, hint) pair for each deprecated setting in use."""
-    if not has_password(settings.stream.redis_url):  # the only option in release 0.1
-        return []
-    hint = "Move the password to a file, and set stream.redis_password_file to its path."
-    return [("stream.redis_url contains a password", hint)]
-
-
 def single_node_settings(settings: Settings) -> list[str]:
     """Returns the names of the settings that restrict the platform to a single node."""
     embedded_stores = [setting for setting, _, server in settings.stores() if server is None]

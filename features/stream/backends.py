@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal, NamedTuple
 
-from pydantic import BeforeValidator, Field
+from pydantic import BeforeValidator, Field, model_validator
 
 from tondo.features.errors import Conflict
 from tondo.features.system.clock import Clock
@@ -20,6 +20,7 @@ from tondo.features.system.settings_types import (
     Seconds,
     Server,
     SettingsGroup,
+    has_password,
     require_choice,
 )
 
@@ -71,6 +72,12 @@ class StreamSettings(SettingsGroup):
     redis_password_file: str
     redis_replicas: Annotated[int, Field(ge=0)] | Literal["auto"]
     redis_must_fsync: bool
+
+    @model_validator(mode="after")
+    def _reject_inline_password(self) -> StreamSettings:
+        if has_password(self.redis_url):
+            raise ValueError("redis_url contains a password: put it in redis_password_file")
+        return self
 
     @property
     def backend(self) -> LogBackend:

@@ -168,10 +168,7 @@ def _parse_sides(fields: FieldReader, kind: str) -> tuple[str, ...]:
     if kind in _INPUT_ONLY_KINDS and "output" in sides:
         path = fields.place("on")
         message = f"{path}: the {kind} step cannot scan responses"
-        if kind != "injection":  # release 0.1 accepts it there, so startup must not fail
-            raise BadRequest(message, "Remove this setting to scan only the input.", path)
-        _log.warning("%s; only the input is scanned", message)
-        return tuple(side for side in sides if side != "output")
+        raise BadRequest(message, "Remove this setting to scan only the input.", path)
     return sides
 
 

@@ -270,16 +270,12 @@ def test_gpus_tls_redis_and_autoscaling(namespace: Namespace) -> None:
     assert not namespace.clusters()
 
 
-def test_exported_manifests_replace_those_of_a_release(
-    namespace: Namespace, tmp_path: Path
-) -> None:
+def test_exported_manifests_replace_the_previous_ones(namespace: Namespace, tmp_path: Path) -> None:
     """Other Ray clusters in the namespace stay."""
-    for name, image in ("tondo", "released"), ("other", "other"):
-        environment = [{"configMapRef": {"name": "tondo-environment"}}]
-        containers = [{"name": "ray-head", "image": image, "envFrom": environment}]
-        spec = {"headGroupSpec": {"template": {"spec": {"containers": containers}}}}
-        cluster = {"apiVersion": "ray.io/v1", "kind": "RayCluster", "metadata": {"name": name}}
-        namespace.server.api.post(namespace.ray, json=cluster | {"spec": spec}).raise_for_status()
+    containers = [{"name": "ray-head", "image": "other"}]
+    spec = {"headGroupSpec": {"template": {"spec": {"containers": containers}}}}
+    cluster = {"apiVersion": "ray.io/v1", "kind": "RayCluster", "metadata": {"name": "other"}}
+    namespace.server.api.post(namespace.ray, json=cluster | {"spec": spec}).raise_for_status()
     (file := tmp_path / "settings.yaml").write_text(yaml.safe_dump(SETTINGS))
     for image in "tondo:1", "tondo:2":
         manifests = export(load_settings(file, {}), tmp_path, image).files[0]

@@ -14,7 +14,6 @@ from tondo.app.installation.services import (
     Service,
     enabled_services,
     running_services,
-    set_service_enabled,
 )
 
 _RESUME_TIMEOUT_S = 300.0
@@ -24,7 +23,6 @@ _RESUME_TIMEOUT_S = 300.0
 def replace_running_services(platform: Platform, cluster: Cluster) -> None:
     """Redeploys the optional services that are running. Raises Unavailable on failure."""
     for service in running_services():
-        set_service_enabled(platform.home, service, True)  # earlier releases kept no record
         _deploy_service(platform, cluster, service)
 
 

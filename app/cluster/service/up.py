@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -56,13 +55,13 @@ from tondo.app.installation.other_nodes import (
 from tondo.app.installation.private_files import require_private_files
 from tondo.app.installation.settings import (
     Settings,
-    deprecation_warnings,
     format_overrides,
     reload_settings,
     single_node_settings,
 )
 from tondo.app.installation.store_owner import check_online_stores, claim_online_stores
 from tondo.app.installation.tls import local_url, public_url
+from tondo.app.version import RELEASE
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.ray_internals import disconnect
 from tondo.features.system.ray_sessions import protect_session
@@ -70,7 +69,6 @@ from tondo.training.gallery.lock import WriterLock
 
 StartHook = Callable[[Platform, Cluster], None]
 NOTHING_TO_DO = "nothing to do"
-_log = logging.getLogger("tondo.up")
 _STEP_COUNT = 4
 _CONTROL_START_TIMEOUT_S = 60.0
 _VERSION_MISMATCH = "Version mismatch"
@@ -115,8 +113,6 @@ def up(
         cluster = running_cluster(platform.home.cluster)
         if cluster is not None and _is_fully_up(platform.home, platform.settings, cluster):
             return f"{NOTHING_TO_DO}: {_describe_endpoints(platform, cluster)}"
-        for message, hint in deprecation_warnings(platform.settings):
-            _log.warning("%s. %s", message, hint)
         start_time, is_new = time.monotonic(), cluster is None
         if cluster is None or not cluster.is_managed:  # Ray may have restarted since it was joined
             address = address or (cluster.address if cluster else None)
@@ -338,7 +334,7 @@ def _bring_up(
     _migrate_stores(platform)
     plane_factory = partial(load_control_plane, cluster.home)
     interval_s, placement = platform.settings.control.interval_s, home_placement(platform.home)
-    actor = start_control(plane_factory, interval_s=interval_s, placed=placement)
+    actor = start_control(plane_factory, RELEASE, interval_s=interval_s, placed=placement)
     start_serve(platform.home, platform.settings)  # while the actor starts
     try:
         ray.get(actor.status.remote(), timeout=_CONTROL_START_TIMEOUT_S)

@@ -93,8 +93,7 @@ def add_unhealthy_deployments(
     item_keys = {(row["kind"], row["name"]) for row in items}
     extra_items: dict[tuple[str, str], AttentionItem] = {}
     for row in service_levels:
-        kind, name = row.get("kind", "Deployment"), row["deployment"]
-        state = row.get("state", "ok")  # servers of earlier releases send neither
+        kind, name, state = row["kind"], row["deployment"], row["state"]
         if state == "ok" or (kind, name) in item_keys:
             continue
         if state == "failing":

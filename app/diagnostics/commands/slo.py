@@ -55,8 +55,7 @@ def _footnotes(rows: Sequence[DeploymentSlo]) -> Iterator[str]:
 
 
 def _has_downtime(rows: Sequence[DeploymentSlo]) -> bool:
-    """Returns whether any row reports downtime. Older servers omit the field."""
-    return any(row["month"].get("downSeconds") for row in rows)
+    return any(row["month"]["downSeconds"] for row in rows)
 
 
 def _format_availability(period: SloPeriod) -> str | None:
@@ -70,7 +69,7 @@ def _format_seconds(seconds: float) -> str | None:
 def _format_budget(row: DeploymentSlo) -> str:
     """Formats the remaining error budget, or the reason it is unavailable."""
     remaining_budget = row["budgetLeft"]
-    if remaining_budget is None and row["month"].get("downSeconds"):
+    if remaining_budget is None and row["month"]["downSeconds"]:
         return "unknown"
     if remaining_budget is None:
         return "too few requests" if row["month"]["requests"] else "-"

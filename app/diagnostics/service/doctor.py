@@ -41,7 +41,7 @@ from tondo.app.installation.home import MIN_FREE_BYTES
 from tondo.app.installation.libraries import missing_client_errors
 from tondo.app.installation.operating_system import HAPROXY_HINT, SHARED_MEMORY
 from tondo.app.installation.private_files import exposed_secrets
-from tondo.app.installation.settings import deprecation_warnings, single_node_settings
+from tondo.app.installation.settings import single_node_settings
 from tondo.app.user_code.service.inspection import verify_bundles
 from tondo.features import compiled
 from tondo.features.durations import SECOND
@@ -171,8 +171,6 @@ def _check_free_space(name: str, path: Path, required_bytes: int, hint: str) -> 
 
 def _settings(platform: Platform) -> Iterator[CheckOutcome]:
     yield CheckOutcome("settings", OK, "the settings file and TONDO_* variables are valid")
-    for message, hint in deprecation_warnings(platform.settings):
-        yield CheckOutcome("settings", NOTICE, message, hint)
 
 
 def _ports(platform: Platform) -> Iterator[CheckOutcome]:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from itertools import product
 from typing import Any
 
+from tondo.app.control.client import ActorControl, check_release
 from tondo.app.data.service.online import materialization_lock, prediction_writers
 from tondo.app.erasure.service.runtime import LOCK_TIMEOUT_S, ErasureRuntime, T, retry
 from tondo.app.errors import Conflict, Unavailable
@@ -40,6 +41,8 @@ class ClusterErasureRuntime(ErasureRuntime):
 
     def __init__(self, platform: Platform, cluster: Cluster) -> None:
         self._platform, self._cluster, self._ray = platform, cluster, connect(cluster)
+        with suppress(Unavailable):  # an erasure does not need the control loop
+            check_release(ActorControl(cluster).call("status"))
 
     def sync(self) -> None:
         retry(self._sync, Unavailable, _RECOVERY_TIMEOUT_S)
@@ -136,8 +139,6 @@ class ClusterErasureRuntime(ErasureRuntime):
         self, name: str, method: str, *arguments: Any, timeout_s: float | None = _CALL_TIMEOUT_S
     ) -> Any:
         def submit(actor: Any) -> Any:
-            if not hasattr(actor, method):
-                raise Conflict(f"{name} was started by an earlier release", "Run tondo restart.")
             return getattr(actor, method).remote(*arguments)
 
         actors = ActorCaller(self._platform, self._cluster, timeout_s=timeout_s)

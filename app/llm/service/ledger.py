@@ -74,7 +74,7 @@ def open_ledger(platform: Platform) -> Ledger:
 def carry_over_spending(platform: Platform) -> None:
     """Adds what the ledger file has to the server's ledger, if both exist. Raises Unavailable.
 
-    A repeated call adds only what replicas of an earlier release have written to the file since.
+    A repeated call adds only what was written to the file since.
     """
     if LlmHome.of(platform).ledger.exists() and (ledger := open_server_ledger(platform)):
         outside_event_loop(asyncio.run, _merge_balances(platform, ledger))

@@ -14,11 +14,9 @@ def spread_gateway(platform: Platform) -> bool:
     import ray
 
     from tondo.app.llm.service.assembly import roll_out_replicas
-    from tondo.app.llm.service.ledger import carry_over_spending
     from tondo.app.llm.service.placement import Placement
     from tondo.genai_gateway.on_ray import DEPLOYMENT_NAME, application_status
 
-    carry_over_spending(platform)  # replicas of an earlier release may be finishing their streams
     application = application_status()
     deployment = application["deployments"].get(DEPLOYMENT_NAME)
     if deployment is None or application["status"] == "DELETING":

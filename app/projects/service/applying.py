@@ -80,14 +80,9 @@ class PlannedChange:
         Raises Conflict if the same resources changed since this plan was created, or since the
         catalog position ``planned_at``.
         """
-        position = self.planned.get("position")
-        if position is not None and planned_at is not None:
+        position = self.planned["position"]
+        if planned_at is not None:
             position = min(position, planned_at)
-        if position is None:
-            raise Conflict(
-                "the platform is running an earlier release of Tondo",
-                "Restart it with this release: tondo down, then tondo up.",
-            )
         full_reason = ": ".join(filter(None, (self.why, reason)))
         metadata = {"actor": whoami(), "planned_at": position, "reason": full_reason}
         try:

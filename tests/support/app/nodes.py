@@ -37,6 +37,7 @@ from tondo.app.installation.cluster import LOOPBACK_ONLY_ENV, NAMESPACE, write_c
 from tondo.app.installation.cluster import Cluster as Record
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
+from tondo.app.version import RELEASE
 from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.system.ray_internals import disable_usage_reports
@@ -186,7 +187,7 @@ def _running(platform: Platform, address: str) -> Iterator[None]:
     told = settings.model_dump(mode="json")
     write_cluster(home.cluster, Record("nodes", address, "", str(home.root), told))
     plane = partial(build_plane, str(home.root))
-    start_control(plane, interval_s=settings.control.interval_s)
+    start_control(plane, RELEASE, interval_s=settings.control.interval_s)
     try:
         yield
     finally:

@@ -10,7 +10,7 @@ import yaml
 from tests.support.genai_gateway.gateway_exchange import MemoryMeters, answers, echo
 from tests.support.genai_gateway.gateway_world import chat, open_test_gateway
 from tondo.genai_gateway.conversation import Json
-from tondo.genai_gateway.errors import ConfigurationError
+from tondo.genai_gateway.errors import BadRequest, ConfigurationError
 from tondo.genai_gateway.guardrails.policy import read_policy
 from tondo.genai_gateway.guardrails.steps import FindingCache
 from tondo.genai_gateway.reading import FieldReader
@@ -84,17 +84,11 @@ def test_injections_are_looked_for_in_instructions_too() -> None:
     assert "in instructions[0].text" in got.json()["error"]["message"]
 
 
-@pytest.mark.parametrize(
-    ("sides", "scanned"), [(["output"], ()), (["input", "output"], ("input",))]
-)
-def test_injections_are_not_looked_for_in_answers(
-    sides: list[str], scanned: tuple[str, ...], caplog: pytest.LogCaptureFixture
-) -> None:
-    """Policies of release 0.1 may ask for it: they are read, and the log says what is scanned."""
+@pytest.mark.parametrize("sides", [["output"], ["input", "output"]])
+def test_injections_are_not_looked_for_in_answers(sides: list[str]) -> None:
     fields = FieldReader({"steps": [{"step": "injection", "on": sides}]}, "policies.p")
-    (step,) = read_policy("p", fields).steps
-    assert step.on == scanned
-    assert "the injection step cannot scan responses" in caplog.text
+    with pytest.raises(BadRequest, match="the injection step cannot scan responses"):
+        read_policy("p", fields)
 
 
 def test_a_side_is_written_without_quotes() -> None:

@@ -12,7 +12,6 @@ from tondo.app.errors import SettingsError
 from tondo.app.installation.node_environment import LOCAL
 from tondo.app.installation.settings import (
     Settings,
-    deprecation_warnings,
     load_settings,
     single_node_settings,
     validate_settings,
@@ -42,10 +41,8 @@ class PodSettings:
 def build_pod_settings(settings: Settings) -> PodSettings:
     """Returns the settings with machine-specific values replaced for use in pods.
 
-    Raises SettingsError if they use local-disk state, a loopback server or an inline password.
+    Raises SettingsError if they use local-disk state or a loopback server.
     """
-    for problem, hint in deprecation_warnings(settings):
-        raise SettingsError(problem, hint)
     data = settings.model_dump(mode="json")
     data["http"]["host"] = "0.0.0.0"
     data["stream"]["checkpoint_dir"] = f"{LOCAL}/streams"

@@ -16,7 +16,6 @@ import httpx
 _ACCOUNT_DIR = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 _POLL_S = 2
 _HEAD_GROUP, _SERVING_GROUP = "headgroup", "serving"
-_LEGACY_ENVIRONMENT = [{"configMapRef": {"name": "tondo-environment"}}]
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,9 +45,6 @@ class Release:
         self._request("DELETE", "apis/ray.io/v1", f"rayclusters/{cluster}")
 
     def _owns(self, cluster: Mapping[str, Any]) -> bool:
-        if cluster["metadata"]["name"] == self.name:  # earlier manifests had no labels
-            head = cluster["spec"]["headGroupSpec"]["template"]["spec"]["containers"][0]
-            return bool(head.get("envFrom") == _LEGACY_ENVIRONMENT)
         labels = {"app.kubernetes.io/instance": self.name, "app.kubernetes.io/part-of": "tondo"}
         return bool(cluster["metadata"].get("labels", {}).items() >= labels.items())
 

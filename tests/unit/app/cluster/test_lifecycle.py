@@ -438,27 +438,6 @@ logging.getLogger("ray.serve").warning("of Serve")
         assert (home / ".ray" / "auth_token").stat().st_mode & 0o077 == 0
 
 
-def test_a_password_in_the_url_of_the_log_is_mentioned(
-    platform: Platform,
-    never_up: Callable[[str], None],
-    monkeypatch: pytest.MonkeyPatch,
-    caplog: pytest.LogCaptureFixture,
-) -> None:
-    """It goes on working; ``up`` and the doctor say once where it belongs."""
-    monkeypatch.setenv("TONDO_STREAM_REDIS_URL", "redis://:swordfish@127.0.0.1:1/0")
-    (found,) = [
-        f
-        for f in run_doctor_checks(open_platform())
-        if f.state == "notice" and f.check == "settings"
-    ]
-    assert "stream.redis_password_file" in found.hint
-    never_up("sys.exit()")
-    with pytest.raises(Unavailable, match="did not start: a head that is never up"):
-        up(open_platform(), None, quiet)
-    assert caplog.text.count("stream.redis_password_file") == 1
-    assert "swordfish" not in caplog.text + found.found + found.hint
-
-
 def test_a_healthy_installation_has_nothing_broken(platform: Platform) -> None:
     """Every check is there, and none is broken."""
     findings = run_doctor_checks(platform)

@@ -141,6 +141,7 @@ def test_a_switch_may_be_written_bare(tmp_path: Path, word: str) -> None:
         ("online: {store: mongo}", "online.store = 'mongo'", "TONDO_ONLINE_STORE"),
         ("online: {redis_url: 'redis://:secret@h'}", "redis_password_file", ""),
         ("online: {redis_url: 'redis://h?password=secret'}", "redis_password_file", ""),
+        ("stream: {redis_url: 'redis://:secret@h'}", "redis_password_file", ""),
         ("online: {redis_url: http://h}", "online.redis_url", "TONDO_ONLINE_REDIS_URL"),
         ("online: {cassandra_keyspace: 'A-b'}", "online.cassandra_keyspace", ""),
         ("online: {cassandra_ca_file: ca.pem}", "online.cassandra_ca_file", ""),
